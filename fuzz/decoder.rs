@@ -1,4 +1,5 @@
-//! Passes libFuzzer's input to the decoder named by `READER`. Without it, prints the names of all decoders.
+//! Passes libFuzzer's input to the decoder named by `READER`. Without it, prints the names of all
+//! decoders.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Life cycle of the agent: starts it, handles signals and control requests, and shuts it down in order. `start` builds
-//! the parts.
+//! Life cycle of the agent: starts it, handles signals and control requests, and shuts it down in
+//! order. `start` builds the parts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks of the configuration files with `auto_reload_config`.
 const FILES_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Reloads the configuration from its original sources. The given sources, received from the servers, have the lowest
-/// precedence.
+/// Reloads the configuration from its original sources. The given sources, received from the
+/// servers, have the lowest precedence.
 pub type ReadAgain = Arc<dyn Fn(&[Source]) -> Result<Loaded, String> + Send + Sync>;
 
 /// The same function, with the sources received from the servers already applied.
@@ -38,7 +38,8 @@ pub enum StopMode {
 }
 
 impl StopMode {
-    /// Returns the exit code of the process, as in Consul: service managers restart an agent that did not leave.
+    /// Returns the exit code of the process, as in Consul: service managers restart an agent that
+    /// did not leave.
     #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
@@ -68,7 +69,8 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");
     let reread = || read_again(&received);
-    let result = run_until_stopped(&mut parts, &config, &mut settings, &reread, &mut signals, queue).await;
+    let result =
+        run_until_stopped(&mut parts, &config, &mut settings, &reread, &mut signals, queue).await;
     parts.notifier.stopping();
     let mut ending = match &result {
         Ok((ending, _)) => *ending,
@@ -94,14 +96,15 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
 struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes the PID file. This happens only after the agent has started, so that a second agent that fails to start
-    /// does not overwrite the file of the first one.
+    /// Writes the PID file. This happens only after the agent has started, so that a second agent
+    /// that fails to start does not overwrite the file of the first one.
     fn write(path: &Path) -> anyhow::Result<Self> {
         match std::fs::write(path, std::process::id().to_string()) {
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
                 tracing::error!(target: "agent::agent", path = %path.display(), %error, "cannot write the process ID");
             }
-            written => written.with_context(|| format!("cannot write the process ID to {}", path.display()))?,
+            written => written
+                .with_context(|| format!("cannot write the process ID to {}", path.display()))?,
         }
         Ok(Self(path.to_owned()))
     }
@@ -114,8 +117,8 @@ impl Drop for PidFile {
     }
 }
 
-/// Requests a certificate from the servers if the agent has none. Received settings have a lower precedence than its
-/// own configuration.
+/// Requests a certificate from the servers if the agent has none. Received settings have a lower
+/// precedence than its own configuration.
 async fn request_auto_config(
     loaded: Loaded,
     read_again: &ReadAgain,
@@ -123,7 +126,8 @@ async fn request_auto_config(
     let config = &loaded.config;
     let (token, tls) = (start::tokens(config).agent(), start::load_tls(config)?);
     let issued = Box::pin(auto_config::request_auto_config(config, &tls, token)).await?;
-    let settings = issued.as_ref().map(|issued| &issued.settings).filter(|settings| settings.is_object());
+    let settings =
+        issued.as_ref().map(|issued| &issued.settings).filter(|settings| settings.is_object());
     let Some(settings) = settings else { return Ok((loaded, issued, Vec::new())) };
     let name = "what the servers said (auto_config)".to_owned();
     let received = vec![Source { name, format: Format::Json, text: settings.to_string() }];
@@ -206,22 +210,30 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
     }
 }
 
-async fn reload_and_report(parts: &RunningAgent, settings: &mut MergedValues, read_again: ConfigLoader<'_>) {
+async fn reload_and_report(
+    parts: &RunningAgent,
+    settings: &mut MergedValues,
+    read_again: ConfigLoader<'_>,
+) {
     if let Err(error) = reload(parts, settings, read_again).await {
         tracing::error!(target: "agent::agent", %error, "Failed to reload; keeping the previous configuration");
     }
 }
 
 /// Reloads the configuration and notifies the service manager at the start and the end.
-async fn reload(parts: &RunningAgent, settings: &mut MergedValues, read_again: ConfigLoader<'_>) -> Result<(), String> {
+async fn reload(
+    parts: &RunningAgent,
+    settings: &mut MergedValues,
+    read_again: ConfigLoader<'_>,
+) -> Result<(), String> {
     parts.notifier.reloading();
     let reloaded = use_new_settings(parts, settings, read_again).await;
     parts.notifier.reloaded();
     reloaded
 }
 
-/// Reloads the configuration and applies the settings that can change at run time. The log names the settings that
-/// require a restart.
+/// Reloads the configuration and applies the settings that can change at run time. The log names
+/// the settings that require a restart.
 async fn use_new_settings(
     parts: &RunningAgent,
     settings: &mut MergedValues,
@@ -246,7 +258,8 @@ async fn use_new_settings(
         });
     }
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
-    let (services, checks) = start::definitions(&config, &parts.tokens).map_err(|error| error.to_string())?;
+    let (services, checks) =
+        start::definitions(&config, &parts.tokens).map_err(|error| error.to_string())?;
     parts.local.reload(&services, &checks).await.map_err(|error| error.to_string())?;
     parts.watches.replace(&config).map_err(|error| error.to_string())?;
     for setting in settings.changed(&new) {

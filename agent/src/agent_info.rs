@@ -1,4 +1,5 @@
-//! Information about this agent for `/v1/agent/self` and `consul info`, and its node entry in the catalog.
+//! Information about this agent for `/v1/agent/self` and `consul info`, and its node entry in the
+//! catalog.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,8 +27,11 @@ const WAN_PORT: u16 = 8302;
 pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) -> LocalSettings {
     let (lan, wan) = (config.advertise_addr.to_string(), config.advertise_addr_wan.to_string());
     let family = |address: &IpAddr| if address.is_ipv4() { "ipv4" } else { "ipv6" };
-    let mut tagged_addresses: TextMap =
-        config.other_addresses.iter().map(|(tag, ip)| ((*tag).to_owned(), ip.to_string())).collect();
+    let mut tagged_addresses: TextMap = config
+        .other_addresses
+        .iter()
+        .map(|(tag, ip)| ((*tag).to_owned(), ip.to_string()))
+        .collect();
     tagged_addresses.extend([
         ("lan".to_owned(), lan.clone()),
         (format!("lan_{}", family(&config.advertise_addr)), lan.clone()),
@@ -99,7 +103,10 @@ pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> 
             node_id: local.node().id.to_string(),
             server: config.server,
             xds_port: config.xds.addrs.first().map_or(-1, |address| address.port().into()),
-            xds_tls_port: config.grpc_tls_addrs().first().map_or(-1, |address| address.port().into()),
+            xds_tls_port: config
+                .grpc_tls_addrs()
+                .first()
+                .map_or(-1, |address| address.port().into()),
         },
         debug_config: debug_config(config, rendered, &local.node().id),
         more_stats: Box::new(move || more_stats(raft.as_ref(), &members)),
@@ -117,14 +124,19 @@ fn more_stats(raft: Option<&RaftNode>, lan: &Pool) -> StatGroups {
             set("bootstrap", "false".to_owned());
             set("known_datacenters", "1".to_owned());
             set("leader", state.is_local.to_string());
-            set("leader_addr", state.leader.map(|(_, address)| address.to_string()).unwrap_or_default());
+            set(
+                "leader_addr",
+                state.leader.map(|(_, address)| address.to_string()).unwrap_or_default(),
+            );
             groups.insert("raft".to_owned(), raft.stats());
         }
         None => {
             let servers = lan
                 .members()
                 .iter()
-                .filter(|member| serf::member_tags::kind(member) == Some(serf::member_tags::AgentKind::Server))
+                .filter(|member| {
+                    serf::member_tags::kind(member) == Some(serf::member_tags::AgentKind::Server)
+                })
                 .count();
             set("known_servers", servers.to_string());
         }

@@ -1,4 +1,5 @@
-//! Client side of `auto_encrypt` and `auto_config`: requests a certificate from the servers and renews it.
+//! Client side of `auto_encrypt` and `auto_config`: requests a certificate from the servers and
+//! renews it.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -33,7 +34,8 @@ use tokio::time::{Instant, sleep, timeout};
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 /// Maximum delay between two rounds.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Time over which all agents spread the renewal of their certificates after a change of the root CA.
+/// Time over which all agents spread the renewal of their certificates after a change of the root
+/// CA.
 const ROTATION_SPREAD: Duration = Duration::from_secs(5);
 /// File with the result of a request with a JWT, because the JWT may only be valid once.
 const FILE: &str = "auto-config.json";
@@ -47,7 +49,8 @@ pub struct AutoConfigResult {
     #[serde(rename = "place")]
     trust: TrustInfo,
     certificate: IssuedCertificate,
-    /// Settings in the form of a configuration file; null if the agent used a token instead of a JWT.
+    /// Settings in the form of a configuration file; null if the agent used a token instead of a
+    /// JWT.
     pub settings: Json,
 }
 
@@ -57,14 +60,24 @@ impl AutoConfigResult {
     /// # Errors
     /// Fails when the certificate or the key is invalid.
     pub fn given(&self) -> Result<RuntimeCertificates> {
-        let chain = CertificateDer::pem_slice_iter(self.certificate.cert_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let chain = CertificateDer::pem_slice_iter(self.certificate.cert_pem.as_bytes())
+            .collect::<Result<Vec<_>, _>>();
         let key = PrivateKeyDer::from_pem_slice(self.certificate.private_key_pem.as_bytes());
-        let identity = (chain.context("the certificate of the servers")?, key.context("the key of the certificate")?);
-        let of_servers = self.trust.authorities.iter().map(|der| CertificateDer::from(der.clone())).collect();
-        Ok(RuntimeCertificates { identity: Some(identity), of_servers, ..RuntimeCertificates::default() })
+        let identity = (
+            chain.context("the certificate of the servers")?,
+            key.context("the key of the certificate")?,
+        );
+        let of_servers =
+            self.trust.authorities.iter().map(|der| CertificateDer::from(der.clone())).collect();
+        Ok(RuntimeCertificates {
+            identity: Some(identity),
+            of_servers,
+            ..RuntimeCertificates::default()
+        })
     }
 
-    /// Returns the time of the next certificate renewal, which is the current time if the certificate is invalid.
+    /// Returns the time of the next certificate renewal, which is the current time if the
+    /// certificate is invalid.
     fn renew_at(&self) -> SystemTime {
         self.signed().map_or(SystemTime::UNIX_EPOCH, |signed| signed.renew_at)
     }
@@ -82,22 +95,30 @@ struct AutoConfigClient<'a> {
     token: Token,
 }
 
-/// Requests a certificate and, with a JWT, the configuration. Retries until a server responds. Returns `None` if
-/// neither `auto_encrypt` nor `auto_config` is enabled.
+/// Requests a certificate and, with a JWT, the configuration. Retries until a server responds.
+/// Returns `None` if neither `auto_encrypt` nor `auto_config` is enabled.
 ///
 /// # Errors
 /// Fails when no servers are configured.
-pub async fn request_auto_config(config: &Config, tls: &AgentTls, token: Token) -> Result<Option<AutoConfigResult>> {
+pub async fn request_auto_config(
+    config: &Config,
+    tls: &AgentTls,
+    token: Token,
+) -> Result<Option<AutoConfigResult>> {
     let Some(by) = &config.auto_config.by else { return Ok(None) };
-    let stored =
-        config.data_dir.as_ref().filter(|_| matches!(by, AutoConfigMethod::Jwt { .. })).map(|dir| dir.join(FILE));
+    let stored = config
+        .data_dir
+        .as_ref()
+        .filter(|_| matches!(by, AutoConfigMethod::Jwt { .. }))
+        .map(|dir| dir.join(FILE));
     if let Some(issued) = stored.as_deref().and_then(read) {
         return Ok(Some(issued));
     }
     let client = AutoConfigClient { config, auto_config: &config.auto_config, tls, token };
     let issued = client.request_until_answered(by).await?;
     if let Some(path) = stored {
-        tokens::write(&path, &issued).with_context(|| format!("cannot write {}", path.display()))?;
+        tokens::write(&path, &issued)
+            .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(Some(issued))
 }
@@ -164,30 +185,40 @@ impl AutoConfigClient<'_> {
         }
     }
 
-    /// Joins the gossip pool if this node was a member before, to find further servers. During a migration,
-    /// `retry_join` may only name those of Consul.
+    /// Joins the gossip pool if this node was a member before, to find further servers. During a
+    /// migration, `retry_join` may only name those of Consul.
     async fn rejoin(&self) -> Option<Pool> {
         let config = self.config;
         config.data_dir.as_ref().filter(|dir| dir.join("serf/local.snapshot").exists())?;
         let id = local::load_node_id(config.data_dir.as_deref(), config.node_id.as_deref()).ok()?;
         let pool = crate::serf_pools::start_lan(config, &id).await.ok()?;
-        if join_once(&pool, &Resolver::new(config.ports.serf_lan), &config.retry_join).await.0 == 0 {
+        if join_once(&pool, &Resolver::new(config.ports.serf_lan), &config.retry_join).await.0 == 0
+        {
             pool.shutdown().await;
             return None;
         }
         Some(pool)
     }
 
-    async fn request_from(&self, address: SocketAddr, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
+    async fn request_from(
+        &self,
+        address: SocketAddr,
+        by: &AutoConfigMethod,
+    ) -> Result<AutoConfigResult> {
         let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
         let connection = Connection::open(
             Some(self.config.bind_addr),
             address,
-            HandshakeRequest { connection_kind: ConnectionKind::AutoConfig, server: None, is_from_server: false },
+            HandshakeRequest {
+                connection_kind: ConnectionKind::AutoConfig,
+                server: None,
+                is_from_server: false,
+            },
             dial,
         )
         .await?;
-        let AutoConfigResponse::TrustInfo(trust) = send_request(&connection, &AutoConfigRequest::TrustInfo).await?
+        let AutoConfigResponse::TrustInfo(trust) =
+            send_request(&connection, &AutoConfigRequest::TrustInfo).await?
         else {
             bail!("unexpected response")
         };
@@ -195,7 +226,9 @@ impl AutoConfigClient<'_> {
         let (names, addresses) = answers_to(self.auto_config);
         let (key, request) = new_request(&identity, &names, &addresses)?;
         let auto_config_request = match by {
-            AutoConfigMethod::Token => AutoConfigRequest::Certificate { token: self.token.clone(), request },
+            AutoConfigMethod::Token => {
+                AutoConfigRequest::Certificate { token: self.token.clone(), request }
+            }
             AutoConfigMethod::Jwt { token, file, .. } => AutoConfigRequest::Configuration {
                 datacenter: self.config.datacenter.clone(),
                 node: self.config.node_name.clone(),
@@ -204,11 +237,12 @@ impl AutoConfigClient<'_> {
                 request,
             },
         };
-        let (mut certificate, settings) = match send_request(&connection, &auto_config_request).await? {
-            AutoConfigResponse::Certificate(certificate) => (certificate, Json::Null),
-            AutoConfigResponse::Configuration(certificate, settings) => (certificate, settings),
-            AutoConfigResponse::TrustInfo(_) => bail!("unexpected response"),
-        };
+        let (mut certificate, settings) =
+            match send_request(&connection, &auto_config_request).await? {
+                AutoConfigResponse::Certificate(certificate) => (certificate, Json::Null),
+                AutoConfigResponse::Configuration(certificate, settings) => (certificate, settings),
+                AutoConfigResponse::TrustInfo(_) => bail!("unexpected response"),
+            };
         certificate.private_key_pem = key;
         Ok(AutoConfigResult { trust, certificate, settings })
     }
@@ -218,14 +252,18 @@ impl AutoConfigClient<'_> {
 fn jwt(token: &Token, file: Option<&Path>) -> Result<Token> {
     match file {
         Some(path) if token.secret().is_empty() => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+            let text = std::fs::read_to_string(path)
+                .with_context(|| format!("cannot read {}", path.display()))?;
             Ok(Token::new(text.trim()))
         }
         _ => Ok(token.clone()),
     }
 }
 
-async fn send_request(connection: &Connection, request: &AutoConfigRequest) -> Result<AutoConfigResponse> {
+async fn send_request(
+    connection: &Connection,
+    request: &AutoConfigRequest,
+) -> Result<AutoConfigResponse> {
     let call = connection.call(Method::AutoConfig as u8, message::encode(request));
     let response = timeout(CALL_TIMEOUT, call).await.context("it did not answer in time")??;
     Ok(message::decode::<Result<AutoConfigResponse, RequestError>>(&response)
@@ -246,8 +284,9 @@ fn answers_to(auto_config: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::I
     (names.collect(), own.into_iter().chain(auto_config.addresses.iter().copied()).collect())
 }
 
-/// Renews the certificate before it expires and when the servers' root CA changes. If it has expired, for example
-/// because the machine was suspended, the agent requests a new one as at the start.
+/// Renews the certificate before it expires and when the servers' root CA changes. If it has
+/// expired, for example because the machine was suspended, the agent requests a new one as at the
+/// start.
 pub async fn renew_certificate(
     config: Arc<Config>,
     tls: Arc<AgentTls>,
@@ -269,15 +308,18 @@ pub async fn renew_certificate(
                 take(&config, &tls, &issued);
             }
             Err(error) => {
-                // Before the agent has joined, no server is reachable, and the renewal is not urgent.
+                // Before the agent has joined, no server is reachable, and the renewal is not
+                // urgent.
                 if due.is_zero() {
                     tracing::warn!(target: "agent::introduction", %error, "failed to renew the certificate of this agent, will retry");
                 }
                 sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
-                let has_ended = issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
+                let has_ended =
+                    issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
                 if has_ended
-                    && let Ok(Some(reissued)) = Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
+                    && let Ok(Some(reissued)) =
+                        Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
                 {
                     issued = reissued;
                     renew_at = issued.renew_at();
@@ -291,7 +333,9 @@ pub async fn renew_certificate(
 fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
     let taken = issued.given().and_then(|given| Ok(tls.give(given)?));
     match taken {
-        Ok(()) => tracing::info!(target: "agent::introduction", "updated the certificate of this agent"),
+        Ok(()) => {
+            tracing::info!(target: "agent::introduction", "updated the certificate of this agent")
+        }
         Err(error) => {
             tracing::error!(target: "agent::introduction", "the new certificate is invalid: {error:#}");
         }
@@ -308,7 +352,8 @@ fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
     }
 }
 
-/// Waits until the certificate must be renewed or the root CAs change. Returns the new certificate if one is due.
+/// Waits until the certificate must be renewed or the root CAs change. Returns the new certificate
+/// if one is due.
 async fn step(
     config: &Config,
     backend: &Backend,
@@ -332,5 +377,9 @@ async fn step(
     let identity = identity(config, &trust.trust_domain);
     let (names, addresses) = answers_to(&config.auto_config);
     let signed = ca_client::sign(backend, token, &identity, &names, &addresses).await?;
-    Ok(Some(AutoConfigResult { trust, certificate: signed.issued, settings: issued.settings.clone() }))
+    Ok(Some(AutoConfigResult {
+        trust,
+        certificate: signed.issued,
+        settings: issued.settings.clone(),
+    }))
 }

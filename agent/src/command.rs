@@ -1,4 +1,5 @@
-//! The command `consul agent`: sets up logging, node ID, banner and runtime, and returns the exit code.
+//! The command `consul agent`: sets up logging, node ID, banner and runtime, and returns the exit
+//! code.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -17,14 +18,17 @@ use tokio::runtime::Runtime;
 use crate::agent::ReadAgain;
 use crate::data_dir::{check_layout, create_private, restrict_access};
 
-/// Maximum number of worker threads of a client agent. It mainly forwards requests, so memory matters more than speed.
+/// Maximum number of worker threads of a client agent. It mainly forwards requests, so memory
+/// matters more than speed.
 const CLIENT_WORKERS_MAX: usize = 2;
-/// Stack size of a thread: debug builds need more than the default of 2 MiB. Unused stack takes no memory.
+/// Stack size of a thread: debug builds need more than the default of 2 MiB. Unused stack takes no
+/// memory.
 const STACK_BYTES: usize = 8 << 20;
 /// Maximum number of worker threads of a server, enough for the disk and network of one machine.
 const SERVER_WORKERS_MAX: usize = 4;
 
-/// Runs `consul agent` until it is stopped. `file` is a configuration file that exists only in memory.
+/// Runs `consul agent` until it is stopped. `file` is a configuration file that exists only in
+/// memory.
 #[must_use]
 pub fn start(words: &[String], file: Option<Source>) -> ExitCode {
     let loaded = match parse_with(words, &[], file.as_ref()) {
@@ -32,7 +36,8 @@ pub fn start(words: &[String], file: Option<Source>) -> ExitCode {
         Err(message) => return failed(&message),
     };
     let words = words.to_vec();
-    let read_again: ReadAgain = Arc::new(move |from_servers| parse_with(&words, from_servers, file.as_ref()));
+    let read_again: ReadAgain =
+        Arc::new(move |from_servers| parse_with(&words, from_servers, file.as_ref()));
     let code = match prepare(loaded) {
         Ok((loaded, runtime)) => run(&runtime, loaded, read_again),
         Err(error) => failed(&format!("==> {error:#}")),
@@ -44,9 +49,11 @@ pub fn start(words: &[String], file: Option<Source>) -> ExitCode {
 /// Runs the agent. From here on, all messages go to the log.
 fn run(runtime: &Runtime, loaded: Loaded, read_again: ReadAgain) -> ExitCode {
     let run = || {
-        let raft = loaded.config.server.then(|| Protocol::Raft.reserve_threads(STACK_BYTES)).transpose();
+        let raft =
+            loaded.config.server.then(|| Protocol::Raft.reserve_threads(STACK_BYTES)).transpose();
         let _raft = raft.context("cannot start threads")?;
-        let _gossip = Protocol::Gossip.reserve_threads(STACK_BYTES).context("cannot start threads")?;
+        let _gossip =
+            Protocol::Gossip.reserve_threads(STACK_BYTES).context("cannot start threads")?;
         runtime.block_on(crate::agent::run(loaded, read_again))
     };
     let code = match run() {
@@ -75,20 +82,25 @@ fn workers(server: bool) -> usize {
 fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     let config = &mut loaded.config;
     if let Some(dir) = &config.data_dir {
-        create_private(dir).with_context(|| format!("cannot create the data directory {}", dir.display()))?;
+        create_private(dir)
+            .with_context(|| format!("cannot create the data directory {}", dir.display()))?;
         if config.server {
             raft::storage::RaftFiles::new(dir).refuse_consul()?;
         }
         check_layout(dir)?;
         loaded.warnings.extend(restrict_access(dir));
         let is_bound = config.server && raft::storage::RaftFiles::new(dir).has_receipt();
-        loaded.warnings.extend(local::verify_node_id(dir, is_bound)?.map(|finding| finding.to_string()));
+        loaded
+            .warnings
+            .extend(local::verify_node_id(dir, is_bound)?.map(|finding| finding.to_string()));
     }
     if config.node_id_from_name && config.node_id.is_none() {
-        config.node_id = Some(local::node_id_of_name(&config.datacenter, &config.node_name).to_string());
+        config.node_id =
+            Some(local::node_id_of_name(&config.datacenter, &config.node_name).to_string());
     }
     if !config.disable_host_node_id && config.node_id.is_none() {
-        config.node_id = local::node_id_of_host(config.data_dir.as_deref()).map(|id| id.to_string());
+        config.node_id =
+            local::node_id_of_host(config.data_dir.as_deref()).map(|id| id.to_string());
     }
     let id = local::load_node_id(config.data_dir.as_deref(), config.node_id.as_deref())?;
     config.node_id = Some(id.to_string());
@@ -101,7 +113,8 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     }
     let workers = workers(loaded.config.server);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(workers).thread_stack_size(STACK_BYTES).enable_all().build();
+    let runtime =
+        runtime.worker_threads(workers).thread_stack_size(STACK_BYTES).enable_all().build();
     Ok((loaded, runtime.context("cannot start threads")?))
 }
 
@@ -114,7 +127,8 @@ fn log_settings(config: &Config) -> Result<log::LogSettings> {
             age_max: config.logging.rotate_duration,
             files_max: config.logging.rotate_max_files,
         };
-        RotatingFile::open(settings).with_context(|| format!("cannot open the log file {}", path.display()))
+        RotatingFile::open(settings)
+            .with_context(|| format!("cannot open the log file {}", path.display()))
     };
     Ok(log::LogSettings {
         level: config.log_level.as_str().to_owned(),
@@ -134,7 +148,14 @@ fn banner(config: &Config) -> String {
         ("Version", format!("'{CONSUL_API_VERSION}' (Concord {CONCORD_VERSION})")),
         ("Node ID", format!("'{}'", config.node_id.as_deref().unwrap_or_default())),
         ("Node name", format!("'{}'", config.node_name)),
-        ("Datacenter", format!("'{}' (Segment: '{}')", config.datacenter, if config.server { "<all>" } else { "" })),
+        (
+            "Datacenter",
+            format!(
+                "'{}' (Segment: '{}')",
+                config.datacenter,
+                if config.server { "<all>" } else { "" }
+            ),
+        ),
         ("Server", format!("{} (Bootstrap: {bootstrap})", config.server)),
         (
             "Client Addr",
@@ -147,18 +168,30 @@ fn banner(config: &Config) -> String {
                 port(ports.dns)
             ),
         ),
-        ("Cluster Addr", format!("{} (LAN: {}, WAN: {})", config.advertise_addr, ports.serf_lan, port(ports.serf_wan))),
+        (
+            "Cluster Addr",
+            format!(
+                "{} (LAN: {}, WAN: {})",
+                config.advertise_addr,
+                ports.serf_lan,
+                port(ports.serf_wan)
+            ),
+        ),
         ("Encrypt", encryption(config)),
     ];
     let rows: String = rows.iter().map(|(name, value)| format!("{name:>18}: {value}\n")).collect();
-    format!("==> Starting Consul agent...\n{rows}\n==> Log data will now stream in as it occurs:\n\n")
+    format!(
+        "==> Starting Consul agent...\n{rows}\n==> Log data will now stream in as it occurs:\n\n"
+    )
 }
 
 fn encryption(config: &Config) -> String {
     let (gossip, rpc) = (config.gossip_encryption.key.is_some(), &config.tls.internal_rpc);
     let is_given = config.auto_config.by == Some(AutoConfigMethod::Token);
     let (outgoing, incoming) = (rpc.verify_outgoing, rpc.verify_incoming);
-    format!("Gossip: {gossip}, TLS-Outgoing: {outgoing}, TLS-Incoming: {incoming}, Auto-Encrypt-TLS: {is_given}")
+    format!(
+        "Gossip: {gossip}, TLS-Outgoing: {outgoing}, TLS-Incoming: {incoming}, Auto-Encrypt-TLS: {is_given}"
+    )
 }
 
 #[cfg(test)]
@@ -198,11 +231,19 @@ mod tests {
     fn identity_and_log_file_are_made() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("a/b");
-        let line = format!("-bind=127.0.0.1 -data-dir={} -log-file={}/", data.display(), dir.path().display());
+        let line = format!(
+            "-bind=127.0.0.1 -data-dir={} -log-file={}/",
+            data.display(),
+            dir.path().display()
+        );
         let (Loaded { config, .. }, _runtime) = prepare(loaded(&line)).unwrap();
-        assert_eq!(fs::read_to_string(data.join("node-id")).unwrap().trim(), config.node_id.unwrap());
-        let mut names =
-            fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        assert_eq!(
+            fs::read_to_string(data.join("node-id")).unwrap().trim(),
+            config.node_id.unwrap()
+        );
+        let mut names = fs::read_dir(dir.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap());
         assert!(names.any(|name| name.starts_with("consul-")));
     }
 
@@ -214,6 +255,9 @@ mod tests {
         let mut loaded = loaded(&line);
         loaded.config.data_dir = Some(below.clone());
         let message = format!("{:#}", prepare(loaded).unwrap_err());
-        assert!(message.starts_with(&format!("cannot create the data directory {}", below.display())), "{message}");
+        assert!(
+            message.starts_with(&format!("cannot create the data directory {}", below.display())),
+            "{message}"
+        );
     }
 }

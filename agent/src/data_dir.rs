@@ -1,5 +1,5 @@
-//! Layout version of the data directory. It is stored in a file, so that a program refuses to use a directory with an
-//! unknown layout. Only the owner can read what the agent stores there.
+//! Layout version of the data directory. It is stored in a file, so that a program refuses to use a
+//! directory with an unknown layout. Only the owner can read what the agent stores there.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 use model::version::CONCORD_VERSION;
 use serde::{Deserialize, Serialize};
 
-/// Layout version that this program writes, and the newest that it can read. It is incremented when older programs
-/// cannot read the new files.
+/// Layout version that this program writes, and the newest that it can read. It is incremented when
+/// older programs cannot read the new files.
 pub const LAYOUT: u32 = 1;
 
 /// Name of the file.
 const FILE: &str = "layout.json";
 
-/// Names, without their extensions, of the agent's files and directories. Those of Consul are included.
+/// Names, without their extensions, of the agent's files and directories. Those of Consul are
+/// included.
 const OWN_NAMES: [&str; 11] = [
     "acl-tokens",
     "auto-config",
@@ -90,18 +91,25 @@ pub fn create_private(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Removes the access of other users to the agent's files, which earlier versions allowed. The directory itself and
-/// unknown files stay as they are, because other programs may share it. Returns a warning for each failure.
+/// Removes the access of other users to the agent's files, which earlier versions allowed. The
+/// directory itself and unknown files stay as they are, because other programs may share it.
+/// Returns a warning for each failure.
 #[must_use]
 pub fn restrict_access(dir: &Path) -> Vec<String> {
     let is_own = |entry: &fs::DirEntry| {
-        entry.file_name().to_str().and_then(|name| name.split('.').next()).is_some_and(|name| OWN_NAMES.contains(&name))
+        entry
+            .file_name()
+            .to_str()
+            .and_then(|name| name.split('.').next())
+            .is_some_and(|name| OWN_NAMES.contains(&name))
     };
     let mut warnings = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten().filter(is_own) {
         if let Err(error) = restrict(&entry.path()) {
-            warnings
-                .push(format!("other users may be able to read {}: {error}; run chmod -R go=", entry.path().display()));
+            warnings.push(format!(
+                "other users may be able to read {}: {error}; run chmod -R go=",
+                entry.path().display()
+            ));
         }
     }
     warnings
@@ -114,7 +122,11 @@ fn restrict(path: &Path) -> io::Result<()> {
     if !facts.is_symlink() && mode & NOT_OWNER != 0 {
         fs::set_permissions(path, fs::Permissions::from_mode(mode & !NOT_OWNER))?;
     }
-    if facts.is_dir() { fs::read_dir(path)?.try_for_each(|entry| restrict(&entry?.path())) } else { Ok(()) }
+    if facts.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| restrict(&entry?.path()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks the layout of an existing directory. Writes the current version if there is none.
@@ -128,7 +140,11 @@ pub fn check_layout(dir: &Path) -> Result<(), DataDirError> {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let layout = Layout { layout: LAYOUT, written_by: CONCORD_VERSION.to_owned() };
-            return write(&path, &layout).map_err(|cause| DataDirError::Io { what: "write", path: rendered(), cause });
+            return write(&path, &layout).map_err(|cause| DataDirError::Io {
+                what: "write",
+                path: rendered(),
+                cause,
+            });
         }
         Err(cause) => return Err(DataDirError::Io { what: "read", path: rendered(), cause }),
     };
@@ -144,7 +160,8 @@ pub fn check_layout(dir: &Path) -> Result<(), DataDirError> {
 /// Writes the file atomically, so that it is complete even after a power failure.
 fn write(path: &Path, layout: &Layout) -> io::Result<()> {
     let fresh: PathBuf = path.with_extension("new");
-    let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
+    let mut file =
+        fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
     file.write_all(serde_json::to_string(layout)?.as_bytes())?;
     file.sync_all()?;
     fs::rename(&fresh, path)
@@ -168,14 +185,21 @@ mod tests {
     fn a_newer_or_damaged_layout_is_refused_with_what_to_do() {
         let dir = tempfile::tempdir().unwrap();
         for (text, part) in [
-            (r#"{"layout":2,"written_by":"9.0.0"}"#, "Start 9.0.0 or newer again; to go back, take a snapshot"),
+            (
+                r#"{"layout":2,"written_by":"9.0.0"}"#,
+                "Start 9.0.0 or newer again; to go back, take a snapshot",
+            ),
             ("", "remove this one file and start again"),
             (r#"{"layout":"x"}"#, "says no layout"),
         ] {
             fs::write(dir.path().join(FILE), text).unwrap();
             let message = check_layout(dir.path()).unwrap_err().to_string();
             assert!(message.contains(part), "{message}");
-            assert_eq!(fs::read_to_string(dir.path().join(FILE)).unwrap(), text, "nothing was touched");
+            assert_eq!(
+                fs::read_to_string(dir.path().join(FILE)).unwrap(),
+                text,
+                "nothing was touched"
+            );
         }
     }
 }

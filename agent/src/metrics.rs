@@ -36,7 +36,10 @@ pub(crate) fn start(config: &Config, tasks: &Tasks, tls: &Arc<AgentTls>) {
         // Sinks collect on their own threads.
         let _entered = runtime.enter();
         telemetry::collect_process(gauges);
-        let labels = vec![("version", model::version::CONSUL_API_VERSION.to_owned()), ("pre_release", String::new())];
+        let labels = vec![
+            ("version", model::version::CONSUL_API_VERSION.to_owned()),
+            ("pre_release", String::new()),
+        ];
         gauges.push(Gauge { labels, ..Gauge::new("version", 1.0) });
     });
     collect_certificates(tls.clone());
@@ -55,7 +58,8 @@ pub(crate) fn trace(config: &Config, tasks: &Tasks) -> anyhow::Result<()> {
     };
     let headers = settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let collector = Collector::new(&settings.endpoint, headers, resource);
-    let collector = collector.map_err(|error| anyhow::anyhow!("telemetry.otlp_endpoint: {error}"))?;
+    let collector =
+        collector.map_err(|error| anyhow::anyhow!("telemetry.otlp_endpoint: {error}"))?;
     if let Some(exporter) = traces::start(settings.sample_ratio) {
         let stop = tasks.stop.clone();
         tasks.spawn_critical(async move {
@@ -75,7 +79,8 @@ pub(crate) fn refilter(config: &Config) {
 
 fn filter(config: &Config) -> PrefixFilter {
     let settings = &config.telemetry;
-    let (filter, unreadable) = PrefixFilter::parse(&settings.prefix_filter, settings.filter_default);
+    let (filter, unreadable) =
+        PrefixFilter::parse(&settings.prefix_filter, settings.filter_default);
     for rule in unreadable {
         tracing::warn!(target: "agent::agent", "Filter rule must begin with either '+' or '-': \"{rule}\"");
     }
@@ -109,7 +114,8 @@ fn collect_certificates(tls: Arc<AgentTls>) {
     });
 }
 
-/// Registers the gauges for the caches, and for the seconds until the leaf certificates of each service expire.
+/// Registers the gauges for the caches, and for the seconds until the leaf certificates of each
+/// service expire.
 pub(crate) fn collect_caches(state: Arc<http_api::HttpState>) {
     telemetry::collect(move |gauges| {
         let entries = state.cache.len() + state.leaf_certificates.len();
@@ -118,7 +124,10 @@ pub(crate) fn collect_caches(state: Arc<http_api::HttpState>) {
         for (service, ends) in state.leaf_certificates.expiries() {
             let left = ends.duration_since(std::time::SystemTime::now()).unwrap_or_default();
             let labels = vec![("datacenter", state.datacenter.clone()), ("service", service)];
-            gauges.push(Gauge { labels, ..Gauge::new("leaf-certs.cert_expiry", left.as_secs() as f64) });
+            gauges.push(Gauge {
+                labels,
+                ..Gauge::new("leaf-certs.cert_expiry", left.as_secs() as f64)
+            });
         }
     });
 }
@@ -130,8 +139,9 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("memberlist.health.score", f64::from(lan.health_score())));
         let members = lan.members();
         let alive = |role: &str| {
-            let wanted =
-                |member: &&Arc<Member>| member.status == Status::Alive && member.tags.get("role") == Some(role);
+            let wanted = |member: &&Arc<Member>| {
+                member.status == Status::Alive && member.tags.get("role") == Some(role)
+            };
             members.iter().filter(wanted).count() as f64
         };
         gauges.push(Gauge::new("members.servers", alive("consul")));
@@ -140,13 +150,19 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
     let Some(raft) = raft.cloned() else { return };
     telemetry::collect(move |gauges| {
         let stats = raft.stats();
-        let number = |key: &str| stats.get(key).and_then(|text| text.parse::<f64>().ok()).unwrap_or_default();
+        let number = |key: &str| {
+            stats.get(key).and_then(|text| text.parse::<f64>().ok()).unwrap_or_default()
+        };
         gauges.push(Gauge::new("raft.applied_index", number("applied_index")));
         gauges.push(Gauge::new("raft.last_index", number("last_log_index")));
         gauges.push(Gauge::new("raft.peers", raft.configuration().servers.len() as f64));
         gauges.push(Gauge::new("raft.commitNumLogs", LAST_BATCH.load(Ordering::Relaxed) as f64));
-        gauges.push(Gauge::new("raft.leader.dispatchNumLogs", raft_metrics::last_dispatch() as f64));
-        gauges.push(Gauge::new("raft.election.extra_timeout", raft_metrics::extra_election_timeout_ms() as f64));
+        gauges
+            .push(Gauge::new("raft.leader.dispatchNumLogs", raft_metrics::last_dispatch() as f64));
+        gauges.push(Gauge::new(
+            "raft.election.extra_timeout",
+            raft_metrics::extra_election_timeout_ms() as f64,
+        ));
         gauges.push(Gauge::new("raft.storage.full", f64::from(u8::from(raft.is_disk_full()))));
         gauges.push(Gauge::new("raft.storage.rejoining", f64::from(u8::from(raft.is_rejoining()))));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));
@@ -156,7 +172,8 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("raft.state.diverged", comparison.diverged.len() as f64));
         let is_leader = raft.leadership().is_local();
         if is_leader {
-            let health = raft.autopilot_health(&server::endpoint::autopilot::config(&raft.reader().load()));
+            let health =
+                raft.autopilot_health(&server::endpoint::autopilot::config(&raft.reader().load()));
             gauges.push(Gauge::new("autopilot.healthy", f64::from(u8::from(health.healthy))));
             gauges.push(Gauge::new("autopilot.failure_tolerance", health.failure_tolerance as f64));
         }
@@ -168,7 +185,9 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
 pub(crate) async fn follow_queues(lan: Pool) {
     loop {
         let stats = lan.stats();
-        for (queue, name) in [("intent_queue", "Intent"), ("event_queue", "Event"), ("query_queue", "Query")] {
+        for (queue, name) in
+            [("intent_queue", "Intent"), ("event_queue", "Event"), ("query_queue", "Query")]
+        {
             let waiting = stats.get(queue).and_then(|text| text.parse().ok()).unwrap_or_default();
             telemetry::sample(&format!("serf.queue.{name}"), waiting);
         }
@@ -198,8 +217,8 @@ pub(crate) async fn follow_members(lan: Pool) {
     }
 }
 
-/// Counts the role changes of this server and, while it is the leader, measures the time since it last heard from a
-/// majority.
+/// Counts the role changes of this server and, while it is the leader, measures the time since it
+/// last heard from a majority.
 pub(crate) async fn follow_raft(raft: RaftNode) {
     let mut leadership = raft.leadership();
     let (mut was_leader, mut candidacy) = (None, None);
@@ -212,7 +231,10 @@ pub(crate) async fn follow_raft(raft: RaftNode) {
             candidacy = wanted;
         }
         if was_leader != Some(is_leader) {
-            telemetry::count(if is_leader { "raft.state.leader" } else { "raft.state.follower" }, &[]);
+            telemetry::count(
+                if is_leader { "raft.state.leader" } else { "raft.state.follower" },
+                &[],
+            );
             was_leader = Some(is_leader);
         }
         tokio::select! {

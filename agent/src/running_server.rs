@@ -1,4 +1,5 @@
-//! Parts of a server that client agents do not have: Raft, the RPC listener, membership and the leader's tasks.
+//! Parts of a server that client agents do not have: Raft, the RPC listener, membership and the
+//! leader's tasks.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -35,7 +36,11 @@ use crate::tasks::Tasks;
 fn guard_of(config: &Config) -> Guard {
     Guard::new(AclSettings {
         enabled: config.acl.enabled,
-        default: if config.acl.default_allow { ::acl::Default::Allow } else { ::acl::Default::Deny },
+        default: if config.acl.default_allow {
+            ::acl::Default::Allow
+        } else {
+            ::acl::Default::Deny
+        },
         key_list_policy: config.acl.key_list_policy,
         is_primary: config.primary_datacenter == config.datacenter,
         datacenter: config.datacenter.clone(),
@@ -69,7 +74,8 @@ impl RunningServer {
         proxies: mpsc::Sender<(ProxyConnection, IpAddr)>,
     ) -> Result<Self> {
         let ServerNetwork { connections, directory, tls, peer_sockets } = network;
-        let id = Uuid::parse_str(id).with_context(|| format!("the node id {id:?} is not a UUID"))?;
+        let id =
+            Uuid::parse_str(id).with_context(|| format!("the node id {id:?} is not a UUID"))?;
         let name = NodeName::new(&config.node_name);
         let address = SocketAddr::new(config.advertise_addr, config.ports.server);
         let settings = RaftSettings {
@@ -80,23 +86,31 @@ impl RunningServer {
             recovery: config.recover_raft.clone(),
             ..RaftSettings::new(id, name, address, config.data_dir.clone())
         };
-        // The tasks of Raft, and the connections that they open, stay on the runtime that starts the node.
-        let start = RaftNode::start(settings, state::Store::new(), directory.clone(), connections.clone());
+        // The tasks of Raft, and the connections that they open, stay on the runtime that starts
+        // the node.
+        let start =
+            RaftNode::start(settings, state::Store::new(), directory.clone(), connections.clone());
         let raft = Protocol::Raft.runtime().spawn(start).await??;
         let is_repairing = raft.is_rejoining();
         let reset = config.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
         let hold = config.performance.rpc_hold_timeout;
-        let others = Datacenters::new(&config.datacenter, NodeName::new(&config.node_name), tls.clone(), hold);
-        let local = Server::new(&config.datacenter, raft.clone(), connections.clone(), directory.clone())
-            .with_sessions(SessionClocks::new(config.session_ttl_min))
-            .with_acls(guard_of(config), reset)
-            .with_hold(hold)
-            .with_rates(rates.clone())
-            .with_mesh(&config.connect)
-            .with_auto_config(AutoConfigServer::new(config, tls)?)
-            .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
-            .with_source(migration::Source::of(config).context("migration")?)
-            .with_replicator(Replicator::of(config));
+        let others = Datacenters::new(
+            &config.datacenter,
+            NodeName::new(&config.node_name),
+            tls.clone(),
+            hold,
+        );
+        let local =
+            Server::new(&config.datacenter, raft.clone(), connections.clone(), directory.clone())
+                .with_sessions(SessionClocks::new(config.session_ttl_min))
+                .with_acls(guard_of(config), reset)
+                .with_hold(hold)
+                .with_rates(rates.clone())
+                .with_mesh(&config.connect)
+                .with_auto_config(AutoConfigServer::new(config, tls)?)
+                .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
+                .with_source(migration::Source::of(config).context("migration")?)
+                .with_replicator(Replicator::of(config));
         let local = Arc::new(local);
         let counted = local.clone();
         telemetry::collect(move |gauges| {
@@ -141,17 +155,28 @@ impl RunningServer {
     }
 
     /// Starts the membership manager and the leader's tasks.
-    pub(crate) fn spawn_tasks(&self, tasks: &Tasks, lan: &Pool, config: &Config, tokens: &Arc<Tokens>) {
+    pub(crate) fn spawn_tasks(
+        &self,
+        tasks: &Tasks,
+        lan: &Pool,
+        config: &Config,
+        tokens: &Arc<Tokens>,
+    ) {
         self.local.join_pool(lan.clone());
         let local = self.local.clone();
-        tasks.spawn(async move { local.sessions().observe_lock_delays(local.raft().reader()).await });
+        tasks.spawn(
+            async move { local.sessions().observe_lock_delays(local.raft().reader()).await },
+        );
         let context = LeaderContext {
             local: self.local.clone(),
             raft: self.raft.clone(),
             lan: lan.clone(),
             node: NodeName::new(&config.node_name),
             datacenter: config.datacenter.clone(),
-            initial_management: config.acl.enabled.then(|| config.acl.tokens.initial_management.clone()),
+            initial_management: config
+                .acl
+                .enabled
+                .then(|| config.acl.tokens.initial_management.clone()),
             autopilot: config.autopilot.clone(),
             kv_history: KvHistoryLimits {
                 versions: config.limits.kv_history_versions,

@@ -1,5 +1,5 @@
-//! The gossip pools of an agent: LAN for all agents of a datacenter, WAN for the servers of all datacenters. Servers in
-//! the same LAN pool add each other to the WAN pool.
+//! The gossip pools of an agent: LAN for all agents of a datacenter, WAN for the servers of all
+//! datacenters. Servers in the same LAN pool add each other to the WAN pool.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,7 +16,8 @@ use serf::{Pool, PoolConfig, PoolEncryption, keyring_file, member_tags};
 
 use crate::tasks::Tasks;
 
-/// Interval at which the WAN pool is compared with the servers in the LAN pool, even without events.
+/// Interval at which the WAN pool is compared with the servers in the LAN pool, even without
+/// events.
 const FLOOD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the LAN pool.
@@ -46,9 +47,13 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
     Ok(Pool::start(settings).await?)
 }
 
-/// Starts the WAN pool. Returns `None` on a client, and on a server without a WAN port. A server that is repairing its
-/// Raft data announces the time in the tag `repaired`.
-pub(crate) async fn start_wan(config: &Config, id: &NodeId, is_repairing: bool) -> Result<Option<Pool>> {
+/// Starts the WAN pool. Returns `None` on a client, and on a server without a WAN port. A server
+/// that is repairing its Raft data announces the time in the tag `repaired`.
+pub(crate) async fn start_wan(
+    config: &Config,
+    id: &NodeId,
+    is_repairing: bool,
+) -> Result<Option<Pool>> {
     let Some(port) = config.ports.serf_wan.filter(|_| config.server) else { return Ok(None) };
     let base = Timing { reconnect_timeout: config.reconnect_timeout_wan, ..Timing::wan() };
     let mut tags = member_tags::tags(config, id);
@@ -80,8 +85,11 @@ pub fn wan_name(node: &str, datacenter: &str) -> String {
 
 /// Returns the path of a gossip file in the data directory.
 fn serf_file(config: &Config, name: &str) -> Result<Option<std::path::PathBuf>> {
-    let Some(directory) = config.data_dir.as_ref().map(|dir| dir.join("serf")) else { return Ok(None) };
-    crate::data_dir::create_private(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    let Some(directory) = config.data_dir.as_ref().map(|dir| dir.join("serf")) else {
+        return Ok(None);
+    };
+    crate::data_dir::create_private(&directory)
+        .with_context(|| format!("cannot create {}", directory.display()))?;
     Ok(Some(directory.join(name)))
 }
 
@@ -97,8 +105,8 @@ fn timing(base: &Timing, set: &GossipTiming) -> Timing {
     }
 }
 
-/// Returns the gossip encryption settings. An existing keyring file takes precedence over the configured key, because
-/// keys may have been rotated.
+/// Returns the gossip encryption settings. An existing keyring file takes precedence over the
+/// configured key, because keys may have been rotated.
 fn encryption(config: &Config, file: &str, pool: &'static str) -> Result<Option<PoolEncryption>> {
     let set = &config.gossip_encryption;
     let file = if set.disable_keyring_file { None } else { serf_file(config, file)? };
@@ -151,10 +159,17 @@ pub(crate) fn flood(tasks: &Tasks, lan: &Pool, wan: &Pool, datacenter: &str) {
 }
 
 fn missing_in_wan(lan: &[Arc<Member>], wan: &[Arc<Member>], datacenter: &str) -> Vec<SocketAddr> {
-    let there = |name: &str| wan.iter().any(|member| *member.name == *name && member.status == Status::Alive);
+    let there = |name: &str| {
+        wan.iter().any(|member| *member.name == *name && member.status == Status::Alive)
+    };
     lan.iter()
-        .filter(|member| member.status == Status::Alive && member_tags::kind(member) == Some(AgentKind::Server))
-        .filter(|member| member_tags::tag(member, "dc") == datacenter && !there(&wan_name(&member.name, datacenter)))
+        .filter(|member| {
+            member.status == Status::Alive && member_tags::kind(member) == Some(AgentKind::Server)
+        })
+        .filter(|member| {
+            member_tags::tag(member, "dc") == datacenter
+                && !there(&wan_name(&member.name, datacenter))
+        })
         .filter_map(|member| {
             let port = member_tags::tag(member, "wan_join_port").parse().ok()?;
             Some(SocketAddr::new(member.addr.ip(), port))

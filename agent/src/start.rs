@@ -1,7 +1,8 @@
-//! Start of an agent: node ID, sockets, gossip, server or router, registrations, interfaces, joining.
+//! Start of an agent: node ID, sockets, gossip, server or router, registrations, interfaces,
+//! joining.
 //!
-//! All sockets are bound before the agent announces itself, so that a port in use is an error instead of a partly
-//! started agent.
+//! All sockets are bound before the agent announces itself, so that a port in use is an error
+//! instead of a partly started agent.
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener as StdListener};
 use std::sync::Arc;
@@ -109,9 +110,16 @@ fn connection_pool(config: &Config, tls: &Arc<AgentTls>) -> ConnectionPool {
 }
 
 /// Returns the backend of a client agent, which forwards requests to the servers.
-fn remote_backend(config: &Config, connections: ConnectionPool, directory: &Directory, rates: &Arc<Rates>) -> Backend {
+fn remote_backend(
+    config: &Config,
+    connections: ConnectionPool,
+    directory: &Directory,
+    rates: &Arc<Rates>,
+) -> Backend {
     let router = Router::new(config.datacenter.clone(), connections, directory.clone());
-    Backend::new(Arc::new(router.with_hold(config.performance.rpc_hold_timeout).with_rates(rates.clone())))
+    Backend::new(Arc::new(
+        router.with_hold(config.performance.rpc_hold_timeout).with_rates(rates.clone()),
+    ))
 }
 
 /// Builds and starts all parts.
@@ -127,18 +135,27 @@ pub(crate) async fn start(
     let (proxies, tls_proxies) = mpsc::channel(PROXIES_WAITING_MAX);
     let sockets = Sockets::bind(&mut config, &tls, tls_proxies)?;
     let peer_sockets = peering::listener::bind(&mut config)?;
-    let (http_connections, rates) = (sockets.http_connections.clone(), Arc::new(Rates::new(&config.limits)));
+    let (http_connections, rates) =
+        (sockets.http_connections.clone(), Arc::new(Rates::new(&config.limits)));
     let (tasks, failures) = Tasks::new();
 
     metrics::start(&config, &tasks, &tls);
     metrics::trace(&config, &tasks)?;
     let tokens = Arc::new(tokens(&config));
     let connections = connection_pool(&config, &tls);
-    let directory = Directory::new(connections.clone(), config.data_dir.as_ref().map(|dir| dir.join("servers.json")));
+    let directory = Directory::new(
+        connections.clone(),
+        config.data_dir.as_ref().map(|dir| dir.join("servers.json")),
+    );
     // A server must accept RPC requests before gossip announces it.
     let server = match config.server {
         true => {
-            let network = ServerNetwork { connections: &connections, directory: &directory, tls: &tls, peer_sockets };
+            let network = ServerNetwork {
+                connections: &connections,
+                directory: &directory,
+                tls: &tls,
+                peer_sockets,
+            };
             Some(RunningServer::start(&config, &id, network, &rates, proxies).await?)
         }
         false => None,
@@ -149,7 +166,12 @@ pub(crate) async fn start(
     };
     follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
     let lan = serf_pools::start_lan(&config, &id).await.inspect(|lan| watch_name(&tasks, lan))?;
-    let wan = serf_pools::start_wan(&config, &id, server.as_ref().is_some_and(RunningServer::is_repairing)).await?;
+    let wan = serf_pools::start_wan(
+        &config,
+        &id,
+        server.as_ref().is_some_and(RunningServer::is_repairing),
+    )
+    .await?;
     if let Some((wan, server)) = wan.as_ref().zip(server.as_ref()) {
         serf_pools::flood(&tasks, &lan, wan, &config.datacenter);
         server.follow_datacenters(&tasks, wan);
@@ -160,14 +182,19 @@ pub(crate) async fn start(
         server.spawn_tasks(&tasks, &lan, &config, &tokens);
     }
     collect_metrics(&tasks, &lan, server.as_ref().map(RunningServer::raft), &config.datacenter);
-    let acl_resolver =
-        AclResolver::new((&config.acl).into(), NodeName::new(&config.node_name), tokens.clone(), backend.clone());
+    let acl_resolver = AclResolver::new(
+        (&config.acl).into(),
+        NodeName::new(&config.node_name),
+        tokens.clone(),
+        backend.clone(),
+    );
     let settings = agent_info::local_settings(&config, &id, tokens.clone());
     let local = start_registrations(&config, &tasks, &lan, &backend, settings).await?;
     let events = Events::new(lan.clone(), local.clone());
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let raft = server.as_ref().map(RunningServer::raft);
-    let handles = agent_info::Handles { local: &local, lan: &lan, wan: wan.clone(), events, raft, control };
+    let handles =
+        agent_info::Handles { local: &local, lan: &lan, wan: wan.clone(), events, raft, control };
     let context = agent_info::context(&config, debug_config, handles);
     start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);
     let dns = start_interfaces(&config, &tasks, &acl_resolver, &backend, context, sockets)?;
@@ -202,14 +229,24 @@ fn hold_data_dir(config: &Config) -> Result<Option<DataDirLock>> {
 }
 
 /// Returns the executor of `consul exec`, if it is enabled.
-fn remote_exec(config: &Config, backend: &Backend, tokens: &Arc<Tokens>) -> Option<Arc<RemoteExec>> {
+fn remote_exec(
+    config: &Config,
+    backend: &Backend,
+    tokens: &Arc<Tokens>,
+) -> Option<Arc<RemoteExec>> {
     let node = NodeName::new(&config.node_name);
     let exec = || Arc::new(RemoteExec::new(backend.clone(), tokens.clone(), node));
     (!config.disable_remote_exec).then(exec)
 }
 
 /// Starts sending the agent's network coordinates to the servers, if this is enabled.
-fn start_coordinate_updates(config: &Config, tasks: &Tasks, lan: &Pool, backend: &Backend, tokens: &Arc<Tokens>) {
+fn start_coordinate_updates(
+    config: &Config,
+    tasks: &Tasks,
+    lan: &Pool,
+    backend: &Backend,
+    tokens: &Arc<Tokens>,
+) {
     if !config.disable_coordinates {
         let node = NodeName::new(&config.node_name);
         tasks.spawn(coordinates::run(backend.clone(), lan.clone(), node, tokens.clone()));
@@ -227,8 +264,8 @@ fn collect_metrics(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>, datacente
     }
 }
 
-/// Uses and renews the certificate that the servers issued. A server that issues certificates also starts to accept
-/// them.
+/// Uses and renews the certificate that the servers issued. A server that issues certificates also
+/// starts to accept them.
 fn follow_authority(
     config: &Arc<Config>,
     tasks: &Tasks,
@@ -240,7 +277,13 @@ fn follow_authority(
     let (tls, backend) = (tls.clone(), backend.clone());
     if let Some(issued) = issued {
         tls.give(issued.given()?).context("the certificate issued by the servers")?;
-        tasks.spawn(auto_config::renew_certificate(config.clone(), tls, backend, tokens.clone(), issued));
+        tasks.spawn(auto_config::renew_certificate(
+            config.clone(),
+            tls,
+            backend,
+            tokens.clone(),
+            issued,
+        ));
     } else if config.auto_config.is_offered() {
         tasks.spawn(server_runtime::auto_config::follow_roots(tls, backend));
     }
@@ -271,8 +314,8 @@ fn bind_http(config: &Config, tls: &Arc<AgentTls>) -> Result<Vec<http_api::Liste
     Ok(sockets)
 }
 
-/// Stops the agent when another node has the same name and most members side with that node, or when this
-/// agent is a clone of it.
+/// Stops the agent when another node has the same name and most members side with that node, or
+/// when this agent is a clone of it.
 fn watch_name(tasks: &Tasks, lan: &Pool) {
     let (mut events, name) = (lan.events(), lan.local().name.clone());
     let stop = tasks.stop.clone();
@@ -305,7 +348,12 @@ fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: 
     tasks.spawn(async move {
         let mut members = lan.members();
         loop {
-            let known = member_tags::known_servers(&members, &datacenter, &directory.servers(), Instant::now());
+            let known = member_tags::known_servers(
+                &members,
+                &datacenter,
+                &directory.servers(),
+                Instant::now(),
+            );
             directory.update_from_gossip(known);
             members = changes.next().await;
         }
@@ -338,11 +386,15 @@ impl WatchRunner {
         Ok(runner)
     }
 
-    /// Replaces the running watches by those of a configuration. They send their requests to this agent over HTTP.
+    /// Replaces the running watches by those of a configuration. They send their requests to this
+    /// agent over HTTP.
     pub(crate) fn replace(&self, config: &Config) -> Result<()> {
-        let planned = watch::run::plan(&config.watches).map_err(|error| anyhow::anyhow!("{error}"))?;
+        let planned =
+            watch::run::plan(&config.watches).map_err(|error| anyhow::anyhow!("{error}"))?;
         let tls = Arc::new(CheckTls::new(TlsSettings::default()));
-        self.0.replace(planned, || own_client(config), &tls).map_err(|error| anyhow::anyhow!("{error}"))
+        self.0
+            .replace(planned, || own_client(config), &tls)
+            .map_err(|error| anyhow::anyhow!("{error}"))
     }
 }
 
@@ -356,11 +408,14 @@ fn own_client(config: &Config) -> Result<client::Client, String> {
         Some(format!("{scheme}://{address}"))
     };
     let socket = config.addresses.http_sockets.first().filter(|_| config.ports.http.is_some());
-    let socket =
-        socket.and_then(|path| std::path::absolute(path).ok()).map(|path| format!("unix://{}", path.display()));
+    let socket = socket
+        .and_then(|path| std::path::absolute(path).ok())
+        .map(|path| format!("unix://{}", path.display()));
+    let address = reachable("http", config.http_addrs())
+        .or(socket)
+        .or_else(|| reachable("https", config.https_addrs()));
     let address =
-        reachable("http", config.http_addrs()).or(socket).or_else(|| reachable("https", config.https_addrs()));
-    let address = address.ok_or("watches need the HTTP API of the agent; set ports.http or ports.https")?;
+        address.ok_or("watches need the HTTP API of the agent; set ports.http or ports.https")?;
     let https = &config.tls.https;
     let tls = TlsSettings {
         ca_file: https.ca_file.clone(),
@@ -373,7 +428,10 @@ fn own_client(config: &Config) -> Result<client::Client, String> {
 }
 
 /// Returns the services and checks in the configuration files.
-pub(crate) fn definitions(config: &Config, tokens: &Tokens) -> Result<(Vec<ServiceSpec>, Vec<StandaloneCheckSpec>)> {
+pub(crate) fn definitions(
+    config: &Config,
+    tokens: &Tokens,
+) -> Result<(Vec<ServiceSpec>, Vec<StandaloneCheckSpec>)> {
     let services = config.services.iter().map(|json| serde_json::from_value(json.clone()));
     let checks = config.checks.iter().map(check_definition);
     let mut services: Vec<ServiceSpec> =
@@ -396,7 +454,11 @@ fn check_definition(json: &model::Json) -> serde_json::Result<StandaloneCheckSpe
     if check.check_id.is_empty() {
         check.check_id = text("ID").into();
     }
-    Ok(StandaloneCheckSpec { service_id: text("ServiceID").into(), token: Token::new(text("Token")), check })
+    Ok(StandaloneCheckSpec {
+        service_id: text("ServiceID").into(),
+        token: Token::new(text("Token")),
+        check,
+    })
 }
 
 async fn start_registrations(
@@ -412,7 +474,14 @@ async fn start_registrations(
         let backend = backend.clone();
         Box::pin(async move { backend.call(request).await })
     });
-    let local = LocalAgent::open(settings, config.data_dir.as_deref(), &services, &checks, Some(call.clone())).await?;
+    let local = LocalAgent::open(
+        settings,
+        config.data_dir.as_deref(),
+        &services,
+        &checks,
+        Some(call.clone()),
+    )
+    .await?;
     tasks.spawn(local.clone().run());
     tasks.spawn(local::sync::run(local.clone(), call, Box::new(move || pool.members().len())));
     Ok(local)
@@ -427,21 +496,29 @@ struct Sockets {
 }
 
 impl Sockets {
-    /// Binds the sockets. `accepted` are Envoy proxies that connect to the port that a server shares with its peers.
+    /// Binds the sockets. `accepted` are Envoy proxies that connect to the port that a server
+    /// shares with its peers.
     fn bind(
         config: &mut Arc<Config>,
         tls: &Arc<AgentTls>,
         accepted: mpsc::Receiver<(ProxyConnection, IpAddr)>,
     ) -> Result<Self> {
         let (http, dns) = (bind_http(config, tls)?, dns_server::bind(&config.dns_addrs())?);
-        let http_connections = ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
+        let http_connections =
+            ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
         let tls_sockets = xds_server::bind(config.xds_tls_addrs())?;
-        let xds = xds_server::Listeners { sockets: bind_xds(config)?, tls_sockets, tls: Arc::clone(tls), accepted };
+        let xds = xds_server::Listeners {
+            sockets: bind_xds(config)?,
+            tls_sockets,
+            tls: Arc::clone(tls),
+            accepted,
+        };
         Ok(Self { http, http_connections, dns, xds })
     }
 }
 
-/// Binds the port for Envoy proxies. In dev mode the agent starts without it if another agent has the port.
+/// Binds the port for Envoy proxies. In dev mode the agent starts without it if another agent has
+/// the port.
 fn bind_xds(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
     match xds_server::bind(&config.xds.addrs) {
         Ok(sockets) => Ok(sockets),
@@ -479,8 +556,10 @@ fn start_interfaces(
     agent: Arc<AgentContext>,
     sockets: Sockets,
 ) -> Result<Arc<dns_server::Current>> {
-    let audit = config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
-    let policy = http_api::Policy::new(&config.http, config.acl.default_allow).map_err(anyhow::Error::msg)?;
+    let audit =
+        config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
+    let policy = http_api::Policy::new(&config.http, config.acl.default_allow)
+        .map_err(anyhow::Error::msg)?;
     let state = Arc::new(HttpState {
         backend: backend.clone(),
         agent,
@@ -523,8 +602,17 @@ fn start_interfaces(
         policy,
     });
     metrics::collect_caches(state.clone());
-    tasks.spawn_critical(xds_server::serve(shared_with_proxies(config, &state), sockets.xds, tasks.stop.clone()));
-    tasks.spawn_critical(http_api::serve(state, sockets.http, sockets.http_connections, tasks.stop.clone()));
+    tasks.spawn_critical(xds_server::serve(
+        shared_with_proxies(config, &state),
+        sockets.xds,
+        tasks.stop.clone(),
+    ));
+    tasks.spawn_critical(http_api::serve(
+        state,
+        sockets.http,
+        sockets.http_connections,
+        tasks.stop.clone(),
+    ));
     let dns_handler = dns_server::server_of(config, backend.clone(), acl_resolver.shared_tokens());
     let dns_handler = Arc::new(dns_server::Current::from_pointee(dns_handler));
     tasks.spawn_critical(dns_server::serve(dns_handler.clone(), sockets.dns, tasks.stop.clone()));
@@ -542,19 +630,31 @@ fn ui_settings(config: &Config) -> http_api::UiSettings {
     }
 }
 
-/// Joins the pools in the background and retries until another member responds. Returns a notification for the LAN
-/// pool.
-fn join_others(config: &Config, tasks: &Tasks, lan: &Pool, wan: Option<&Pool>, local: &Arc<LocalAgent>) -> Arc<Notify> {
+/// Joins the pools in the background and retries until another member responds. Returns a
+/// notification for the LAN pool.
+fn join_others(
+    config: &Config,
+    tasks: &Tasks,
+    lan: &Pool,
+    wan: Option<&Pool>,
+    local: &Arc<LocalAgent>,
+) -> Arc<Notify> {
     let joined = Arc::new(Notify::new());
     let (interval, tries_max) = (config.retry_interval, config.retry_max);
-    let retry = RetryJoin { entries: config.retry_join.clone(), interval, tries_max, any_member: true };
+    let retry =
+        RetryJoin { entries: config.retry_join.clone(), interval, tries_max, any_member: true };
     if retry.entries.is_empty() {
         joined.notify_one();
     }
     join_pool(tasks, lan, Resolver::new(config.ports.serf_lan), retry, joined.clone(), local);
     if let Some((wan, port)) = wan.zip(config.ports.serf_wan) {
         let (interval, tries_max) = (config.retry_interval_wan, config.retry_max_wan);
-        let retry = RetryJoin { entries: config.retry_join_wan.clone(), interval, tries_max, any_member: false };
+        let retry = RetryJoin {
+            entries: config.retry_join_wan.clone(),
+            interval,
+            tries_max,
+            any_member: false,
+        };
         join_pool(tasks, wan, Resolver::new(port), retry, Arc::default(), local);
     }
     joined
@@ -571,7 +671,9 @@ fn join_pool(
     if !retry.entries.is_empty() {
         let (pool, local, stop) = (pool.clone(), local.clone(), tasks.stop.clone());
         tasks.spawn_critical(async move {
-            let joined = stop.run_until_cancelled(join::retry_join(&pool, &resolver, &retry, &reached)).await;
+            let joined = stop
+                .run_until_cancelled(join::retry_join(&pool, &resolver, &retry, &reached))
+                .await;
             local.sync_now();
             joined.unwrap_or(Ok(()))
         });

@@ -1,4 +1,5 @@
-//! Gauges for the state of a server: numbers of objects, expiry of the mesh's authority, and age of the Raft log.
+//! Gauges for the state of a server: numbers of objects, expiry of the mesh's authority, and age of
+//! the Raft log.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,11 +18,14 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
     let latest = Arc::new(Mutex::new(Vec::new()));
     let shown = latest.clone();
-    telemetry::collect(move |gauges| gauges.extend_from_slice(&shown.lock().unwrap_or_else(PoisonError::into_inner)));
+    telemetry::collect(move |gauges| {
+        gauges.extend_from_slice(&shown.lock().unwrap_or_else(PoisonError::into_inner))
+    });
     let mut ages = LogAges::default();
     loop {
         let (reader, datacenter) = (raft.reader().clone(), datacenter.clone());
-        let counted = tokio::task::spawn_blocking(move || of_view(&reader.load(), &datacenter)).await;
+        let counted =
+            tokio::task::spawn_blocking(move || of_view(&reader.load(), &datacenter)).await;
         let Ok(mut gauges) = counted else { return };
         let age = ages.oldest(raft.first_log_index(), raft.reader().load().index(), Instant::now());
         if raft.leadership().is_local() {
@@ -50,19 +54,32 @@ fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
         gauges.push(gauge("state.connect_instances", Some(kind), *count as f64));
     }
     for &kind in EntryKind::ALL {
-        gauges.push(gauge("state.config_entries", Some(kind.as_str()), view.config_entries_of(kind).count() as f64));
+        gauges.push(gauge(
+            "state.config_entries",
+            Some(kind.as_str()),
+            view.config_entries_of(kind).count() as f64,
+        ));
     }
-    if let Some((ca, root)) = view.mesh_ca().and_then(|ca| Some((ca, &ca.active_root()?.root_cert))) {
-        let signing = [&ca.vault_cert, &ca.intermediate_cert].into_iter().find(|it| !it.is_empty()).unwrap_or(root);
-        for (name, pem) in [("mesh.active-root-ca.expiry", root), ("mesh.active-signing-ca.expiry", signing)] {
-            gauges.extend(connect_ca::seconds_left(pem, SystemTime::now()).map(|left| gauge(name, None, left as f64)));
+    if let Some((ca, root)) = view.mesh_ca().and_then(|ca| Some((ca, &ca.active_root()?.root_cert)))
+    {
+        let signing = [&ca.vault_cert, &ca.intermediate_cert]
+            .into_iter()
+            .find(|it| !it.is_empty())
+            .unwrap_or(root);
+        for (name, pem) in
+            [("mesh.active-root-ca.expiry", root), ("mesh.active-signing-ca.expiry", signing)]
+        {
+            gauges.extend(
+                connect_ca::seconds_left(pem, SystemTime::now())
+                    .map(|left| gauge(name, None, left as f64)),
+            );
         }
     }
     gauges
 }
 
-/// Times at which this process first saw indexes of the log. Entries have no time of their own, so those from before the
-/// start count from the start.
+/// Times at which this process first saw indexes of the log. Entries have no time of their own, so
+/// those from before the start count from the start.
 #[derive(Default)]
 struct LogAges(VecDeque<(u64, Instant)>);
 
@@ -84,7 +101,12 @@ mod tests {
     #[test]
     fn the_age_is_that_of_the_first_entry_in_the_log() {
         let (mut ages, start) = (LogAges::default(), Instant::now());
-        let mut at = |seconds, first, last| ages.oldest(first, last, start + Duration::from_secs(seconds)).as_secs();
-        assert_eq!([at(0, 0, 5), at(10, 0, 20), at(20, 0, 20), at(30, 6, 40), at(40, 41, 40)], [0, 10, 20, 20, 0]);
+        let mut at = |seconds, first, last| {
+            ages.oldest(first, last, start + Duration::from_secs(seconds)).as_secs()
+        };
+        assert_eq!(
+            [at(0, 0, 5), at(10, 0, 20), at(20, 0, 20), at(30, 6, 40), at(40, 41, 40)],
+            [0, 10, 20, 20, 0]
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Notifications to the service manager, compatible with `sd_notify`. Units with `Type=notify` or `Type=notify-reload`
-//! wait for them. Does nothing if `NOTIFY_SOCKET` is not set.
+//! Notifications to the service manager, compatible with `sd_notify`. Units with `Type=notify` or
+//! `Type=notify-reload` wait for them. Does nothing if `NOTIFY_SOCKET` is not set.
 
 use std::ffi::OsString;
 use std::os::linux::net::SocketAddrExt as _;
@@ -88,5 +88,6 @@ fn open(name: &OsString) -> std::io::Result<(UnixDatagram, SocketAddr)> {
 /// Returns the monotonic time in microseconds, as the service manager expects it.
 fn monotonic_microseconds() -> i64 {
     // This clock exists on every Linux system. The service manager ignores the value 0.
-    clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(0, |time| time.tv_sec() * 1_000_000 + time.tv_nsec() / 1_000)
+    clock_gettime(ClockId::CLOCK_MONOTONIC)
+        .map_or(0, |time| time.tv_sec() * 1_000_000 + time.tv_nsec() / 1_000)
 }

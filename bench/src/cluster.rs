@@ -29,8 +29,13 @@ impl Cluster {
     /// Fails when a program cannot be started, or when there is no leader within three minutes.
     pub async fn start(path: &Path, count: usize, cores: &str) -> Result<Self> {
         let data = tempfile::tempdir_in(std::env::current_dir()?)?;
-        let mut cluster =
-            Self { path: path.to_owned(), cores: cores.to_owned(), data, servers: Vec::new(), leader_ms: f64::NAN };
+        let mut cluster = Self {
+            path: path.to_owned(),
+            cores: cores.to_owned(),
+            data,
+            servers: Vec::new(),
+            leader_ms: f64::NAN,
+        };
         let addresses: Vec<_> = (0..count).map(|_| random_address()).collect();
         let started = Instant::now();
         for address in &addresses {
@@ -99,8 +104,13 @@ impl Cluster {
             let mut connection = Connection::open(self.servers[0].http()).await?;
             let response = connection.request("GET", "/v1/status/leader", b"").await?;
             let text = String::from_utf8_lossy(&response.body).into_owned();
-            let address = text.trim().trim_matches('"').rsplit_once(':').map(|(address, _)| address.to_owned());
-            let found = self.servers.iter().position(|server| Some(server.ip.to_string()) == address);
+            let address = text
+                .trim()
+                .trim_matches('"')
+                .rsplit_once(':')
+                .map(|(address, _)| address.to_owned());
+            let found =
+                self.servers.iter().position(|server| Some(server.ip.to_string()) == address);
             if let Some(found) = found {
                 return Ok(found);
             }

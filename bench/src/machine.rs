@@ -1,5 +1,5 @@
-//! Performance limits of the machine, measured at the same time as the programs: the disk, and UDP and TCP on the
-//! loopback interface.
+//! Performance limits of the machine, measured at the same time as the programs: the disk, and UDP
+//! and TCP on the loopback interface.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -27,7 +27,11 @@ pub struct Floors {
 /// Fails when the disk or the loopback interface cannot be used.
 pub fn measure(seconds: u64) -> Result<Floors> {
     let time = Duration::from_secs(seconds.min(SECONDS_MAX));
-    Ok(Floors { syncs: syncs(time)?, udp_echoes: udp_echoes(time)?, tcp_round_trip_us: tcp_round_trip(time)? })
+    Ok(Floors {
+        syncs: syncs(time)?,
+        udp_echoes: udp_echoes(time)?,
+        tcp_round_trip_us: tcp_round_trip(time)?,
+    })
 }
 
 fn syncs(time: Duration) -> Result<f64> {

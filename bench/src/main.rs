@@ -1,7 +1,8 @@
-//! Benchmarks that run the same workloads with Concord and alternative programs, in alternating rounds.
+//! Benchmarks that run the same workloads with Concord and alternative programs, in alternating
+//! rounds.
 //!
-//! On a shared machine, only the ratios within one run are meaningful. `cargo xtask bench` builds and fetches the
-//! programs.
+//! On a shared machine, only the ratios within one run are meaningful. `cargo xtask bench` builds
+//! and fetches the programs.
 
 mod cluster;
 mod machine;
@@ -40,7 +41,10 @@ async fn main() -> Result<()> {
     let mut report = Report::new(setting(&options));
     for (side, path) in options.programs.consuls() {
         let size = std::fs::metadata(path).with_context(|| path.display().to_string())?.len();
-        report.add(side, vec![Metric::new("size of the program", Unit::Mb, size as f64 / f64::from(1 << 20))]);
+        report.add(
+            side,
+            vec![Metric::new("size of the program", Unit::Mb, size as f64 / f64::from(1 << 20))],
+        );
     }
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}", options.rounds);
@@ -74,7 +78,13 @@ fn setting(options: &Options) -> String {
 }
 
 /// Starts a program and runs the workloads of a group with it.
-async fn measure(side: Side, path: &Path, group: &Group, options: &Options, report: &mut Report) -> Result<()> {
+async fn measure(
+    side: Side,
+    path: &Path,
+    group: &Group,
+    options: &Options,
+    report: &mut Report,
+) -> Result<()> {
     let is_wanted = |name: &str| match options.only.as_str() {
         "" => !group.on_request,
         only => name.contains(only),
@@ -85,7 +95,8 @@ async fn measure(side: Side, path: &Path, group: &Group, options: &Options, repo
     }
     eprintln!("  {}: {}", side.name(), group.name);
     let mut cluster = Cluster::start(path, group.servers, &options.cores).await?;
-    let of = if group.servers == 1 { String::new() } else { format!(" of {} servers", group.servers) };
+    let of =
+        if group.servers == 1 { String::new() } else { format!(" of {} servers", group.servers) };
     tokio::time::sleep(IDLE).await;
     report.add(
         side,
@@ -99,7 +110,9 @@ async fn measure(side: Side, path: &Path, group: &Group, options: &Options, repo
         match (work.run)(&mut cluster, WorkloadSettings { time: options.time }).await {
             Ok(metrics) => report.add(side, metrics),
             // A failed workload does not stop the others.
-            Err(error) => report.add_note(format!("{} failed \"{}\": {error:#}", side.name(), work.name)),
+            Err(error) => {
+                report.add_note(format!("{} failed \"{}\": {error:#}", side.name(), work.name))
+            }
         }
         eprintln!("    {} ({:.1} s)", work.name, started.elapsed().as_secs_f64());
     }
@@ -109,14 +122,22 @@ async fn measure(side: Side, path: &Path, group: &Group, options: &Options, repo
 async fn compare_others(options: &Options, report: &mut Report) -> Result<()> {
     let settings = WorkloadSettings { time: options.time };
     let is_wanted = |name: &str| options.only.is_empty() || options.only.contains(name);
-    if let Some(path) = options.programs.etcd.as_ref().filter(|_| is_wanted("put") || is_wanted("get")) {
-        report.add(Side::Etcd, other_programs::etcd(path, &options.cores, settings).await.context("etcd")?);
+    if let Some(path) =
+        options.programs.etcd.as_ref().filter(|_| is_wanted("put") || is_wanted("get"))
+    {
+        report.add(
+            Side::Etcd,
+            other_programs::etcd(path, &options.cores, settings).await.context("etcd")?,
+        );
         report.add_note(
             "etcd is asked by gRPC, its own protocol, with its default durability; Concord by HTTP.".to_owned(),
         );
     }
     if let Some(path) = options.programs.unbound.as_ref().filter(|_| is_wanted("dns")) {
-        report.add(Side::Unbound, other_programs::unbound(path, &options.cores, settings).await.context("Unbound")?);
+        report.add(
+            Side::Unbound,
+            other_programs::unbound(path, &options.cores, settings).await.context("Unbound")?,
+        );
         report.add_note(
             "Unbound answers from fixed local data; Concord from a catalog that may change with any write.".to_owned(),
         );

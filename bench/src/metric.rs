@@ -36,7 +36,9 @@ impl Unit {
     pub fn ratio(self, ours: f64, theirs: f64) -> f64 {
         match self {
             Self::PerSecond => ours / theirs,
-            Self::Ms | Self::Seconds | Self::Mb | Self::CpuSeconds | Self::CpuMicros => theirs / ours,
+            Self::Ms | Self::Seconds | Self::Mb | Self::CpuSeconds | Self::CpuMicros => {
+                theirs / ours
+            }
         }
     }
 }
@@ -71,8 +73,8 @@ pub fn of(name: &str, outcome: &Outcome) -> Metrics {
     ]
 }
 
-/// Returns the same metrics and the server's CPU time per request. If clients and servers share the cores, this is more
-/// meaningful than the rate.
+/// Returns the same metrics and the server's CPU time per request. If clients and servers share the
+/// cores, this is more meaningful than the rate.
 pub fn with_cost(name: &str, outcome: &Outcome, cpu_seconds: f64) -> Metrics {
     let each = cpu_seconds * 1e6 / outcome.count().max(1) as f64;
     let mut metrics = of(name, outcome);

@@ -46,7 +46,8 @@ impl Options {
     /// # Errors
     /// Returns the help text when an argument is missing or unknown.
     pub fn read(arguments: impl Iterator<Item = String>) -> Result<Self> {
-        let (mut concord, mut consul, mut etcd, mut unbound, mut out) = (None, None, None, None, None);
+        let (mut concord, mut consul, mut etcd, mut unbound, mut out) =
+            (None, None, None, None, None);
         let (mut rounds, mut seconds, mut only, mut cores) = (5, 2.0, String::new(), String::new());
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((&argument, ""));
@@ -57,8 +58,12 @@ impl Options {
                 "--etcd" => etcd = path(),
                 "--unbound" => unbound = path(),
                 "--out" => out = path(),
-                "--rounds" => rounds = value.parse().with_context(|| format!("{argument}: not a number"))?,
-                "--seconds" => seconds = value.parse().with_context(|| format!("{argument}: not a number"))?,
+                "--rounds" => {
+                    rounds = value.parse().with_context(|| format!("{argument}: not a number"))?
+                }
+                "--seconds" => {
+                    seconds = value.parse().with_context(|| format!("{argument}: not a number"))?
+                }
                 "--only" => only = value.to_owned(),
                 "--cores" => cores = value.to_owned(),
                 _ => bail!("{argument}: unknown\n\n{USAGE}"),
@@ -66,7 +71,12 @@ impl Options {
         }
         ensure!(rounds > 0 && seconds > 0.0, "--rounds and --seconds must be above 0");
         Ok(Self {
-            programs: Programs { concord: concord.context(USAGE)?, consul: consul.context(USAGE)?, etcd, unbound },
+            programs: Programs {
+                concord: concord.context(USAGE)?,
+                consul: consul.context(USAGE)?,
+                etcd,
+                unbound,
+            },
             rounds,
             time: Duration::from_secs_f64(seconds),
             only,

@@ -18,8 +18,11 @@ const GREATEST: f64 = 256.0;
 
 /// Returns an SVG of all metrics measured for both programs.
 pub fn svg(report: &Report) -> String {
-    let rows: Vec<(&str, f64)> =
-        report.rows().iter().filter_map(|row| Some((row.name.as_str(), row.ratio(Side::Consul)?))).collect();
+    let rows: Vec<(&str, f64)> = report
+        .rows()
+        .iter()
+        .filter_map(|row| Some((row.name.as_str(), row.ratio(Side::Consul)?)))
+        .collect();
     let height = TOP + ROW * rows.len() as f64 + 24.0;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
@@ -64,7 +67,11 @@ pub fn svg(report: &Report) -> String {
             );
         }
     }
-    let _ = writeln!(svg, "<text x=\"16\" y=\"{}\" fill=\"#555\">Orange marks: the aims.</text>\n</svg>", height - 6.0);
+    let _ = writeln!(
+        svg,
+        "<text x=\"16\" y=\"{}\" fill=\"#555\">Orange marks: the aims.</text>\n</svg>",
+        height - 6.0
+    );
     svg
 }
 

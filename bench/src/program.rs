@@ -1,4 +1,5 @@
-//! A measured process with its own loopback address and assigned cores. It is stopped by its process ID.
+//! A measured process with its own loopback address and assigned cores. It is stopped by its
+//! process ID.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -110,7 +111,10 @@ impl Program {
     /// Fails when the signal cannot be sent.
     pub fn terminate(&self) -> Result<()> {
         let id = self.child.id().to_string();
-        ensure!(Command::new("kill").args(["-TERM", &id]).status()?.success(), "cannot end process {id}");
+        ensure!(
+            Command::new("kill").args(["-TERM", &id]).status()?.success(),
+            "cannot end process {id}"
+        );
         Ok(())
     }
 
@@ -129,7 +133,8 @@ impl Program {
         bail!("it did not stop within {STOP_MAX:?}")
     }
 
-    /// Restarts the process with its data. Returns the time in milliseconds until a request returns status 200.
+    /// Restarts the process with its data. Returns the time in milliseconds until a request returns
+    /// status 200.
     ///
     /// # Errors
     /// Fails when the process does not respond.
@@ -169,10 +174,13 @@ impl Program {
     /// Fails when the process has ended.
     pub fn cpu_seconds(&self) -> Result<f64> {
         let text = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        // After the name in parentheses, user time is the 12th field and system time the 13th, in hundredths of a
-        // second.
-        let words: Vec<&str> = text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks = |at: usize| -> Result<f64> { Ok(words.get(at).context("a short line")?.parse::<f64>()?) };
+        // After the name in parentheses, user time is the 12th field and system time the 13th, in
+        // hundredths of a second.
+        let words: Vec<&str> =
+            text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+        let ticks = |at: usize| -> Result<f64> {
+            Ok(words.get(at).context("a short line")?.parse::<f64>()?)
+        };
         Ok((ticks(11)? + ticks(12)?) / 100.0)
     }
 }

@@ -98,7 +98,8 @@ impl Report {
         for row in &self.rows {
             let cell = |side| row.summary(side).map(Summary::text).unwrap_or_default();
             let others = [Side::Etcd, Side::Unbound].into_iter().filter_map(|side| {
-                let ratio = row.ratio(side).map_or(String::new(), |ratio| format!(" ({}x)", digits(ratio)));
+                let ratio =
+                    row.ratio(side).map_or(String::new(), |ratio| format!(" ({}x)", digits(ratio)));
                 Some(format!("{} {}{ratio}", side.name(), row.summary(side)?.text()))
             });
             let _ = writeln!(
@@ -128,8 +129,11 @@ impl Report {
             json!({"syncs_per_second": one.syncs, "udp_echoes_per_second": one.udp_echoes, "tcp_round_trip_us": one.tcp_round_trip_us})
         });
         let rows = self.rows.iter().map(|row| {
-            let values: serde_json::Map<_, _> =
-                row.values.iter().map(|(side, values)| (side.name().to_owned(), json!(values))).collect();
+            let values: serde_json::Map<_, _> = row
+                .values
+                .iter()
+                .map(|(side, values)| (side.name().to_owned(), json!(values)))
+                .collect();
             json!({"name": row.name, "unit": row.unit.text(), "values": values})
         });
         json!({
@@ -147,8 +151,13 @@ impl Row {
         let sides = [Side::Consul, Side::Etcd, Side::Unbound].into_iter();
         let verdicts = sides.filter_map(|side| {
             let (target, ratio) = (target(&self.name, side)?, self.ratio(side)?);
-            let other = if side == Side::Consul { String::new() } else { format!("{}: ", side.name()) };
-            Some(format!("{other}{}x {}", digits(target), if ratio >= target { "reached" } else { "missed" }))
+            let other =
+                if side == Side::Consul { String::new() } else { format!("{}: ", side.name()) };
+            Some(format!(
+                "{other}{}x {}",
+                digits(target),
+                if ratio >= target { "reached" } else { "missed" }
+            ))
         });
         verdicts.collect::<Vec<_>>().join(", ")
     }
@@ -162,8 +171,13 @@ mod tests {
     fn ratios_are_factors_for_every_unit() {
         let mut report = Report::new("A test.".to_owned());
         for (side, rate, ms) in [(Side::Concord, 4000.0, 2.0), (Side::Consul, 1000.0, 10.0)] {
-            report
-                .add(side, vec![Metric::new("put, 64 clients", Unit::PerSecond, rate), Metric::new("p", Unit::Ms, ms)]);
+            report.add(
+                side,
+                vec![
+                    Metric::new("put, 64 clients", Unit::PerSecond, rate),
+                    Metric::new("p", Unit::Ms, ms),
+                ],
+            );
         }
         let ratios: Vec<_> = report.rows().iter().map(|row| row.ratio(Side::Consul)).collect();
         assert_eq!(ratios, [Some(4.0), Some(5.0)]);

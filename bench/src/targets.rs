@@ -24,7 +24,11 @@ const TARGETS: &[(&str, Side, f64)] = &[
     ("DNS A of 50 instances", Side::Unbound, 1.0),
     ("wake 1000 watchers of 50 instances, p99", Side::Consul, 15.0),
     ("wake 100 watchers of 2000 instances, p99", Side::Consul, 30.0),
-    ("100 clients with 100 watches each, one change a second for 30 s: processor", Side::Consul, 30.0),
+    (
+        "100 clients with 100 watches each, one change a second for 30 s: processor",
+        Side::Consul,
+        30.0,
+    ),
     ("100 clients with 100 watches each, one change a second for 30 s: memory", Side::Consul, 10.0),
     ("memory idle", Side::Consul, 4.0),
     ("memory after load", Side::Consul, 6.0),
@@ -37,5 +41,8 @@ const TARGETS: &[(&str, Side, f64)] = &[
 
 /// Returns the target for a metric compared with another program, if there is one.
 pub fn target(metric: &str, side: Side) -> Option<f64> {
-    TARGETS.iter().find(|(name, other, _)| *name == metric && *other == side).map(|(_, _, ratio)| *ratio)
+    TARGETS
+        .iter()
+        .find(|(name, other, _)| *name == metric && *other == side)
+        .map(|(_, _, ratio)| *ratio)
 }

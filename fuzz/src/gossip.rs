@@ -29,8 +29,11 @@ fn core(encrypted: bool) -> GossipCore {
         seed: 5,
         admission: Admission::Any,
     };
-    let encryption =
-        encrypted.then(|| Encryption { keyring: keyring(1), verify_incoming: true, verify_outgoing: true });
+    let encryption = encrypted.then(|| Encryption {
+        keyring: keyring(1),
+        verify_incoming: true,
+        verify_outgoing: true,
+    });
     GossipCore::new(&config, encryption, Time::ZERO).expect("a good configuration")
 }
 
@@ -62,7 +65,8 @@ pub(super) fn packet(bytes: &[u8]) {
     }
 }
 
-/// Processes datagrams that are encrypted with the correct key, because their content may still be malicious.
+/// Processes datagrams that are encrypted with the correct key, because their content may still be
+/// malicious.
 pub(super) fn sealed(bytes: &[u8]) {
     let (mut core, mut now, mut writer) = (core(true), Time::ZERO, keyring(2));
     assert!(core.on_datagram(now, PEER, bytes).is_err(), "nobody guesses a seal");
@@ -94,7 +98,10 @@ pub(super) fn stream(bytes: &[u8]) {
     }
     let mut core = core(false);
     if let Some(response) = core.on_frame(Time::ZERO, frame) {
-        assert!(matches!(FrameReader::new().push(&response), Ok(Some(_))), "answers are whole frames");
+        assert!(
+            matches!(FrameReader::new().push(&response), Ok(Some(_))),
+            "answers are whole frames"
+        );
     }
     check(&mut core, false);
 }

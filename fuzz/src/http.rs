@@ -1,5 +1,5 @@
-//! Decoders for HTTP and DNS requests to an agent that knows no servers. They cover everything before a request would
-//! be forwarded.
+//! Decoders for HTTP and DNS requests to an agent that knows no servers. They cover everything
+//! before a request would be forwarded.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, LazyLock};
@@ -28,7 +28,8 @@ struct World {
 }
 
 static WORLD: LazyLock<World> = LazyLock::new(|| {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let agent = runtime.block_on(StandaloneAgent::start());
     let freshness = Freshness {
         allows_stale: true,
@@ -38,13 +39,27 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
         token_ttl: None,
     };
     let recursors = Recursors::new(Vec::new(), Duration::from_secs(1));
-    let dns = DnsServer::new(agent.state.backend.clone(), DnsSettings::default(), freshness, recursors, Arc::default());
+    let dns = DnsServer::new(
+        agent.state.backend.clone(),
+        DnsSettings::default(),
+        freshness,
+        recursors,
+        Arc::default(),
+    );
     World { runtime, agent, dns }
 });
 
 /// Requests that are skipped, because they start connections, checks or endless responses.
-const LEFT_OUT: &[&str] =
-    &["join", "service/register", "check/register", "monitor", "leave", "reload", "connect/ca/leaf", "log-level"];
+const LEFT_OUT: &[&str] = &[
+    "join",
+    "service/register",
+    "check/register",
+    "monitor",
+    "leave",
+    "reload",
+    "connect/ca/leaf",
+    "log-level",
+];
 /// Timeout for a response, because some requests block by design.
 const TIMEOUT: Duration = Duration::from_millis(20);
 
@@ -71,12 +86,23 @@ pub(super) fn request(bytes: &[u8]) {
     let world = &*WORLD;
     let answered = async {
         let response = Box::pin(handle(State(world.agent.state.clone()), request)).await;
-        let is_json = response.headers().get("content-type").is_some_and(|kind| kind == "application/json");
-        (is_json, axum::body::to_bytes(response.into_body(), RESPONSE_MAX).await.expect("a lone agent says little"))
+        let is_json =
+            response.headers().get("content-type").is_some_and(|kind| kind == "application/json");
+        (
+            is_json,
+            axum::body::to_bytes(response.into_body(), RESPONSE_MAX)
+                .await
+                .expect("a lone agent says little"),
+        )
     };
-    let answered = world.runtime.block_on(async { tokio::time::timeout(TIMEOUT, Box::pin(answered)).await });
+    let answered =
+        world.runtime.block_on(async { tokio::time::timeout(TIMEOUT, Box::pin(answered)).await });
     if let Ok((true, body)) = answered {
-        assert!(serde_json::from_slice::<model::Json>(&body).is_ok(), "{}", String::from_utf8_lossy(&body));
+        assert!(
+            serde_json::from_slice::<model::Json>(&body).is_ok(),
+            "{}",
+            String::from_utf8_lossy(&body)
+        );
     }
 }
 
@@ -101,7 +127,9 @@ pub(super) fn dns(bytes: &[u8]) {
     let transport = if kind & 1 == 0 { Transport::Udp } else { Transport::Tcp };
     let world = &*WORLD;
     let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    let Some(response) = world.runtime.block_on(world.dns.handle(packet, client, transport)) else { return };
+    let Some(response) = world.runtime.block_on(world.dns.handle(packet, client, transport)) else {
+        return;
+    };
     assert_eq!(response[..2], packet[..2], "the answer is to the question");
     assert!(Message::from_vec(&response).is_ok(), "{response:02x?}");
 }

@@ -1,7 +1,9 @@
-//! Decoders for all external input (network, files, command line), each as a function that accepts arbitrary bytes.
-//! Decoders must not panic or take long, and their results for valid input must be consistent.
+//! Decoders for all external input (network, files, command line), each as a function that accepts
+//! arbitrary bytes. Decoders must not panic or take long, and their results for valid input must be
+//! consistent.
 //!
-//! This crate does not run an agent; it is only used by fuzzers and tests. Add new decoders to the table below.
+//! This crate does not run an agent; it is only used by fuzzers and tests. Add new decoders to the
+//! table below.
 
 mod gossip;
 mod http;
@@ -43,7 +45,8 @@ pub static DECODERS: &[Decoder] = &[
     Decoder { name: "config_entry", feed: text::config_entry },
 ];
 
-/// Splits input into parts. Each is preceded by its length in two bytes (little-endian); the last one may be shorter.
+/// Splits input into parts. Each is preceded by its length in two bytes (little-endian); the last
+/// one may be shorter.
 fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;

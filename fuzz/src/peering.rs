@@ -5,11 +5,13 @@ use rpc::message::{decode, encode};
 use server::peering::{self, PeerCall, PeerMessage};
 use state::Store;
 
-/// Processes a message of a cluster that dials this one. The exported services must survive a snapshot and its restore.
+/// Processes a message of a cluster that dials this one. The exported services must survive a
+/// snapshot and its restore.
 pub(super) fn message(bytes: &[u8]) {
     let Ok(call) = decode::<PeerCall>(bytes) else { return };
     assert!(decode::<PeerCall>(&encode(&call)).is_ok(), "a message can be passed on to the leader");
-    let peering = Peering { name: "west".to_owned(), state: PeeringState::Active, ..Peering::default() };
+    let peering =
+        Peering { name: "west".to_owned(), state: PeeringState::Active, ..Peering::default() };
     let _ = peering::admit(&peering, &call);
     let PeerMessage::Push(exports) = call.message else { return };
     let mut store = Store::new();

@@ -40,12 +40,17 @@ pub(super) fn rpc(bytes: &[u8]) {
             Some(Method::Offer) => drop(message::decode::<Offer>(&payload)),
             Some(Method::Append) => {
                 if let Ok(request) = get_append(payload) {
-                    let again = get_append(put_append(&request)).expect("what was read can be written and read again");
+                    let again = get_append(put_append(&request))
+                        .expect("what was read can be written and read again");
                     assert_eq!(again.entries, request.entries);
                 }
             }
-            Some(Method::Vote | Method::PreVote) => drop(message::decode::<VoteRequest<TypeConfig>>(&payload)),
-            Some(Method::TransferLeader) => drop(message::decode::<TransferLeaderRequest<TypeConfig>>(&payload)),
+            Some(Method::Vote | Method::PreVote) => {
+                drop(message::decode::<VoteRequest<TypeConfig>>(&payload))
+            }
+            Some(Method::TransferLeader) => {
+                drop(message::decode::<TransferLeaderRequest<TypeConfig>>(&payload))
+            }
             Some(Method::SnapshotPiece) => drop(message::decode::<SnapshotPiece>(&payload)),
             Some(Method::Pull) => drop(message::decode::<Pull>(&payload)),
             Some(Method::Push) => drop(message::decode::<Push>(&payload)),
@@ -55,14 +60,15 @@ pub(super) fn rpc(bytes: &[u8]) {
     }
 }
 
-/// Reads a log of two files. The first byte is the number of records in the first one. The checksums are valid, so that
-/// the code after their verification is covered.
+/// Reads a log of two files. The first byte is the number of records in the first one. The
+/// checksums are valid, so that the code after their verification is covered.
 pub(super) fn log(bytes: &[u8]) {
     const NONCE: u64 = 3;
     let Some((&first, bytes)) = bytes.split_first() else { return };
     let path = std::env::temp_dir().join(format!("concord-decoders-{}", std::process::id()));
     let dir = LogDir::open(&path).expect("a folder for temporary files");
-    let mut files = [1, 2].map(|sequence| Header { sequence, nonce: NONCE, has_receipt: false }.encode().to_vec());
+    let mut files = [1, 2]
+        .map(|sequence| Header { sequence, nonce: NONCE, has_receipt: false }.encode().to_vec());
     for (number, part) in parts(bytes).enumerate() {
         let file = usize::from(number >= usize::from(first));
         put_raw(&mut files[file], NONCE, part);
@@ -72,7 +78,11 @@ pub(super) fn log(bytes: &[u8]) {
     }
     if let Ok(found) = recover(&dir, 1000) {
         let next = found.marks.next;
-        assert_eq!(next, found.marks.first() + found.positions.len() as u64, "every entry has its place");
+        assert_eq!(
+            next,
+            found.marks.first() + found.positions.len() as u64,
+            "every entry has its place"
+        );
     }
     // Input that is not a valid record.
     let _ = raft::wal::record::get(&Bytes::copy_from_slice(bytes), NONCE);

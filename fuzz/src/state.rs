@@ -33,8 +33,8 @@ pub(super) fn snapshot(bytes: &[u8]) {
     }
 }
 
-/// Reads an archive. The first byte decides whether the rest is already compressed, because a fuzzer cannot guess gzip
-/// checksums.
+/// Reads an archive. The first byte decides whether the rest is already compressed, because a
+/// fuzzer cannot guess gzip checksums.
 pub(super) fn archive(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else { return };
     let packed;

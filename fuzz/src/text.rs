@@ -1,5 +1,5 @@
-//! Decoders for text written by users: configuration, command lines, filter expressions, ACL rules, tokens and config
-//! entries.
+//! Decoders for text written by users: configuration, command lines, filter expressions, ACL rules,
+//! tokens and config entries.
 
 use std::sync::LazyLock;
 
@@ -21,7 +21,8 @@ fn host() -> Host {
 pub(super) fn config(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else { return };
     let format = if kind == b'{' { Format::Json } else { Format::Hcl };
-    let source = Source { name: "x".to_owned(), format, text: String::from_utf8_lossy(bytes).into_owned() };
+    let source =
+        Source { name: "x".to_owned(), format, text: String::from_utf8_lossy(bytes).into_owned() };
     let inputs = Inputs { dev: kind == b'd', files: vec![source], ..Inputs::default() };
     match config::load(&inputs, &host()) {
         Ok(loaded) => assert!(loaded.debug_config().is_object()),
@@ -37,7 +38,8 @@ pub(super) fn flags(bytes: &[u8]) {
     let words: Vec<String> = text.split('\n').map(str::to_owned).collect();
     if let Ok(parsed) = parse(&command.all_flags(), &words) {
         assert!(parsed.args.len() + parsed.flags.len() <= words.len(), "nothing is made up");
-        let flags = parsed.flags.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        let flags =
+            parsed.flags.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         // The flags of the agent are settings; those of other commands are ignored.
         let _ = config::load(&Inputs { flags, ..Inputs::default() }, &host());
     }
@@ -52,11 +54,16 @@ pub(super) fn filter(bytes: &[u8]) {
             "ID": "web1", "Service": "web", "Tags": ["a", "b"], "Meta": {"version": "2"}, "Port": 80,
             "Proxy": {"Upstreams": [{"DestinationName": "db"}]},
         });
-        let node = json!({"Node": "n1", "Meta": {"rack": "r1"}, "TaggedAddresses": {"lan": "10.0.0.1"}});
+        let node =
+            json!({"Node": "n1", "Meta": {"rack": "r1"}, "TaggedAddresses": {"lan": "10.0.0.1"}});
         json!({"Node": node, "Service": service, "Checks": [{"Status": "passing", "Name": "c"}]})
     });
     let text = String::from_utf8_lossy(bytes);
-    let rows = [(&filter::HEALTH, &*ROW), (&filter::NODE, &ROW["Node"]), (&filter::NODE_SERVICE, &ROW["Service"])];
+    let rows = [
+        (&filter::HEALTH, &*ROW),
+        (&filter::NODE, &ROW["Node"]),
+        (&filter::NODE_SERVICE, &ROW["Service"]),
+    ];
     for (schema, value) in rows {
         if let Ok(filter) = Filter::parse(&text, schema) {
             let _matches = filter.matches(&JsonRow { value, schema });
@@ -82,13 +89,13 @@ pub(super) fn acl_rules(bytes: &[u8]) {
     }
 }
 
-/// Verifies a JWT with the issuer's keys, which follow after the first line feed. Claims are mapped in any case,
-/// because random input never has a valid signature.
+/// Verifies a JWT with the issuer's keys, which follow after the first line feed. Claims are mapped
+/// in any case, because random input never has a valid signature.
 pub(super) fn jwt(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (token, keys) = text.split_once('\n').unwrap_or((&text, ""));
-    let keys =
-        Keys::from_jwks(keys.as_bytes()).or_else(|_| PublicKey::from_pem(keys).map(|key| Keys::unnamed(vec![key])));
+    let keys = Keys::from_jwks(keys.as_bytes())
+        .or_else(|_| PublicKey::from_pem(keys).map(|key| Keys::unnamed(vec![key])));
     let Ok(token) = Unverified::parse(token) else { return };
     if let Ok(keys) = keys {
         let _ = keys.verify(&token, &[]);

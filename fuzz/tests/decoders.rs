@@ -1,5 +1,5 @@
-//! Regression tests of all decoders, with the examples in `fuzz/corpus` and thousands of random variants. Add input
-//! that once failed to the corpus.
+//! Regression tests of all decoders, with the examples in `fuzz/corpus` and thousands of random
+//! variants. Add input that once failed to the corpus.
 //!
 //! `DECODER_SECONDS=60` tests new variants of each decoder for this time.
 
@@ -31,7 +31,8 @@ fn examples(name: &str) -> Vec<Vec<u8>> {
         _ => {}
     }
     let dir = Path::new("corpus").join(name);
-    let entries = std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
+    let entries =
+        std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files.iter().map(|file| std::fs::read(file).unwrap()).collect()
@@ -49,7 +50,8 @@ fn calls() -> Vec<Vec<u8>> {
         let request = Request { datacenter: "dc1".to_owned(), token: Token::default(), action };
         let payload = message::encode(&request);
         let mut bytes = BytesMut::new();
-        Frame { kind: Kind::Call, method: Method::Request as u8, call: 1, payload }.encode(&mut bytes);
+        Frame { kind: Kind::Call, method: Method::Request as u8, call: 1, payload }
+            .encode(&mut bytes);
         bytes.to_vec()
     };
     actions.into_iter().map(frame).collect()
@@ -57,13 +59,25 @@ fn calls() -> Vec<Vec<u8>> {
 
 /// Returns current messages of a peered cluster.
 fn peer_messages() -> Vec<Vec<u8>> {
-    let row =
-        CheckServiceNode { node: Default::default(), service: Default::default(), checks: vec![Default::default()] };
-    let service = ImportedService { service: "web".into(), instances: vec![row], ..ImportedService::default() };
-    let exports = Exports { services: vec![service], removed: vec!["db".into()], ..Exports::default() };
+    let row = CheckServiceNode {
+        node: Default::default(),
+        service: Default::default(),
+        checks: vec![Default::default()],
+    };
+    let service = ImportedService {
+        service: "web".into(),
+        instances: vec![row],
+        ..ImportedService::default()
+    };
+    let exports =
+        Exports { services: vec![service], removed: vec!["db".into()], ..Exports::default() };
     let known = [("web".into(), ExportVersion(7, 0))].into();
-    let messages =
-        [PeerMessage::Versions, PeerMessage::Pull(known), PeerMessage::Push(exports), PeerMessage::Terminate];
+    let messages = [
+        PeerMessage::Versions,
+        PeerMessage::Pull(known),
+        PeerMessage::Push(exports),
+        PeerMessage::Terminate,
+    ];
     let call = |message| PeerCall {
         peering: "id".to_owned(),
         establishment_secret: Token::new("once"),

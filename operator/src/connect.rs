@@ -40,7 +40,12 @@ pub struct LazyClient<'a> {
 impl<'a> LazyClient<'a> {
     /// Creates a client without sending requests.
     pub fn new(kube: &'a kube::Client, names: &'a Names, trust: &Trust) -> Self {
-        Self { kube, names, response_limit: response_limit(trust, &names.namespace), client: OnceCell::new() }
+        Self {
+            kube,
+            names,
+            response_limit: response_limit(trust, &names.namespace),
+            client: OnceCell::new(),
+        }
     }
 
     /// Returns the client.
@@ -48,28 +53,37 @@ impl<'a> LazyClient<'a> {
     /// # Errors
     /// See [`connect`]. The next call tries again.
     pub async fn get(&self) -> Result<&client::Client, ConnectError> {
-        let connected = async || Ok(connect(self.kube, self.names).await?.with_response_limit(self.response_limit));
+        let connected = async || {
+            Ok(connect(self.kube, self.names).await?.with_response_limit(self.response_limit))
+        };
         self.client.get_or_try_init(connected).await
     }
 }
 
-/// Returns a client for a ready server of the cluster. It uses the management token, if there is one.
+/// Returns a client for a ready server of the cluster. It uses the management token, if there is
+/// one.
 ///
 /// # Errors
 /// Fails when no server is ready, or when the API server refuses access.
 pub async fn connect(kube: &kube::Client, names: &Names) -> Result<client::Client, ConnectError> {
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
     let pods = pods.list(&ListParams::default().labels(&names.server_query())).await?;
-    let address = pods.items.iter().filter(|pod| is_ready(pod)).find_map(|pod| pod.status.as_ref()?.pod_ip.clone());
+    let address = pods
+        .items
+        .iter()
+        .filter(|pod| is_ready(pod))
+        .find_map(|pod| pod.status.as_ref()?.pod_ip.clone());
     let address = address.ok_or_else(|| ConnectError::NoServer(names.cluster.clone()))?;
     Ok(client_of(&address, &management_token(kube, names).await?)?)
 }
 
-/// Maximum size of a response, except for the data of clusters in trusted namespaces. The author of a cluster chooses the
-/// program that responds, and parsed JSON can need 40 times its size in memory.
+/// Maximum size of a response, except for the data of clusters in trusted namespaces. The author of
+/// a cluster chooses the program that responds, and parsed JSON can need 40 times its size in
+/// memory.
 pub const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Returns the maximum size of a response from a cluster in a namespace; `None` if the namespace is trusted.
+/// Returns the maximum size of a response from a cluster in a namespace; `None` if the namespace is
+/// trusted.
 #[must_use]
 pub fn response_limit(trust: &Trust, namespace: &str) -> Option<usize> {
     (!trust.includes(namespace)).then_some(RESPONSE_BYTES_MAX)
@@ -81,7 +95,8 @@ pub fn response_limit(trust: &Trust, namespace: &str) -> Option<usize> {
 /// Fails when the token contains characters that are invalid in a header.
 pub fn client_of(address: &str, token: &Token) -> Result<client::Client, client::AddressError> {
     let address = model::host_and_port(address, PORT_HTTP);
-    let client = client::Client::new(&format!("http://{address}"))?.with_response_limit(Some(RESPONSE_BYTES_MAX));
+    let client = client::Client::new(&format!("http://{address}"))?
+        .with_response_limit(Some(RESPONSE_BYTES_MAX));
     client.with_timeout(RESPONSE_MAX).with_token(token)
 }
 
@@ -99,5 +114,6 @@ pub async fn management_token(kube: &kube::Client, names: &Names) -> kube::Resul
 fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
     pod.metadata.deletion_timestamp.is_none()
-        && conditions.is_some_and(|all| all.iter().any(|one| one.type_ == "Ready" && one.status == "True"))
+        && conditions
+            .is_some_and(|all| all.iter().any(|one| one.type_ == "Ready" && one.status == "True"))
 }

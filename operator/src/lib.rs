@@ -1,8 +1,8 @@
 //! Kubernetes operator that runs the servers, client agents and Services of a `ConsulCluster`.
 //!
-//! Start with `cluster::reconcile`, which lists the steps for one cluster. Its decisions are pure functions:
-//! `cluster::build`, `cluster::plan` and `cluster::status`. `custom_resources` starts the controllers of all other
-//! resources.
+//! Start with `cluster::reconcile`, which lists the steps for one cluster. Its decisions are pure
+//! functions: `cluster::build`, `cluster::plan` and `cluster::status`. `custom_resources` starts
+//! the controllers of all other resources.
 
 pub mod backup;
 pub mod cluster;

@@ -32,7 +32,8 @@ use serde::Serialize;
 /// Timeout for the API server to serve a new definition.
 const SERVED_MAX: Duration = Duration::from_secs(30);
 
-/// Default log filter; `RUST_LOG` overrides it. It hides the library's messages about each reconciliation.
+/// Default log filter; `RUST_LOG` overrides it. It hides the library's messages about each
+/// reconciliation.
 const LOGGED: &str = "info,kube_runtime=warn";
 
 const USAGE: &str = "\
@@ -91,7 +92,9 @@ fn main() -> ExitCode {
 /// Runs the kubectl plug-in, which is this program under another name.
 #[tokio::main]
 async fn help_people(words: &[String]) -> Result<()> {
-    std::io::stdout().write_all(Box::pin(kubectl_plugin::run(words)).await?.as_bytes()).context("cannot print")
+    std::io::stdout()
+        .write_all(Box::pin(kubectl_plugin::run(words)).await?.as_bytes())
+        .context("cannot print")
 }
 
 fn dispatch(arguments: Vec<String>) -> Result<()> {
@@ -124,9 +127,11 @@ fn dispatch(arguments: Vec<String>) -> Result<()> {
         "run" => run(options),
         "release" => release(options.namespace.as_deref()),
         "crds" => print_yaml(&crds::all()),
-        "manifest" => {
-            print_yaml(&manifest::objects(&image(options.image)?, options.namespace.as_deref(), &options.trusted)?)
-        }
+        "manifest" => print_yaml(&manifest::objects(
+            &image(options.image)?,
+            options.namespace.as_deref(),
+            &options.trusted,
+        )?),
         "rules" => print_yaml(&[serde_json::json!({
             "rules": rules::rules(),
             "cluster": rules::cluster_rules(),
@@ -158,11 +163,18 @@ fn options(arguments: impl Iterator<Item = String>) -> Result<Option<Options>> {
         if name == "--help" || name == "-h" {
             return Ok(None);
         }
-        let known = ["--image", "--namespace", "--trusted-namespaces", "--lease-namespace", "--health-addr"];
+        let known = [
+            "--image",
+            "--namespace",
+            "--trusted-namespaces",
+            "--lease-namespace",
+            "--health-addr",
+        ];
         if !known.contains(&name.as_str()) {
             bail!("unknown option {name}\n\n{USAGE}");
         }
-        let value = value.or_else(|| arguments.next()).with_context(|| format!("{name} needs a value"))?;
+        let value =
+            value.or_else(|| arguments.next()).with_context(|| format!("{name} needs a value"))?;
         match name.as_str() {
             "--image" => options.image = Some(value),
             "--namespace" => options.namespace = Some(value),
@@ -175,7 +187,9 @@ fn options(arguments: impl Iterator<Item = String>) -> Result<Option<Options>> {
 }
 
 fn image(image: Option<String>) -> Result<String> {
-    image.filter(|image| !image.is_empty()).context("the image of the agents is unknown; set --image or CONCORD_IMAGE")
+    image
+        .filter(|image| !image.is_empty())
+        .context("the image of the agents is unknown; set --image or CONCORD_IMAGE")
 }
 
 fn print_yaml(documents: &[impl Serialize]) -> Result<()> {
@@ -187,20 +201,25 @@ fn print_yaml(documents: &[impl Serialize]) -> Result<()> {
 
 #[tokio::main]
 async fn release(namespace: Option<&str>) -> Result<()> {
-    let released = release_all(&connect().await?, namespace).await.context("cannot release every resource")?;
+    let released =
+        release_all(&connect().await?, namespace).await.context("cannot release every resource")?;
     println!("released {released} resources");
     Ok(())
 }
 
 async fn connect() -> Result<Client> {
-    Client::try_default().await.context("cannot find the Kubernetes API; run inside a cluster or set KUBECONFIG")
+    Client::try_default()
+        .await
+        .context("cannot find the Kubernetes API; run inside a cluster or set KUBECONFIG")
 }
 
 #[tokio::main]
 async fn run(options: Options) -> Result<()> {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOGGED.into());
+    let filter =
+        tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOGGED.into());
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).init();
-    let defaults = Defaults { image: image(options.image)?, version: env!("CARGO_PKG_VERSION").to_owned() };
+    let defaults =
+        Defaults { image: image(options.image)?, version: env!("CARGO_PKG_VERSION").to_owned() };
     let trust = Trust::parse(&options.trusted, options.lease_namespace.as_deref());
     let trust = trust.map_err(anyhow::Error::msg).context("--trusted-namespaces")?;
     let client = operator::kubernetes::readable::client(connect().await?);
@@ -216,8 +235,8 @@ async fn run(options: Options) -> Result<()> {
     }
 }
 
-/// Waits for the Lease, if one is configured, and then runs the controllers until the program is stopped. `lease` and `webhook` are
-/// the namespaces of the Lease and of the webhook's CA.
+/// Waits for the Lease, if one is configured, and then runs the controllers until the program is
+/// stopped. `lease` and `webhook` are the namespaces of the Lease and of the webhook's CA.
 async fn run_controller(
     client: Client,
     scope: Scope,
@@ -226,7 +245,8 @@ async fn run_controller(
     metrics: Arc<Metrics>,
 ) -> Result<()> {
     let me = format!("{}-{}", std::env::var("HOSTNAME").unwrap_or_default(), uuid::Uuid::new_v4());
-    let mut election = lease.as_deref().map(|namespace| Election::new(client.clone(), namespace, me));
+    let mut election =
+        lease.as_deref().map(|namespace| Election::new(client.clone(), namespace, me));
     if let Some(election) = &mut election {
         tokio::select! {
             () = election.win() => {}
@@ -234,17 +254,26 @@ async fn run_controller(
         }
     }
     if scope.namespace.is_none() {
-        // With access to only one namespace, the operator cannot update the definitions: they were applied during the
-        // installation.
+        // With access to only one namespace, the operator cannot update the definitions: they were
+        // applied during the installation.
         update_definitions(&client).await?;
     }
-    tracing::info!(version = scope.defaults.version, image = scope.defaults.image, "watching ConsulClusters");
+    tracing::info!(
+        version = scope.defaults.version,
+        image = scope.defaults.image,
+        "watching ConsulClusters"
+    );
     metrics.leads(true);
-    // Reconciliations of clusters are completed first. The other controllers can be interrupted at any point.
+    // Reconciliations of clusters are completed first. The other controllers can be interrupted at
+    // any point.
     let resources = Arc::new(ResourceContext::new(client.clone(), scope.clone()));
     let controller = Box::pin(async {
-        let controllers =
-            async { tokio::join!(controller::run(client.clone(), scope, metrics), custom_resources::run(resources)) };
+        let controllers = async {
+            tokio::join!(
+                controller::run(client.clone(), scope, metrics),
+                custom_resources::run(resources)
+            )
+        };
         tokio::select! {
             _ = controllers => {}
             () = webhook::maintain_ca(&client, webhook) => {}
@@ -269,10 +298,14 @@ async fn update_definitions(client: &Client) -> Result<()> {
     let params = PatchParams::apply(MANAGER).force();
     for crd in crds::all() {
         let name = crd.name_any();
-        api.patch(&name, &params, &Patch::Apply(&crd)).await.with_context(|| format!("cannot apply {name}"))?;
+        api.patch(&name, &params, &Patch::Apply(&crd))
+            .await
+            .with_context(|| format!("cannot apply {name}"))?;
         let served = conditions::is_crd_established();
         let wait = await_condition(api.clone(), &name, served);
-        tokio::time::timeout(SERVED_MAX, wait).await.with_context(|| format!("{name} is not served"))??;
+        tokio::time::timeout(SERVED_MAX, wait)
+            .await
+            .with_context(|| format!("{name} is not served"))??;
     }
     Ok(())
 }

@@ -36,7 +36,9 @@ impl LoopbackAddress {
     }
 
     fn is_free(&self) -> bool {
-        PORTS.iter().all(|port| TcpListener::bind((self.0, *port)).is_ok() && UdpSocket::bind((self.0, *port)).is_ok())
+        PORTS.iter().all(|port| {
+            TcpListener::bind((self.0, *port)).is_ok() && UdpSocket::bind((self.0, *port)).is_ok()
+        })
     }
 
     /// Returns the IP address.

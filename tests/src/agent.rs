@@ -14,7 +14,8 @@ use crate::{LoopbackAddress, Program, eventually, http};
 /// Timeout for starts, elections and stops on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A `consul agent`, which is killed when the value is dropped. Its data directory and log exist as long as the value.
+/// A `consul agent`, which is killed when the value is dropped. Its data directory and log exist as
+/// long as the value.
 pub struct Agent {
     child: Child,
     program: Program,
@@ -34,7 +35,8 @@ pub struct Ended {
 }
 
 impl Agent {
-    /// Starts `consul agent` with `-data-dir`, `-bind` and `-client` on a free loopback address, and with `arguments`.
+    /// Starts `consul agent` with `-data-dir`, `-bind` and `-client` on a free loopback address,
+    /// and with `arguments`.
     ///
     /// # Panics
     /// Panics when the program cannot be started.
@@ -64,9 +66,12 @@ impl Agent {
         arguments: &[&str],
     ) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        let environment: Vec<_> =
-            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let arguments: Vec<String> =
+            arguments.iter().map(|argument| (*argument).to_owned()).collect();
+        let environment: Vec<_> = environment
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
         let child = spawn(program, address, &environment, &arguments, dir.path());
         Self { child, program: program.clone(), address, arguments, environment, dir }
     }
@@ -108,7 +113,8 @@ impl Agent {
     pub fn restart_at(&mut self, address: LoopbackAddress) {
         self.kill();
         self.address = address;
-        self.child = spawn(&self.program, address, &self.environment, &self.arguments, self.dir.path());
+        self.child =
+            spawn(&self.program, address, &self.environment, &self.arguments, self.dir.path());
     }
 
     /// Returns its address.
@@ -151,7 +157,8 @@ impl Agent {
     /// Panics when the request fails.
     #[must_use]
     pub fn get_json(&self, path: &str) -> serde_json::Value {
-        let response = self.request("GET", path, b"").unwrap_or_else(|error| panic!("GET {path}: {error}"));
+        let response =
+            self.request("GET", path, b"").unwrap_or_else(|error| panic!("GET {path}: {error}"));
         assert_eq!(response.status, 200, "GET {path}: {}", response.text());
         response.json()
     }
@@ -161,21 +168,29 @@ impl Agent {
     /// # Panics
     /// Panics when the request fails.
     pub fn put(&self, path: &str, body: &str) -> String {
-        let response = self.request("PUT", path, body.as_bytes()).unwrap_or_else(|error| panic!("PUT {path}: {error}"));
+        let response = self
+            .request("PUT", path, body.as_bytes())
+            .unwrap_or_else(|error| panic!("PUT {path}: {error}"));
         assert_eq!(response.status, 200, "PUT {path}: {}", response.text());
         response.text()
     }
 
-    /// Sends a request, which must return status 200, and repeats it if an election or the loss of a server made it
-    /// fail. The request may be applied more than once.
+    /// Sends a request, which must return status 200, and repeats it if an election or the loss of
+    /// a server made it fail. The request may be applied more than once.
     ///
     /// # Panics
     /// Panics after any other error, or after the timeout.
     pub fn request_with_retry(&self, method: &str, path: &str, body: &[u8]) -> http::Response {
-        let is_failover = |text: &str| text.contains("leader") || text.contains("outcome of the request is unknown");
-        let response = eventually(&format!("{method} {path}"), TIMEOUT, || match self.request(method, path, body)? {
-            response if response.status == 500 && is_failover(&response.text()) => Err(response.text()),
-            response => Ok(response),
+        let is_failover = |text: &str| {
+            text.contains("leader") || text.contains("outcome of the request is unknown")
+        };
+        let response = eventually(&format!("{method} {path}"), TIMEOUT, || {
+            match self.request(method, path, body)? {
+                response if response.status == 500 && is_failover(&response.text()) => {
+                    Err(response.text())
+                }
+                response => Ok(response),
+            }
         });
         assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
         response
@@ -206,9 +221,15 @@ impl Agent {
     /// Panics after the timeout, with the end of the log.
     pub fn wait_for_leader(&self) -> String {
         eventually("a leader", TIMEOUT, || {
-            let response = self.request("GET", "/v1/status/leader", b"").map_err(|error| self.with_log(&error))?;
+            let response = self
+                .request("GET", "/v1/status/leader", b"")
+                .map_err(|error| self.with_log(&error))?;
             let leader = response.text().trim().trim_matches('"').to_owned();
-            if response.status == 200 && leader.contains(':') { Ok(leader) } else { Err(self.with_log(&leader)) }
+            if response.status == 200 && leader.contains(':') {
+                Ok(leader)
+            } else {
+                Err(self.with_log(&leader))
+            }
         })
     }
 
@@ -239,8 +260,13 @@ impl Agent {
     #[must_use]
     pub fn output_of(&self, arguments: &[&str]) -> String {
         let output = self.command(arguments);
-        let (out, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success(), "{arguments:?} ended with {}: {out}{error}", output.status);
+        let (out, error) =
+            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{arguments:?} ended with {}: {out}{error}",
+            output.status
+        );
         out.into_owned()
     }
 
@@ -284,12 +310,17 @@ impl Agent {
 }
 
 impl Drop for Agent {
-    /// Stops the agent. If its test has failed, prints the state of its threads and both ends of its log.
+    /// Stops the agent. If its test has failed, prints the state of its threads and both ends of
+    /// its log.
     fn drop(&mut self) {
         let threads = if std::thread::panicking() { threads(self.pid()) } else { String::new() };
         self.kill();
         if std::thread::panicking() {
-            eprintln!("the threads of {}:\n{threads}its log:\n{}", self.address, both_ends(&self.log()));
+            eprintln!(
+                "the threads of {}:\n{threads}its log:\n{}",
+                self.address,
+                both_ends(&self.log())
+            );
         }
     }
 }

@@ -16,8 +16,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts servers with `arguments` and waits until all of them vote. The node names, the expected number of servers
-    /// and the addresses to join are added.
+    /// Starts servers with `arguments` and waits until all of them vote. The node names, the
+    /// expected number of servers and the addresses to join are added.
     ///
     /// # Panics
     /// Panics when the cluster does not form in time.
@@ -54,7 +54,8 @@ impl Cluster {
                 self.servers.iter().filter_map(known).map(|response| response.text()).collect();
             let leads = |server: &Agent| {
                 let address = format!("\"{}\"", server.address().port(8300));
-                let answers_itself = known(server).is_some_and(|response| response.text().trim() == address);
+                let answers_itself =
+                    known(server).is_some_and(|response| response.text().trim() == address);
                 answers_itself && responses.iter().any(|response| response.trim() == address)
             };
             self.servers.iter().position(leads).ok_or_else(|| format!("{responses:?}"))
@@ -68,18 +69,24 @@ impl Cluster {
     #[must_use]
     pub fn follower(&self) -> usize {
         let leader = self.leader();
-        let running = |number: &usize| self.servers[*number].request("GET", "/v1/status/leader", b"").is_ok();
-        (0..self.servers.len()).find(|number| *number != leader && running(number)).expect("another server")
+        let running =
+            |number: &usize| self.servers[*number].request("GET", "/v1/status/leader", b"").is_ok();
+        (0..self.servers.len())
+            .find(|number| *number != leader && running(number))
+            .expect("another server")
     }
 
-    /// Returns the Raft configuration reported by a server: sorted node names, and whether each server votes.
+    /// Returns the Raft configuration reported by a server: sorted node names, and whether each
+    /// server votes.
     #[must_use]
     pub fn configuration(&self, asked: usize) -> Vec<(String, bool)> {
         let path = "/v1/operator/raft/configuration?stale";
         let Ok(response) = self.servers[asked].request("GET", path, b"") else { return Vec::new() };
         let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let servers = json["Servers"].as_array().cloned().unwrap_or_default();
-        let row = |server: &Value| (server["Node"].as_str().unwrap_or_default().to_owned(), server["Voter"] == true);
+        let row = |server: &Value| {
+            (server["Node"].as_str().unwrap_or_default().to_owned(), server["Voter"] == true)
+        };
         let mut rows: Vec<_> = servers.iter().map(row).collect();
         rows.sort();
         rows

@@ -27,7 +27,11 @@ impl Datacenters {
             let cluster = Cluster::start(program, *size, &all);
             if let Some(first) = clusters.first() {
                 // One join is sufficient, because the server adds the others of its datacenter.
-                let joined = cluster.servers[0].output_of(&["join", "-wan", &first.servers[0].address().to_string()]);
+                let joined = cluster.servers[0].output_of(&[
+                    "join",
+                    "-wan",
+                    &first.servers[0].address().to_string(),
+                ]);
                 assert!(joined.contains("Successfully joined"), "{joined}");
             }
             clusters.push(cluster);
@@ -53,7 +57,12 @@ impl Datacenters {
             eventually("all servers in the WAN pool", TIMEOUT, || {
                 let response = server.request("GET", "/v1/agent/members?wan=1", b"")?;
                 let members = response.json();
-                let alive = members.as_array().into_iter().flatten().filter(|member| member["Status"] == 1).count();
+                let alive = members
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|member| member["Status"] == 1)
+                    .count();
                 if alive == count { Ok(()) } else { Err(response.text()) }
             });
         }

@@ -1,4 +1,5 @@
-//! DNS client for tests, with queries over UDP and TCP and responses as text, and a simple DNS server.
+//! DNS client for tests, with queries over UDP and TCP and responses as text, and a simple DNS
+//! server.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -16,8 +17,8 @@ use crate::dns_text::show;
 /// Timeout for a response on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A query in text form: `web.service.consul SRV`, followed by any of `tcp`, `edns=SIZE` and `count`. The latter shows
-/// only the number of records, for responses with a random selection.
+/// A query in text form: `web.service.consul SRV`, followed by any of `tcp`, `edns=SIZE` and
+/// `count`. The latter shows only the number of records, for responses with a random selection.
 #[derive(Clone, Debug)]
 pub struct Question {
     name: Name,
@@ -37,9 +38,12 @@ impl Question {
         let mut words = text.split_whitespace();
         let name = words.next().and_then(|word| Name::from_ascii(word).ok());
         let record_type = words.next().and_then(|word| word.parse().ok());
-        let (Some(mut name), Some(record_type)) = (name, record_type) else { panic!("{text:?} is no question") };
+        let (Some(mut name), Some(record_type)) = (name, record_type) else {
+            panic!("{text:?} is no question")
+        };
         name.set_fqdn(true);
-        let mut question = Self { name, record_type, edns: None, is_tcp: false, only_counts: false };
+        let mut question =
+            Self { name, record_type, edns: None, is_tcp: false, only_counts: false };
         for word in words {
             match (word, word.strip_prefix("edns=").map(str::parse)) {
                 ("tcp", _) => question.is_tcp = true,
@@ -74,16 +78,18 @@ impl Question {
     /// Fails when there is no response or it is invalid.
     pub fn send_request(&self, server: SocketAddr) -> Result<String, String> {
         let packet = self.packet(7);
-        let answer = if self.is_tcp { query_tcp(server, &packet) } else { query_udp(server, &packet) };
+        let answer =
+            if self.is_tcp { query_tcp(server, &packet) } else { query_udp(server, &packet) };
         let answer = answer.map_err(|error| format!("{}: {error}", self.name))?;
-        let message = Message::from_vec(&answer).map_err(|error| format!("unreadable answer: {error}"))?;
+        let message =
+            Message::from_vec(&answer).map_err(|error| format!("unreadable answer: {error}"))?;
         // The server's own address differs between runs.
         Ok(show(&message, self.only_counts).replace(&server.ip().to_string(), "SELF"))
     }
 }
 
-/// Sends a packet and returns the response. Returns `None` if the server does not respond but still responds to many
-/// valid queries sent later.
+/// Sends a packet and returns the response. Returns `None` if the server does not respond but still
+/// responds to many valid queries sent later.
 ///
 /// # Errors
 /// Fails when a valid query gets no response.
@@ -113,7 +119,8 @@ pub struct Upstream {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Function that returns the records for a name and type as text (`name TTL TYPE data`), or `None` for NXDOMAIN.
+/// Function that returns the records for a name and type as text (`name TTL TYPE data`), or `None`
+/// for NXDOMAIN.
 pub type Respond = fn(&str, &str) -> Option<Vec<String>>;
 
 impl Upstream {
@@ -147,7 +154,11 @@ impl Upstream {
                 let _ = answer_stream(stream, respond);
             }
         };
-        Self { address, stop, threads: vec![std::thread::spawn(datagrams), std::thread::spawn(streams)] }
+        Self {
+            address,
+            stop,
+            threads: vec![std::thread::spawn(datagrams), std::thread::spawn(streams)],
+        }
     }
 
     /// Returns its address.
@@ -161,7 +172,8 @@ impl Drop for Upstream {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         // Wakes both threads.
-        let _ = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|socket| socket.send_to(&[0], self.address));
+        let _ = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
+            .and_then(|socket| socket.send_to(&[0], self.address));
         let _ = TcpStream::connect(self.address);
         for thread in self.threads.drain(..) {
             let _ = thread.join();

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 
-/// Formats the response code, the flags, and the sorted records of each section or only their number. Omits the time in
-/// the SOA record.
+/// Formats the response code, the flags, and the sorted records of each section or only their
+/// number. Omits the time in the SOA record.
 #[must_use]
 pub fn show(message: &Message, only_counts: bool) -> String {
     let flags = &message.metadata;
@@ -22,14 +22,17 @@ pub fn show(message: &Message, only_counts: bool) -> String {
         }
     }
     out.push('\n');
-    for (title, records) in
-        [("answer", &message.answers), ("authority", &message.authorities), ("additional", &message.additionals)]
-    {
+    for (title, records) in [
+        ("answer", &message.answers),
+        ("authority", &message.authorities),
+        ("additional", &message.additionals),
+    ] {
         if only_counts {
             let _ = writeln!(out, "{title} {}", records.len());
             continue;
         }
-        let mut lines: Vec<String> = records.iter().map(|record| format!("{title} {}\n", line(record))).collect();
+        let mut lines: Vec<String> =
+            records.iter().map(|record| format!("{title} {}\n", line(record))).collect();
         lines.sort();
         out.push_str(&lines.concat());
     }
@@ -42,7 +45,8 @@ pub fn show(message: &Message, only_counts: bool) -> String {
 fn line(record: &Record) -> String {
     let data = match &record.data {
         RData::TXT(texts) => {
-            let parts = texts.txt_data.iter().map(|part| String::from_utf8_lossy(part).into_owned());
+            let parts =
+                texts.txt_data.iter().map(|part| String::from_utf8_lossy(part).into_owned());
             parts.collect::<Vec<_>>().join("|")
         }
         RData::SOA(soa) => {

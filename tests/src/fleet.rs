@@ -30,7 +30,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Starts the servers with `arguments` and those needed to form a cluster. No fault stops the last `spared` ones.
+    /// Starts the servers with `arguments` and those needed to form a cluster. No fault stops the
+    /// last `spared` ones.
     ///
     /// # Panics
     /// Panics when this fails; it requires root.
@@ -64,10 +65,12 @@ impl Fleet {
         self.arguments = vec![format!("-bootstrap-expect={SERVERS}")];
         // Both programs use the same short timeouts.
         self.arguments.push("-hcl=performance { raft_multiplier = 1 }".to_owned());
-        self.arguments.extend(self.machines.iter().map(|machine| format!("-retry-join={}", machine.ip())));
+        self.arguments
+            .extend(self.machines.iter().map(|machine| format!("-retry-join={}", machine.ip())));
         self.arguments.push("-retry-interval=1s".to_owned());
         self.arguments.extend(self.own_arguments.iter().cloned());
-        *self.addresses.lock().expect("no thread panicked") = self.machines.iter().map(Machine::http).collect();
+        *self.addresses.lock().expect("no thread panicked") =
+            self.machines.iter().map(Machine::http).collect();
     }
 
     fn start_server(&mut self, at: usize) {
@@ -81,7 +84,8 @@ impl Fleet {
     pub fn wait_until_well(&self) {
         for (at, machine) in self.machines.iter().enumerate() {
             eventually(&format!("a write through n{}", at + 1), TIMEOUT, || {
-                let response = http::request_within(ANSWER, machine.http(), "PUT", "/v1/kv/well", b"1")?;
+                let response =
+                    http::request_within(ANSWER, machine.http(), "PUT", "/v1/kv/well", b"1")?;
                 if response.status == 200 { Ok(()) } else { Err(response.text()) }
             });
         }
@@ -90,7 +94,8 @@ impl Fleet {
     /// Partitions the servers into two sides.
     fn divide(&self, sides: &[bool]) {
         for (at, machine) in self.machines.iter().enumerate() {
-            let others = self.machines.iter().enumerate().filter(|(other, _)| sides[*other] != sides[at]);
+            let others =
+                self.machines.iter().enumerate().filter(|(other, _)| sides[*other] != sides[at]);
             others.for_each(|(_, other)| machine.drop_packets_from(other));
         }
     }

@@ -1,4 +1,5 @@
-//! Blocking HTTP/1.1 client with one request per connection. It sends requests exactly as given, even invalid ones.
+//! Blocking HTTP/1.1 client with one request per connection. It sends requests exactly as given,
+//! even invalid ones.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -31,13 +32,17 @@ impl Response {
     /// Panics when the body is not valid JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("not JSON ({error}): {}", self.text()))
+        serde_json::from_slice(&self.body)
+            .unwrap_or_else(|error| panic!("not JSON ({error}): {}", self.text()))
     }
 
     /// Returns the first header with this name, ignoring case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .find(|(key, _)| key.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 
     /// Returns `X-Consul-Index`; 0 if it is missing.
@@ -61,7 +66,8 @@ pub fn request(
     raw(address, &encode(address, method, path, headers, body))
 }
 
-/// Like [`request`], for servers that may be stopped or unreachable: fails when no data arrives for `limit`.
+/// Like [`request`], for servers that may be stopped or unreachable: fails when no data arrives for
+/// `limit`.
 ///
 /// # Errors
 /// Fails when there is no complete response in time.
@@ -72,12 +78,18 @@ pub fn request_within(
     path: &str,
     body: &[u8],
 ) -> Result<Response, String> {
-    let stream =
-        TcpStream::connect_timeout(&address, limit).map_err(|error| format!("connect to {address}: {error}"))?;
+    let stream = TcpStream::connect_timeout(&address, limit)
+        .map_err(|error| format!("connect to {address}: {error}"))?;
     exchange(stream, &encode(address, method, path, &[], body), limit)
 }
 
-fn encode(address: SocketAddr, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
+fn encode(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Vec<u8> {
     let has_host = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host"));
     let host = if has_host { String::new() } else { format!("Host: {address}\r\n") };
     let mut head = format!("{method} {path} HTTP/1.1\r\n{host}Connection: close\r\n");
@@ -98,7 +110,8 @@ fn encode(address: SocketAddr, method: &str, path: &str, headers: &[(&str, &str)
 /// # Errors
 /// Fails when there is no complete response.
 pub fn raw(address: SocketAddr, bytes: &[u8]) -> Result<Response, String> {
-    let stream = TcpStream::connect(address).map_err(|error| format!("connect to {address}: {error}"))?;
+    let stream =
+        TcpStream::connect(address).map_err(|error| format!("connect to {address}: {error}"))?;
     exchange(stream, bytes, READ_TIMEOUT)
 }
 
@@ -127,7 +140,8 @@ pub fn parse(reply: &[u8]) -> Result<Response, String> {
         .ok_or_else(|| format!("no head: {:?}", rendered()))?;
     let head = String::from_utf8_lossy(&reply[..end]).into_owned();
     let mut lines = head.lines();
-    let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|digits| digits.parse().ok());
+    let status =
+        lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|digits| digits.parse().ok());
     let status = status.ok_or_else(|| format!("no status: {:?}", rendered()))?;
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
@@ -135,17 +149,22 @@ pub fn parse(reply: &[u8]) -> Result<Response, String> {
         .collect();
     let rest = &reply[end + 4..];
     let response = Response { status, headers, body: Vec::new() };
-    let body = if response.header("Transfer-Encoding") == Some("chunked") { join_chunks(rest)? } else { rest.to_vec() };
+    let body = if response.header("Transfer-Encoding") == Some("chunked") {
+        join_chunks(rest)?
+    } else {
+        rest.to_vec()
+    };
     Ok(Response { body, ..response })
 }
 
 fn join_chunks(mut rest: &[u8]) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     loop {
-        let line = rest.windows(2).position(|window| window == b"\r\n").ok_or("a chunk without a size")?;
+        let line =
+            rest.windows(2).position(|window| window == b"\r\n").ok_or("a chunk without a size")?;
         let digits = std::str::from_utf8(&rest[..line]).map_err(|error| error.to_string())?;
-        let size =
-            usize::from_str_radix(digits.trim(), 16).map_err(|error| format!("chunk size {digits:?}: {error}"))?;
+        let size = usize::from_str_radix(digits.trim(), 16)
+            .map_err(|error| format!("chunk size {digits:?}: {error}"))?;
         let start = line + 2;
         let chunk = rest.get(start..start + size).ok_or("a chunk was cut")?;
         if size == 0 {

@@ -44,7 +44,8 @@ pub struct HttpsServer {
 }
 
 impl HttpsServer {
-    /// Starts a server on a free port of 127.0.0.1. `handler` returns the status and the JSON body of each response.
+    /// Starts a server on a free port of 127.0.0.1. `handler` returns the status and the JSON body
+    /// of each response.
     ///
     /// # Panics
     /// Panics when the server cannot be started.
@@ -108,13 +109,17 @@ fn identity() -> (Arc<ServerConfig>, String) {
     let ca = params.self_signed(&key).expect("an authority").pem();
     let issuer = Issuer::new(params, key);
     let key = KeyPair::generate().expect("a key");
-    let leaf = CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()]).expect("names");
+    let leaf = CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()])
+        .expect("names");
     let leaf = leaf.signed_by(&key, &issuer).expect("a certificate");
     let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions of TLS")
         .with_no_client_auth()
-        .with_single_cert(vec![leaf.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))
+        .with_single_cert(
+            vec![leaf.der().clone()],
+            PrivateKeyDer::Pkcs8(key.serialize_der().into()),
+        )
         .expect("a certificate with its key");
     (Arc::new(config), ca)
 }

@@ -28,7 +28,8 @@ impl Signer {
     pub fn new() -> Self {
         let pair = rcgen::KeyPair::generate().expect("a key");
         let rng = SystemRandom::new();
-        let ring = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der(), &rng);
+        let ring =
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der(), &rng);
         Self { key: ring.expect("a key"), public_key: pair.public_key_pem() }
     }
 
@@ -39,9 +40,13 @@ impl Signer {
     #[must_use]
     pub fn sign(&self, claims: &Value) -> String {
         let encode = |text: String| URL_SAFE_NO_PAD.encode(text);
-        let signed =
-            format!("{}.{}", encode(json!({"alg": "ES256", "kid": "k"}).to_string()), encode(claims.to_string()));
-        let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
+        let signed = format!(
+            "{}.{}",
+            encode(json!({"alg": "ES256", "kid": "k"}).to_string()),
+            encode(claims.to_string())
+        );
+        let signature =
+            self.key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 

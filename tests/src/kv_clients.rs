@@ -51,8 +51,8 @@ fn step(state: &Option<u32>, op: &Op) -> Option<Option<u32>> {
     }
 }
 
-/// Replaces all values that no response depends on by the same value. This does not change the result, but it makes
-/// writes without a response identical, which keeps the search short.
+/// Replaces all values that no response depends on by the same value. This does not change the
+/// result, but it makes writes without a response identical, which keeps the search short.
 fn rename_unseen(calls: &mut [Call<Op>]) {
     let seen = |call: &Call<Op>| match call.operation {
         Op::Get(seen) => seen,
@@ -149,13 +149,15 @@ impl Shared {
 
 /// Returns the value of a key and its `ModifyIndex`, or `Err` if there was no valid response.
 fn get(address: SocketAddr, key: u64, mode: &str) -> Result<(Option<u32>, u64), ()> {
-    let response = http::request_within(ANSWER, address, "GET", &format!("/v1/kv/key/{key}{mode}"), b"");
+    let response =
+        http::request_within(ANSWER, address, "GET", &format!("/v1/kv/key/{key}{mode}"), b"");
     let response = response.map_err(drop)?;
     match response.status {
         404 => Ok((None, 0)),
         200 => {
             let row = response.json()[0].clone();
-            let bytes = STANDARD.decode(row["Value"].as_str().unwrap_or_default()).unwrap_or_default();
+            let bytes =
+                STANDARD.decode(row["Value"].as_str().unwrap_or_default()).unwrap_or_default();
             let value = String::from_utf8_lossy(&bytes).parse().expect("a number was written");
             Ok((Some(value), row["ModifyIndex"].as_u64().unwrap_or(0)))
         }
@@ -165,12 +167,14 @@ fn get(address: SocketAddr, key: u64, mode: &str) -> Result<(Option<u32>, u64), 
 
 fn put(address: SocketAddr, key: u64, value: u32, query: &str) -> Option<bool> {
     let path = format!("/v1/kv/key/{key}{query}");
-    let response = http::request_within(ANSWER, address, "PUT", &path, value.to_string().as_bytes()).ok()?;
+    let response =
+        http::request_within(ANSWER, address, "PUT", &path, value.to_string().as_bytes()).ok()?;
     (response.status == 200).then(|| response.text().trim() == "true")
 }
 
 impl KeyUsers {
-    /// Starts clients of the servers at these addresses. They read with `mode`: `?consistent` or an empty string.
+    /// Starts clients of the servers at these addresses. They read with `mode`: `?consistent` or an
+    /// empty string.
     #[must_use]
     pub fn start(addresses: Addresses, seed: u64, mode: &'static str) -> Self {
         let shared = Arc::new(Shared {
@@ -198,13 +202,16 @@ impl KeyUsers {
         self.threads.drain(..).for_each(|thread| thread.join().expect("no client panics"));
     }
 
-    /// Reads all keys once more that have not been used for `age`, checks their histories, and removes them.
+    /// Reads all keys once more that have not been used for `age`, checks their histories, and
+    /// removes them.
     ///
     /// # Panics
     /// Panics when the last read gets no response in time.
     #[must_use]
     pub fn check_history(&self, age: Duration) -> CheckedHistory {
-        let Some(time) = self.shared.started.elapsed().checked_sub(age) else { return CheckedHistory::default() };
+        let Some(time) = self.shared.started.elapsed().checked_sub(age) else {
+            return CheckedHistory::default();
+        };
         let end = if self.threads.is_empty() { u64::MAX } else { Shared::first_key(time) };
         let history = || self.shared.history.lock().expect("no thread panicked");
         let keys: Vec<u64> = history().range(..end).map(|(key, _)| *key).collect();
@@ -223,7 +230,8 @@ impl KeyUsers {
             if !is_linearizable(&renamed, None, step) {
                 checked.broken.push(format!("key {key}: {calls:?}"));
             }
-            let _ = http::request_within(ANSWER, first(), "DELETE", &format!("/v1/kv/key/{key}"), b"");
+            let _ =
+                http::request_within(ANSWER, first(), "DELETE", &format!("/v1/kv/key/{key}"), b"");
         }
         checked
     }

@@ -1,9 +1,10 @@
-//! Linearizability checker: determines whether a sequential order of concurrent operations explains all results.
+//! Linearizability checker: determines whether a sequential order of concurrent operations explains
+//! all results.
 //!
-//! The search uses the algorithm of Wing and Gong with the cache of Lowe: the next operation can be any that started
-//! before every other pending operation had ended. An operation without a response can take effect at any time after
-//! its start, or never. Each of them would double the work, so interchangeable ones count as one, and those without an
-//! effect are ignored.
+//! The search uses the algorithm of Wing and Gong with the cache of Lowe: the next operation can be
+//! any that started before every other pending operation had ended. An operation without a response
+//! can take effect at any time after its start, or never. Each of them would double the work, so
+//! interchangeable ones count as one, and those without an effect are ignored.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -14,15 +15,15 @@ use std::time::Duration;
 pub struct Call<O> {
     /// Start time, on a clock shared by all clients.
     pub started: Duration,
-    /// Time of the response; `None` if there was none or an error, so that the operation may or may not have been
-    /// executed.
+    /// Time of the response; `None` if there was none or an error, so that the operation may or may
+    /// not have been executed.
     pub ended: Option<Duration>,
     /// Operation and its result.
     pub operation: O,
 }
 
-/// Reports whether an order of the operations explains every response. `step` returns the state after an operation, or
-/// `None` if its response is impossible in the previous state.
+/// Reports whether an order of the operations explains every response. `step` returns the state
+/// after an operation, or `None` if its response is impossible in the previous state.
 pub fn is_linearizable<O: PartialEq, S: Clone + Eq + Hash>(
     calls: &[Call<O>],
     start: S,
@@ -56,10 +57,12 @@ pub fn is_linearizable<O: PartialEq, S: Clone + Eq + Hash>(
     false
 }
 
-/// Returns the previous identical operation if neither has a response. They are interchangeable, so only one order is
-/// tried.
+/// Returns the previous identical operation if neither has a response. They are interchangeable, so
+/// only one order is tried.
 fn twin<O: PartialEq>(order: &[&Call<O>], at: usize) -> Option<usize> {
-    let is_twin = |before: &usize| order[*before].ended.is_none() && order[*before].operation == order[at].operation;
+    let is_twin = |before: &usize| {
+        order[*before].ended.is_none() && order[*before].operation == order[at].operation
+    };
     (0..at).rev().find(is_twin).filter(|_| order[at].ended.is_none())
 }
 
@@ -85,11 +88,13 @@ impl Done {
 
     fn has(&self, at: usize) -> bool {
         let bit = at.wrapping_sub(self.first);
-        at < self.first || self.later.get(bit / 64).is_some_and(|word| word & (1 << (bit % 64)) != 0)
+        at < self.first
+            || self.later.get(bit / 64).is_some_and(|word| word & (1 << (bit % 64)) != 0)
     }
 
     fn with(&self, at: usize) -> Self {
-        let mut all: Vec<usize> = (self.first..self.length).filter(|call| *call == at || self.has(*call)).collect();
+        let mut all: Vec<usize> =
+            (self.first..self.length).filter(|call| *call == at || self.has(*call)).collect();
         let mut first = self.first;
         while all.first() == Some(&first) {
             all.remove(0);
@@ -102,7 +107,8 @@ impl Done {
         Self { first, later, length: self.length }
     }
 
-    /// Returns the operations that can be next: those that started before any other pending one had ended.
+    /// Returns the operations that can be next: those that started before any other pending one had
+    /// ended.
     fn next_calls<O>(&self, order: &[&Call<O>]) -> Vec<usize> {
         let mut limit = Duration::MAX;
         let mut next = Vec::new();
@@ -175,9 +181,15 @@ mod tests {
         for _ in 0..20_000 {
             let call = |_| {
                 let started = random.random_range(0..12);
-                let ended = Some(started + random.random_range(0..6)).filter(|_| random.random_range(0..5) > 1);
+                let ended = Some(started + random.random_range(0..6))
+                    .filter(|_| random.random_range(0..5) > 1);
                 let value = random.random_range(0..3);
-                (started, ended, [Op::Write(value), Op::Read(value), Op::NotFrom(value)][random.random_range(0..3)])
+                (
+                    started,
+                    ended,
+                    [Op::Write(value), Op::Read(value), Op::NotFrom(value)]
+                        [random.random_range(0..3)],
+                )
             };
             let calls = created(&(0..6).map(call).collect::<Vec<_>>());
             let verdict = is_linearizable(&calls, 0, step);
@@ -192,15 +204,29 @@ mod tests {
         use Op::{Read, Write};
         assert!(check_history(&[(0, Some(1), Write(1)), (2, Some(3), Read(1))]));
         assert!(!check_history(&[(0, Some(1), Write(1)), (2, Some(3), Read(0))]), "a stale read");
-        assert!(check_history(&[(0, Some(5), Write(1)), (1, Some(2), Read(0)), (3, Some(4), Read(1))]));
-        assert!(check_history(&[(0, Some(5), Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(1))]));
+        assert!(check_history(&[
+            (0, Some(5), Write(1)),
+            (1, Some(2), Read(0)),
+            (3, Some(4), Read(1))
+        ]));
+        assert!(check_history(&[
+            (0, Some(5), Write(1)),
+            (1, Some(2), Read(1)),
+            (3, Some(4), Read(1))
+        ]));
         assert!(
             !check_history(&[(0, Some(5), Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(0))]),
             "back in time"
         );
-        assert!(check_history(&[(0, None, Write(1)), (7, Some(8), Read(0)), (9, Some(10), Read(1))]), "it came late");
+        assert!(
+            check_history(&[(0, None, Write(1)), (7, Some(8), Read(0)), (9, Some(10), Read(1))]),
+            "it came late"
+        );
         assert!(check_history(&[(0, None, Write(1)), (7, Some(8), Read(0))]), "it never came");
-        assert!(!check_history(&[(7, Some(8), Read(1)), (9, None, Write(1))]), "before it was asked");
+        assert!(
+            !check_history(&[(7, Some(8), Read(1)), (9, None, Write(1))]),
+            "before it was asked"
+        );
         assert!(
             !check_history(&[(0, None, Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(0))]),
             "done and undone"

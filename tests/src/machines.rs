@@ -1,8 +1,8 @@
-//! Simulated machines for fault tests. Each has its own network namespace, address and small disk, and the connection
-//! between any two can be cut.
+//! Simulated machines for fault tests. Each has its own network namespace, address and small disk,
+//! and the connection between any two can be cut.
 //!
-//! [`enter`] first moves the whole test to its own namespaces, so that it does not affect the host or leave anything
-//! behind.
+//! [`enter`] first moves the whole test to its own namespaces, so that it does not affect the host
+//! or leave anything behind.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -22,8 +22,8 @@ const INSIDE: &str = "TEST_IS_INSIDE_ITS_NAMESPACES";
 /// Mount option with the size of a machine's disk.
 const DISK: &str = "size=256m";
 
-/// Runs the test with this name again in its own network, mount and process namespaces, which end all its processes.
-/// Returns `true` in the inner process, which runs the test.
+/// Runs the test with this name again in its own network, mount and process namespaces, which end
+/// all its processes. Returns `true` in the inner process, which runs the test.
 ///
 /// # Panics
 /// Panics when the inner test fails or the namespaces cannot be created, which requires root.
@@ -54,7 +54,11 @@ pub fn enter(test: &str) -> bool {
 fn run(program: &str, words: &str) {
     let output = Command::new(program).args(words.split(' ')).output();
     let output = output.unwrap_or_else(|error| panic!("cannot start {program}: {error}"));
-    assert!(output.status.success(), "{program} {words}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{program} {words}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// A machine with one server.
@@ -76,14 +80,19 @@ impl Machine {
     /// Panics when the machine cannot be created.
     #[must_use]
     pub fn new(program: &Program, number: u8) -> Self {
-        let holder = Command::new("unshare").args(["--net", "sleep", "infinity"]).stdin(Stdio::null()).spawn();
+        let holder = Command::new("unshare")
+            .args(["--net", "sleep", "infinity"])
+            .stdin(Stdio::null())
+            .spawn();
         let holder = holder.expect("unshare starts");
         let dir = tempfile::tempdir().expect("a temporary folder");
         run("mount", &format!("-t tmpfs -o {DISK} machine {}", dir.path().display()));
-        let machine = Self { number, moves: 0, holder, dir, program: program.clone(), server: None };
+        let machine =
+            Self { number, moves: 0, holder, dir, program: program.clone(), server: None };
         let own = std::fs::read_link("/proc/self/ns/net").expect("this process has a network");
         crate::eventually("a namespace", std::time::Duration::from_secs(10), || {
-            let theirs = std::fs::read_link(machine.namespace()).map_err(|error| error.to_string())?;
+            let theirs =
+                std::fs::read_link(machine.namespace()).map_err(|error| error.to_string())?;
             if theirs == own { Err("not there yet".to_owned()) } else { Ok(()) }
         });
         let holder = machine.holder.id();
@@ -123,14 +132,21 @@ impl Machine {
     /// Panics when the program cannot be started.
     pub fn start(&mut self, arguments: &[String]) {
         self.kill();
-        let log = File::options().create(true).append(true).open(std::env::temp_dir().join(self.log_name()));
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(std::env::temp_dir().join(self.log_name()));
         let log = log.expect("a log file");
         let (ip, data) = (self.ip(), self.dir.path().join("data"));
         let server = Command::new("nsenter")
             .arg(format!("--net={}", self.namespace().display()))
             .arg(self.program.path())
             .args(["agent", "-server", &format!("-data-dir={}", data.display())])
-            .args([format!("-bind={ip}"), format!("-client={ip}"), format!("-node=n{}", self.number)])
+            .args([
+                format!("-bind={ip}"),
+                format!("-client={ip}"),
+                format!("-node=n{}", self.number),
+            ])
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))
@@ -141,7 +157,11 @@ impl Machine {
 
     /// Returns the name of its log in the temporary directory, which is kept.
     fn log_name(&self) -> String {
-        format!("faults-{}-n{}.log", if self.program.is_oracle { "consul" } else { "concord" }, self.number)
+        format!(
+            "faults-{}-n{}.log",
+            if self.program.is_oracle { "consul" } else { "concord" },
+            self.number
+        )
     }
 
     /// Returns the resource usage of its server; `None` if it is not running.

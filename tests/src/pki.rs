@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd,
+};
 
 /// A CA and its certificates in a temporary directory.
 pub struct TestCa {
@@ -58,7 +60,8 @@ impl TestCa {
     #[must_use]
     pub fn config(&self, presented: &str) -> String {
         let path = |name: &str| self.path(name).display().to_string();
-        let (ca, cert, key) = (path("ca.pem"), path(&format!("{presented}.pem")), path(&format!("{presented}.key")));
+        let (ca, cert, key) =
+            (path("ca.pem"), path(&format!("{presented}.pem")), path(&format!("{presented}.key")));
         format!("ca_file = {ca:?}\ncert_file = {cert:?}\nkey_file = {key:?}\n")
     }
 }

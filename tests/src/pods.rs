@@ -1,4 +1,5 @@
-//! Simulated pods: processes in network namespaces and cgroups of their own, as a Kubernetes node has them. Requires root.
+//! Simulated pods: processes in network namespaces and cgroups of their own, as a Kubernetes node
+//! has them. Requires root.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
@@ -33,12 +34,16 @@ impl Pod {
     fn new(address: Ipv4Addr) -> Self {
         let uid = uuid();
         let mut ended = Command::new("cat").stdin(Stdio::piped()).spawn().expect("cat starts");
-        let process = Command::new("unshare").args(["--net", "sleep", "infinity"]).stdin(Stdio::null()).spawn();
+        let process = Command::new("unshare")
+            .args(["--net", "sleep", "infinity"])
+            .stdin(Stdio::null())
+            .spawn();
         let process = process.expect("a process in a network namespace, which takes root");
         let cgroup = cgroups().join(format!("pod{uid}"));
         fs::create_dir(&cgroup).expect("a cgroup");
         for process in [&ended, &process] {
-            fs::write(cgroup.join("cgroup.procs"), process.id().to_string()).expect("the process moves");
+            fs::write(cgroup.join("cgroup.procs"), process.id().to_string())
+                .expect("the process moves");
         }
         // It ends with its input.
         drop(ended.stdin.take());
@@ -65,8 +70,11 @@ impl Pod {
     /// Panics when it fails.
     pub fn run(&self, command: &str) {
         let pid = self.namespace();
-        let status =
-            Command::new("nsenter").args(["-t", &pid, "-n"]).args(command.split(' ')).status().expect("nsenter");
+        let status = Command::new("nsenter")
+            .args(["-t", &pid, "-n"])
+            .args(command.split(' '))
+            .status()
+            .expect("nsenter");
         assert!(status.success(), "{command}: {status}");
     }
 
@@ -80,7 +88,8 @@ impl Pod {
             setns(&namespace, CloneFlags::CLONE_NEWNET).expect("entering a network namespace");
             act()
         };
-        std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        std::thread::scope(|scope| scope.spawn(work).join())
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
@@ -114,9 +123,13 @@ pub fn node_with_pods() -> [Pod; 3] {
         node.ip(command);
     }
     node.ip(&format!("address add {}/24 dev bridge0", node.address));
-    node.inside(|| fs::write("/proc/sys/net/ipv4/ip_forward", "1")).expect("the node forwards packets");
+    node.inside(|| fs::write("/proc/sys/net/ipv4/ip_forward", "1"))
+        .expect("the node forwards packets");
     for (number, pod) in pods.iter().enumerate() {
-        node.ip(&format!("link add pod{number} type veth peer name eth0 netns {}", pod.namespace()));
+        node.ip(&format!(
+            "link add pod{number} type veth peer name eth0 netns {}",
+            pod.namespace()
+        ));
         node.ip(&format!("link set pod{number} master bridge0 up"));
         pod.ip("link set lo up");
         pod.ip(&format!("address add {}/24 dev eth0", pod.address));
@@ -128,22 +141,38 @@ pub fn node_with_pods() -> [Pod; 3] {
 
 /// Starts pods without links, with the addresses from 10.88.0.1 on.
 fn start<const N: usize>() -> [Pod; N] {
-    let pods: [Pod; N] =
-        std::array::from_fn(|index| Pod::new(Ipv4Addr::new(10, 88, 0, u8::try_from(index + 1).expect("few pods"))));
-    crate::eventually("the processes to enter their namespaces", std::time::Duration::from_secs(20), || {
-        let own = fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
-        let is_apart = |pod: &Pod| fs::read_link(pod.network()).is_ok_and(|namespace| namespace != own);
-        if pods.iter().all(is_apart) { Ok(()) } else { Err("still in that of the test".to_owned()) }
+    let pods: [Pod; N] = std::array::from_fn(|index| {
+        Pod::new(Ipv4Addr::new(10, 88, 0, u8::try_from(index + 1).expect("few pods")))
     });
+    crate::eventually(
+        "the processes to enter their namespaces",
+        std::time::Duration::from_secs(20),
+        || {
+            let own = fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
+            let is_apart =
+                |pod: &Pod| fs::read_link(pod.network()).is_ok_and(|namespace| namespace != own);
+            if pods.iter().all(is_apart) {
+                Ok(())
+            } else {
+                Err("still in that of the test".to_owned())
+            }
+        },
+    );
     pods
 }
 
-/// Returns the directory of the cgroups: of version 2 where it is mounted, otherwise one of the hierarchies of version 1.
+/// Returns the directory of the cgroups: of version 2 where it is mounted, otherwise one of the
+/// hierarchies of version 1.
 fn cgroups() -> PathBuf {
     let mounts = fs::read_to_string("/proc/mounts").expect("/proc is mounted");
-    let mut second =
-        mounts.lines().map(|mount| mount.split(' ')).filter(|mount| mount.clone().nth(2) == Some("cgroup2"));
-    second.next().and_then(|mut mount| mount.nth(1)).map_or_else(|| "/sys/fs/cgroup/pids".into(), PathBuf::from)
+    let mut second = mounts
+        .lines()
+        .map(|mount| mount.split(' '))
+        .filter(|mount| mount.clone().nth(2) == Some("cgroup2"));
+    second
+        .next()
+        .and_then(|mut mount| mount.nth(1))
+        .map_or_else(|| "/sys/fs/cgroup/pids".into(), PathBuf::from)
 }
 
 fn uuid() -> String {

@@ -20,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// # Panics
 /// Panics when the address is in use.
 pub fn echo_at(address: SocketAddr) {
-    let listener = TcpListener::bind(address).unwrap_or_else(|error| panic!("cannot listen on {address}: {error}"));
+    let listener = TcpListener::bind(address)
+        .unwrap_or_else(|error| panic!("cannot listen on {address}: {error}"));
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             std::thread::spawn(move || {
@@ -33,14 +34,15 @@ pub fn echo_at(address: SocketAddr) {
     });
 }
 
-/// Registers a service with a sidecar proxy on a port and with upstreams (name and local port). All use the agent's
-/// address.
+/// Registers a service with a sidecar proxy on a port and with upstreams (name and local port). All
+/// use the agent's address.
 pub fn register(agent: &Agent, name: &str, port: u16, proxy_port: u16, upstreams: &[(&str, u16)]) {
     let address = agent.address().to_string();
     let upstream = |(name, port): &(&str, u16)| json!({"DestinationName": name, "LocalBindAddress": address, "LocalBindPort": port});
     let upstreams: Vec<_> = upstreams.iter().map(upstream).collect();
     let proxy = json!({"LocalServiceAddress": address, "Config": {"bind_address": address}, "Upstreams": upstreams});
-    let check = json!({"Name": "listener", "TCP": format!("{address}:{proxy_port}"), "Interval": "100ms"});
+    let check =
+        json!({"Name": "listener", "TCP": format!("{address}:{proxy_port}"), "Interval": "100ms"});
     let sidecar = json!({"Port": proxy_port, "Proxy": proxy, "Checks": [check]});
     let service = json!({"Name": name, "Address": address, "Port": port, "Connect": {"SidecarService": sidecar}});
     agent.put("/v1/agent/service/register", &service.to_string());
@@ -92,8 +94,9 @@ impl RunningProxy {
     }
 }
 
-/// Runs an HTTP server that responds with a name and the path, until the test ends. `/header/NAME` has the value of that
-/// header instead of the path, `/status/CODE` has that status, and `/never` gets no response.
+/// Runs an HTTP server that responds with a name and the path, until the test ends. `/header/NAME`
+/// has the value of that header instead of the path, `/status/CODE` has that status, and `/never`
+/// gets no response.
 ///
 /// # Panics
 /// Panics when the address is in use.
@@ -113,7 +116,8 @@ pub fn text_at(address: SocketAddr, text: String) {
 }
 
 fn serve_http(address: SocketAddr, body: impl Fn(&str) -> String + Clone + Send + 'static) -> u16 {
-    let listener = TcpListener::bind(address).unwrap_or_else(|error| panic!("cannot listen on {address}: {error}"));
+    let listener = TcpListener::bind(address)
+        .unwrap_or_else(|error| panic!("cannot listen on {address}: {error}"));
     let port = listener.local_addr().expect("a bound socket").port();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -130,11 +134,13 @@ fn answer_http(mut stream: &TcpStream, body: &dyn Fn(&str) -> String) {
         let path = line.split_whitespace().nth(1).unwrap_or_default();
         // Requests of the tests have no body.
         let head: Vec<String> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
-        let header =
-            |name: &str| head.iter().find_map(|line| line.strip_prefix(&format!("{name}: "))).unwrap_or_default();
+        let header = |name: &str| {
+            head.iter().find_map(|line| line.strip_prefix(&format!("{name}: "))).unwrap_or_default()
+        };
         let body = body(path.strip_prefix("/header/").map_or(path, header));
         let status = path.strip_prefix("/status/").unwrap_or("200");
-        let response = format!("HTTP/1.1 {status} OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let response =
+            format!("HTTP/1.1 {status} OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         if path != "/never" && stream.write_all(response.as_bytes()).is_err() {
             return;
         }
@@ -149,7 +155,8 @@ pub struct RunningEnvoy {
 }
 
 impl RunningEnvoy {
-    /// Starts Envoy as the sidecar of a service instance, with its administration interface on a port of the agent's address.
+    /// Starts Envoy as the sidecar of a service instance, with its administration interface on a
+    /// port of the agent's address.
     ///
     /// # Panics
     /// Panics when it cannot be started, or `CONCORD_ENVOY` does not name it.
@@ -164,11 +171,20 @@ impl RunningEnvoy {
     /// As [`RunningEnvoy::start`].
     #[must_use]
     pub fn start_as(agent: &Agent, flags: &[&str], admin: u16, dir: &Path) -> Self {
-        let envoy = std::env::var("CONCORD_ENVOY").expect("CONCORD_ENVOY is not set: run `cargo xtask test mesh`");
+        let envoy = std::env::var("CONCORD_ENVOY")
+            .expect("CONCORD_ENVOY is not set: run `cargo xtask test mesh`");
         let (admin, log) = (agent.address().port(admin), dir.join(format!("envoy-{admin}.log")));
         let mut command = Command::new(Program::ours().path());
         command.args(["connect", "envoy", "-envoy-binary", &envoy]).args(flags);
-        command.args(["-admin-bind", &admin.to_string(), "--", "--log-level", "error", "--concurrency", "1"]);
+        command.args([
+            "-admin-bind",
+            &admin.to_string(),
+            "--",
+            "--log-level",
+            "error",
+            "--concurrency",
+            "1",
+        ]);
         command.args(["--file-flush-interval-msec", "100"]);
         command.env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string());
         Self { _process: Running::start(&mut command, &log), admin, log }
@@ -212,5 +228,9 @@ pub fn assert_echo(mut stream: &TcpStream, text: &str) -> Result<(), String> {
     stream.write_all(text.as_bytes()).map_err(|error| error.to_string())?;
     let mut back = vec![0; text.len()];
     stream.read_exact(&mut back).map_err(|error| error.to_string())?;
-    if back == text.as_bytes() { Ok(()) } else { Err(format!("{:?} came back", String::from_utf8_lossy(&back))) }
+    if back == text.as_bytes() {
+        Ok(())
+    } else {
+        Err(format!("{:?} came back", String::from_utf8_lossy(&back)))
+    }
 }

@@ -56,7 +56,9 @@ pub fn peak_memory_mb(process: u32) -> u64 {
 pub fn cpu_time(process: u32) -> std::time::Duration {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
     let fields = stat.rsplit_once(')').expect("a name").1.split_whitespace().skip(11).take(2);
-    std::time::Duration::from_millis(10 * fields.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>())
+    std::time::Duration::from_millis(
+        10 * fields.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>(),
+    )
 }
 
 /// Returns the total size of the files in a directory. Files may be deleted in the meantime.

@@ -1,8 +1,8 @@
-//! Simulated WAN with several sites, each in its own network namespace. Links have a delay and can be cut, also in one
-//! direction only. Requires root. All namespaces end with the process.
+//! Simulated WAN with several sites, each in its own network namespace. Links have a delay and can
+//! be cut, also in one direction only. Requires root. All namespaces end with the process.
 //!
-//! The test reads each packet from the tun device of its site, delays it, and writes it to the device of the
-//! destination.
+//! The test reads each packet from the tun device of its site, delays it, and writes it to the
+//! device of the destination.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -47,7 +47,8 @@ impl Wan {
     /// Panics when the namespaces or devices cannot be created, which requires root.
     #[must_use]
     pub fn new(sites: usize, one_way: Duration) -> Self {
-        let (namespaces, devices): (Vec<File>, Vec<Arc<SyncDevice>>) = (1..=sites).map(make_site).unzip();
+        let (namespaces, devices): (Vec<File>, Vec<Arc<SyncDevice>>) =
+            (1..=sites).map(make_site).unzip();
         let (cuts, is_over) = (Cuts::default(), Arc::new(AtomicBool::new(false)));
         let reader = |from: usize| {
             let ways: Vec<_> = devices.iter().map(|to| way(to.clone())).collect();
@@ -74,7 +75,8 @@ impl Wan {
             setns(namespace, CloneFlags::CLONE_NEWNET).expect("entering a network namespace");
             act()
         };
-        std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        std::thread::scope(|scope| scope.spawn(work).join())
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Drops all packets from one site to another. The other direction is not affected.
@@ -118,7 +120,8 @@ fn ip(arguments: &str) {
     assert!(status.success(), "ip {arguments}: {status}");
 }
 
-/// Starts a thread that writes packets to a device when they are due. It ends when the last sender is dropped.
+/// Starts a thread that writes packets to a device when they are due. It ends when the last sender
+/// is dropped.
 fn way(to: Arc<SyncDevice>) -> mpsc::Sender<Due> {
     let (sender, packets) = mpsc::channel::<Due>();
     std::thread::spawn(move || {
@@ -147,7 +150,8 @@ fn carry(
         }
         let Ok(length) = device.recv(&mut buffer) else { continue };
         // The third byte of an IPv4 address is the site; all other packets are dropped.
-        let site = buffer[..length].get(18).copied().filter(|_| buffer[0] >> 4 == 4).map(usize::from);
+        let site =
+            buffer[..length].get(18).copied().filter(|_| buffer[0] >> 4 == 4).map(usize::from);
         let is_cut = |to| cuts.lock().unwrap_or_else(PoisonError::into_inner).contains(&(from, to));
         if let Some(to) = site.filter(|to| !is_cut(*to))
             && let Some(way) = ways.get(to.wrapping_sub(1))

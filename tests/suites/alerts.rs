@@ -8,11 +8,14 @@ use serde_json::{Value, json};
 use tests::{Cluster, LoopbackAddress, Program, Running, eventually, http};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const TELEMETRY: &str = "-hcl=telemetry { prometheus_retention_time = \"60s\" disable_hostname = true }";
+const TELEMETRY: &str =
+    "-hcl=telemetry { prometheus_retention_time = \"60s\" disable_hostname = true }";
 
 fn query(prometheus: SocketAddr, expression: &str) -> Result<Vec<Value>, String> {
-    let escaped = expression.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
-    let response = http::request(prometheus, "GET", &format!("/api/v1/query?query={escaped}"), &[], b"")?;
+    let escaped =
+        expression.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
+    let response =
+        http::request(prometheus, "GET", &format!("/api/v1/query?query={escaped}"), &[], b"")?;
     if response.status != 200 {
         return Err(format!("{expression}: {}", response.text()));
     }
@@ -23,7 +26,8 @@ fn query(prometheus: SocketAddr, expression: &str) -> Result<Vec<Value>, String>
 fn expect_alerts(prometheus: SocketAddr, expected: &[&str]) {
     eventually(&format!("the alerts {expected:?}"), TIMEOUT, || {
         let active = query(prometheus, "count by (alertname) (ALERTS)")?;
-        let mut names: Vec<&str> = active.iter().filter_map(|row| row["metric"]["alertname"].as_str()).collect();
+        let mut names: Vec<&str> =
+            active.iter().filter_map(|row| row["metric"]["alertname"].as_str()).collect();
         names.sort_unstable();
         if names == expected { Ok(()) } else { Err(format!("{names:?}")) }
     });
@@ -33,7 +37,8 @@ fn expect_alerts(prometheus: SocketAddr, expected: &[&str]) {
 fn alerts_follow_the_failures_of_servers() {
     let mut cluster = Cluster::start(&Program::ours(), 3, &[TELEMETRY]);
     let (dir, address) = (tempfile::tempdir().unwrap(), LoopbackAddress::free().port(9090));
-    let targets: Vec<String> = cluster.servers.iter().map(|server| server.address().port(8500).to_string()).collect();
+    let targets: Vec<String> =
+        cluster.servers.iter().map(|server| server.address().port(8500).to_string()).collect();
     let config = json!({
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": [std::fs::canonicalize("../packaging/prometheus/alerts.yaml").unwrap()],
@@ -45,7 +50,8 @@ fn alerts_follow_the_failures_of_servers() {
         }],
     });
     std::fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
-    let mut prometheus = Command::new(std::env::var_os("CONCORD_PROMETHEUS").expect("run `cargo xtask alerts`"));
+    let mut prometheus =
+        Command::new(std::env::var_os("CONCORD_PROMETHEUS").expect("run `cargo xtask alerts`"));
     prometheus.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
     prometheus.arg(format!("--web.listen-address={address}")).current_dir(dir.path());
     let _prometheus = Running::start(&mut prometheus, &dir.path().join("log"));
@@ -57,8 +63,15 @@ fn alerts_follow_the_failures_of_servers() {
 
     let dashboard = std::fs::read_to_string("../charts/concord/dashboards/concord.json").unwrap();
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
-    for target in dashboard["panels"].as_array().unwrap().iter().filter_map(|it| it["targets"].as_array()).flatten() {
-        query(address, &target["expr"].as_str().unwrap().replace("$job", "consul-servers")).unwrap();
+    for target in dashboard["panels"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|it| it["targets"].as_array())
+        .flatten()
+    {
+        query(address, &target["expr"].as_str().unwrap().replace("$job", "consul-servers"))
+            .unwrap();
     }
 
     let (leader, follower) = (cluster.leader(), cluster.follower());

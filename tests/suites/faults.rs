@@ -1,9 +1,9 @@
-//! Test of five servers in an unreliable network: partitions, one-way failures, stopped and killed processes, full
-//! disks and new addresses. Clients constantly use keys. Their histories must be linearizable, and no acknowledged
-//! write may be lost.
+//! Test of five servers in an unreliable network: partitions, one-way failures, stopped and killed
+//! processes, full disks and new addresses. Clients constantly use keys. Their histories must be
+//! linearizable, and no acknowledged write may be lost.
 //!
-//! `cargo xtask faults [RUNS]` executes many runs, also with the real Consul. `FAULTS_SEED` selects the faults of one
-//! run.
+//! `cargo xtask faults [RUNS]` executes many runs, also with the real Consul. `FAULTS_SEED` selects
+//! the faults of one run.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,8 @@ fn run(program: &Program, seed: u64, mode: &'static str) -> usize {
     std::thread::sleep(REST);
     users.stop();
     let checked = users.check_history(Duration::ZERO);
-    let (name, broken) = (if program.is_oracle { "Consul 1.8.7" } else { "Concord" }, checked.broken.len());
+    let (name, broken) =
+        (if program.is_oracle { "Consul 1.8.7" } else { "Concord" }, checked.broken.len());
     let (calls, keys) = (checked.calls, checked.keys);
     println!(
         "faults: program={name:?} seed={seed} faults={} calls={calls} keys={keys} broken={broken} {faults:?}",

@@ -1,4 +1,5 @@
-//! Tests of DNS resolvers in front of the agent: each forwards the zone `consul` and must return the agent's responses.
+//! Tests of DNS resolvers in front of the agent: each forwards the zone `consul` and must return
+//! the agent's responses.
 //!
 //! The stage `tools` installs the programs. If one is missing, its test fails.
 
@@ -45,13 +46,17 @@ impl Resolver {
             .stdout(output.try_clone().expect("an open file"))
             .stderr(output)
             .spawn()
-            .unwrap_or_else(|error| panic!("cannot start {program}: {error}; `cargo xtask test tools` installs it"));
+            .unwrap_or_else(|error| {
+                panic!("cannot start {program}: {error}; `cargo xtask test tools` installs it")
+            });
         Self { child, address, log, _dir: dir }
     }
 
     fn send_request(&self, question: &str) -> Result<String, String> {
         let log = || std::fs::read_to_string(&self.log).unwrap_or_default();
-        Question::parse(question).send_request(self.address).map_err(|error| format!("{error}\n{}", log()))
+        Question::parse(question)
+            .send_request(self.address)
+            .map_err(|error| format!("{error}\n{}", log()))
     }
 
     /// Waits until a response contains all of these parts.
@@ -63,7 +68,8 @@ impl Resolver {
     }
 }
 
-/// Returns a free port of 127.0.0.1 for UDP and TCP, because some resolvers do not support other loopback addresses.
+/// Returns a free port of 127.0.0.1 for UDP and TCP, because some resolvers do not support other
+/// loopback addresses.
 fn free_address() -> SocketAddr {
     let free = || {
         let socket = UdpSocket::bind("127.0.0.1:0").ok()?;
@@ -139,7 +145,8 @@ fn unbound_has_the_zone_as_a_stub() {
 #[test]
 fn unbound_forwards_the_zone() {
     let agent = start_agent();
-    let zone = format!("forward-zone:\n name: \"consul\"\n forward-addr: {}@8600\n", agent.address());
+    let zone =
+        format!("forward-zone:\n name: \"consul\"\n forward-addr: {}@8600\n", agent.address());
     check(&agent, &unbound(&zone));
 }
 
@@ -183,11 +190,15 @@ fn dnsmasq_forwards_the_zone() {
 #[test]
 fn coredns_forwards_the_zone() {
     let agent = start_agent();
-    let program =
-        std::env::var("CONCORD_COREDNS").expect("CONCORD_COREDNS names CoreDNS; see `cargo xtask test tools`");
+    let program = std::env::var("CONCORD_COREDNS")
+        .expect("CONCORD_COREDNS names CoreDNS; see `cargo xtask test tools`");
     let resolver = Resolver::start(&program, |dir, address| {
-        let text =
-            format!("consul:{} {{\n bind {}\n forward . {}:8600\n}}\n", address.port(), address.ip(), agent.address());
+        let text = format!(
+            "consul:{} {{\n bind {}\n forward . {}:8600\n}}\n",
+            address.port(),
+            address.ip(),
+            agent.address()
+        );
         vec!["-conf".to_owned(), write(dir, "Corefile", &text)]
     });
     check(&agent, &resolver);

@@ -1,7 +1,8 @@
-//! Long-running test with load, faults and membership changes. All responses must be correct, and memory, file
-//! descriptors and disk usage must not grow.
+//! Long-running test with load, faults and membership changes. All responses must be correct, and
+//! memory, file descriptors and disk usage must not grow.
 //!
-//! `cargo xtask soak` runs it for an hour. `SOAK_MINUTES` sets the duration and `SOAK_SEED` selects the faults.
+//! `cargo xtask soak` runs it for an hour. `SOAK_MINUTES` sets the duration and `SOAK_SEED` selects
+//! the faults.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,20 +24,24 @@ const MINUTES_MIN: u64 = 3;
 /// Server that no fault stops, so that leaks accumulate over the whole run.
 const SURVIVOR: usize = 4;
 /// Logs are compacted often, so that an hour includes many snapshots.
-const ARGUMENTS: &[&str] =
-    &["-hcl=raft_snapshot_threshold = 2000", "-hcl=raft_trailing_logs = 1000", "-hcl=raft_snapshot_interval = \"1s\""];
+const ARGUMENTS: &[&str] = &[
+    "-hcl=raft_snapshot_threshold = 2000",
+    "-hcl=raft_trailing_logs = 1000",
+    "-hcl=raft_snapshot_interval = \"1s\"",
+];
 const CHURNERS: u64 = 4;
 /// Number of services that are registered and deregistered.
 const SERVICES: u64 = 30;
 const ANSWER: Duration = Duration::from_secs(5);
 /// Age after which the history of an unused key is checked.
 const KEY_AGE: Duration = Duration::from_secs(60);
-/// Allowed variation of idle file descriptors: up to four connections in each direction with each of the four other
-/// servers.
+/// Allowed variation of idle file descriptors: up to four connections in each direction with each
+/// of the four other servers.
 const SPARE_DESCRIPTORS: u64 = 4 * 2 * 4;
 /// Allowed random growth of memory, in addition to 10%.
 const SLACK_KB: u64 = 2048;
-/// The Raft log keeps up to three files of 16 MB. Snapshots and registrations are small in comparison.
+/// The Raft log keeps up to three files of 16 MB. Snapshots and registrations are small in
+/// comparison.
 const DISK_MAX_KB: u64 = (3 * 16 + 4) * 1024;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -64,8 +69,8 @@ impl Churn {
     }
 }
 
-/// Registers, discovers, watches and deregisters a service. Also acquires a lock, which is released explicitly or by
-/// the session's TTL.
+/// Registers, discovers, watches and deregisters a service. Also acquires a lock, which is released
+/// explicitly or by the session's TTL.
 fn one_turn(address: SocketAddr, number: u64, gives_back: bool) -> Result<(), String> {
     let send = |method: &str, path: &str, body: &str| {
         let response = http::request_within(ANSWER, address, method, path, body.as_bytes())?;
@@ -74,11 +79,13 @@ fn one_turn(address: SocketAddr, number: u64, gives_back: bool) -> Result<(), St
     let service = json!({"ID": format!("churn-{number}"), "Name": "churn", "Port": 80, "Check": {"TTL": "30s"}});
     send("PUT", "/v1/agent/service/register", &service.to_string())?;
     send("PUT", &format!("/v1/agent/check/pass/service:churn-{number}"), "")?;
-    let session = send("PUT", "/v1/session/create", r#"{"TTL": "10s", "Behavior": "delete"}"#)?.json();
+    let session =
+        send("PUT", "/v1/session/create", r#"{"TTL": "10s", "Behavior": "delete"}"#)?.json();
     let session = session["ID"].as_str().unwrap_or_default();
     send("PUT", &format!("/v1/kv/lock/{number}?acquire={session}"), "x")?;
     let index = send("GET", "/v1/health/service/churn?passing", "")?.index();
-    Question::parse("churn.service.consul SRV count").send_request(SocketAddr::new(address.ip(), 8600))?;
+    Question::parse("churn.service.consul SRV count")
+        .send_request(SocketAddr::new(address.ip(), 8600))?;
     send("GET", &format!("/v1/health/service/churn?passing&wait=1s&index={index}"), "")?;
     if gives_back {
         send("PUT", &format!("/v1/session/destroy/{session}"), "")?;
@@ -90,8 +97,8 @@ fn usage(fleet: &Fleet) -> Vec<Usage> {
     fleet.machines().iter().map(|machine| machine.usage().unwrap_or_default()).collect()
 }
 
-/// Reports whether a value in kilobytes, measured every minute, did not grow in the last third of the time compared
-/// with the one before.
+/// Reports whether a value in kilobytes, measured every minute, did not grow in the last third of
+/// the time compared with the one before.
 fn is_flat(what: &str, samples: &[u64]) -> bool {
     let third = samples.len() / 3;
     let middle = |part: &[u64]| {
@@ -99,14 +106,23 @@ fn is_flat(what: &str, samples: &[u64]) -> bool {
         part.sort_unstable();
         part[part.len() / 2]
     };
-    let (before, after) = (middle(&samples[third..samples.len() - third]), middle(&samples[samples.len() - third..]));
+    let (before, after) =
+        (middle(&samples[third..samples.len() - third]), middle(&samples[samples.len() - third..]));
     let is_flat = after <= before + before / 10 + SLACK_KB;
-    println!("soak: {what}: {before} and later {after}: {}", if is_flat { "flat" } else { "GROWS" });
+    println!(
+        "soak: {what}: {before} and later {after}: {}",
+        if is_flat { "flat" } else { "GROWS" }
+    );
     is_flat
 }
 
 /// Injects faults until `end`, at least one. Returns the maximum resource usage of each server.
-fn inject_faults(fleet: &mut Fleet, random: &mut StdRng, faults: &mut u64, end: Instant) -> Vec<Usage> {
+fn inject_faults(
+    fleet: &mut Fleet,
+    random: &mut StdRng,
+    faults: &mut u64,
+    end: Instant,
+) -> Vec<Usage> {
     let mut most = usage(fleet);
     loop {
         std::thread::sleep(Duration::from_millis(random.random_range(0..8000)));
@@ -125,7 +141,11 @@ fn soak(minutes: u64, seed: u64) {
     fleet.wait_until_well();
     let at_rest = usage(&fleet)[SURVIVOR].descriptors;
     let mut users = KeyUsers::start(fleet.addresses(), seed, "");
-    let churn = Churn { addresses: fleet.addresses(), stop: AtomicBool::new(false), turns: AtomicU64::new(0) };
+    let churn = Churn {
+        addresses: fleet.addresses(),
+        stop: AtomicBool::new(false),
+        turns: AtomicU64::new(0),
+    };
     let churn = Arc::new(churn);
     let churner = |at| {
         let churn = churn.clone();
@@ -160,8 +180,8 @@ fn soak(minutes: u64, seed: u64) {
     check_growth(&fleet, &lines, at_rest);
 }
 
-/// Checks that memory does not grow, that disk usage is below its limit, and that idle file descriptors return to their
-/// initial number.
+/// Checks that memory does not grow, that disk usage is below its limit, and that idle file
+/// descriptors return to their initial number.
 fn check_growth(fleet: &Fleet, lines: &[Vec<Usage>], at_rest: u64) {
     let memory: Vec<u64> = lines.iter().map(|most| most[SURVIVOR].memory_kb).collect();
     let is_memory_flat = is_flat("memory of the server that lived on, kB", &memory);
@@ -169,9 +189,16 @@ fn check_growth(fleet: &Fleet, lines: &[Vec<Usage>], at_rest: u64) {
     println!("soak: the fullest disk held {disk} kB of {DISK_MAX_KB} kB that are allowed");
     eventually("descriptors as before", TIMEOUT, || {
         let now = usage(fleet)[SURVIVOR].descriptors;
-        if now <= at_rest + SPARE_DESCRIPTORS { Ok(()) } else { Err(format!("{at_rest} before, {now} now")) }
+        if now <= at_rest + SPARE_DESCRIPTORS {
+            Ok(())
+        } else {
+            Err(format!("{at_rest} before, {now} now"))
+        }
     });
-    println!("soak: descriptors at rest: {at_rest} and later {}", usage(fleet)[SURVIVOR].descriptors);
+    println!(
+        "soak: descriptors at rest: {at_rest} and later {}",
+        usage(fleet)[SURVIVOR].descriptors
+    );
     assert!(is_memory_flat && disk <= DISK_MAX_KB, "something grows");
 }
 

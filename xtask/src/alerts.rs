@@ -1,4 +1,5 @@
-//! `cargo xtask alerts`: tests the alerting rules with recorded series, and with a real Prometheus and real servers.
+//! `cargo xtask alerts`: tests the alerting rules with recorded series, and with a real Prometheus
+//! and real servers.
 
 use std::path::PathBuf;
 
@@ -13,7 +14,9 @@ pub fn run_command() -> Result<()> {
     let programs = download()?;
     let (promtool, prometheus) = (programs.join("promtool"), programs.join("prometheus"));
     let dir = tools::root().join("packaging/prometheus");
-    step("promtool", || run(command(promtool, ["test", "rules", "alerts-test.yaml"]).current_dir(dir)))?;
+    step("promtool", || {
+        run(command(promtool, ["test", "rules", "alerts-test.yaml"]).current_dir(dir))
+    })?;
     step("compile consul", || run(&mut tools::build_agent()))?;
     ensure!(
         tools::test_programs(&["alerts"]).env("CONCORD_PROMETHEUS", prometheus).status()?.success(),
@@ -22,14 +25,17 @@ pub fn run_command() -> Result<()> {
     Ok(())
 }
 
-/// Returns the directory with the programs of Debian's package. It is only unpacked, because installing it starts a server.
+/// Returns the directory with the programs of Debian's package. It is only unpacked, because
+/// installing it starts a server.
 fn download() -> Result<PathBuf> {
     let cache = tools::cache()?;
     let programs = cache.join("prometheus");
     if !programs.exists() {
         let work = tempfile::tempdir_in(cache)?;
         run(command("apt-get", ["download", "-qq", "prometheus"]).current_dir(work.path()))?;
-        let package = std::fs::read_dir(work.path())?.next().context("apt-get download produced no package")??;
+        let package = std::fs::read_dir(work.path())?
+            .next()
+            .context("apt-get download produced no package")??;
         run(command("dpkg", ["-x"]).arg(package.path()).arg(work.path().join("root")))?;
         std::fs::rename(work.path().join("root/usr/bin"), &programs)?;
     }

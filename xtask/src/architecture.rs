@@ -32,7 +32,10 @@ impl Architecture {
 
     /// Parses a name such as `amd64` or `x86_64`.
     pub fn parse(name: &str) -> Result<Self> {
-        match Self::ALL.into_iter().find(|known| known.to_string() == name || known.machine() == name) {
+        match Self::ALL
+            .into_iter()
+            .find(|known| known.to_string() == name || known.machine() == name)
+        {
             Some(found) => Ok(found),
             None => bail!("unsupported architecture {name:?}; use amd64 or arm64"),
         }
@@ -55,17 +58,24 @@ impl Architecture {
     pub fn build_static(self, profile: &str, arguments: &[&str]) -> Result<PathBuf> {
         let target = format!("{}-unknown-linux-gnu", self.machine());
         let mut cargo = tools::cargo();
-        // With `--target`, the flags apply to the programs but not to build scripts and macros, which cannot be static.
-        cargo.args(["build", "--locked", "--profile", profile, "--target", &target]).env("RUSTFLAGS", flags()?);
+        // With `--target`, the flags apply to the programs but not to build scripts and macros,
+        // which cannot be static.
+        cargo
+            .args(["build", "--locked", "--profile", profile, "--target", &target])
+            .env("RUSTFLAGS", flags()?);
         if self != Self::host()? {
             let linker = self.install_cross_compiler(&target)?;
-            cargo.env(format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_")), linker);
+            cargo.env(
+                format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_")),
+                linker,
+            );
         }
         run(cargo.args(arguments))?;
         Ok(tools::target_dir().join(target).join(profile))
     }
 
-    /// Installs the C compiler and Rust's standard library for another architecture. Returns the name of the compiler.
+    /// Installs the C compiler and Rust's standard library for another architecture. Returns the
+    /// name of the compiler.
     fn install_cross_compiler(self, target: &str) -> Result<String> {
         let system = format!("{}-linux-gnu", self.machine());
         let compiler = format!("{system}-gcc");
@@ -83,9 +93,11 @@ impl Architecture {
     }
 }
 
-/// Returns the compiler flags for static linking. They remove local paths, so that builds are reproducible.
+/// Returns the compiler flags for static linking. They remove local paths, so that builds are
+/// reproducible.
 fn flags() -> Result<String> {
-    let home = std::env::var("CARGO_HOME").or_else(|_| std::env::var("HOME").map(|home| format!("{home}/.cargo")))?;
+    let home = std::env::var("CARGO_HOME")
+        .or_else(|_| std::env::var("HOME").map(|home| format!("{home}/.cargo")))?;
     let root = tools::root();
     Ok(format!(
         "-C target-feature=+crt-static --remap-path-prefix={}=/concord --remap-path-prefix={home}=/cargo",

@@ -1,4 +1,5 @@
-//! `cargo xtask attacks`: measures the memory and CPU time that callers without credentials can cause on each port.
+//! `cargo xtask attacks`: measures the memory and CPU time that callers without credentials can
+//! cause on each port.
 
 use anyhow::{Context as _, Result, bail, ensure};
 

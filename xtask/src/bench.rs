@@ -1,8 +1,8 @@
-//! `cargo xtask bench`: builds optimized programs, fetches the programs to compare with, runs the benchmarks and stores
-//! the results.
+//! `cargo xtask bench`: builds optimized programs, fetches the programs to compare with, runs the
+//! benchmarks and stores the results.
 //!
-//! The results are in `bench/results`. The main rows of the table are also inserted into `docs/performance.md`, between
-//! two markers.
+//! The results are in `bench/results`. The main rows of the table are also inserted into
+//! `docs/performance.md`, between two markers.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,8 +14,11 @@ use crate::stage::Log;
 use crate::{go, image, mesh, tools};
 
 /// Debian packages of the compared programs and of the tools that draw the chart, by program.
-const PROGRAMS: &[(&str, &str)] =
-    &[("/usr/sbin/unbound", "unbound"), ("rsvg-convert", "librsvg2-bin"), ("taskset", "util-linux")];
+const PROGRAMS: &[(&str, &str)] = &[
+    ("/usr/sbin/unbound", "unbound"),
+    ("rsvg-convert", "librsvg2-bin"),
+    ("taskset", "util-linux"),
+];
 /// Markers around the table in the page.
 const MARKS: [&str; 2] = ["<!-- results -->\n", "<!-- end of results -->\n"];
 /// Rows of the table that the page shows.
@@ -63,13 +66,20 @@ pub fn run(arguments: &[String]) -> Result<()> {
     }
     tools::install_packages(PROGRAMS)?;
     let (oracle, etcd) = (tools::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
-    go::build(&tools::root().join("bench/tools/etcd"), "go.etcd.io/etcd/server/v3", &[go::OPTIMIZED], &etcd)?;
+    go::build(
+        &tools::root().join("bench/tools/etcd"),
+        "go.etcd.io/etcd/server/v3",
+        &[go::OPTIMIZED],
+        &etcd,
+    )?;
     println!("building optimized programs");
     let concord = image::build_agent(Architecture::host()?)?;
     // With the agent's package, Cargo selects the same features and reuses its libraries.
-    let built =
-        Architecture::host()?.build_static("release", &["--package=agent", "--package=bench", "--bin=bench"])?;
-    let keep = !arguments.iter().any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out="));
+    let built = Architecture::host()?
+        .build_static("release", &["--package=agent", "--package=bench", "--bin=bench"])?;
+    let keep = !arguments
+        .iter()
+        .any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out="));
     let results = tools::root().join("bench/results");
     let envoy = mesh::envoy(&Log::create("bench")?)?;
     let mut suite = Command::new(built.join("bench"));
@@ -97,9 +107,8 @@ pub fn run(arguments: &[String]) -> Result<()> {
 /// Returns the published rows of the table without the column of aims, and the text around it.
 fn main_rows(table: &str) -> String {
     let shortened = |line: &str| match line.split('|').collect::<Vec<_>>()[..] {
-        ["", name, ref cells @ .., _aim, ""] => {
-            (name == "---" || PUBLISHED.contains(&name.trim())).then(|| format!("|{name}|{}|\n", cells.join("|")))
-        }
+        ["", name, ref cells @ .., _aim, ""] => (name == "---" || PUBLISHED.contains(&name.trim()))
+            .then(|| format!("|{name}|{}|\n", cells.join("|"))),
         _ => Some(format!("{line}\n")),
     };
     table.lines().filter_map(shortened).collect()
@@ -110,8 +119,10 @@ fn publish(table: &Path, page: &Path) -> Result<()> {
     let (table, text) = (std::fs::read_to_string(table)?, std::fs::read_to_string(page)?);
     let table = main_rows(&table);
     let [begin, end] = MARKS;
-    let (before, rest) = text.split_once(begin).with_context(|| format!("{} lacks {begin:?}", page.display()))?;
-    let (_, after) = rest.split_once(end).with_context(|| format!("{} lacks {end:?}", page.display()))?;
+    let (before, rest) =
+        text.split_once(begin).with_context(|| format!("{} lacks {begin:?}", page.display()))?;
+    let (_, after) =
+        rest.split_once(end).with_context(|| format!("{} lacks {end:?}", page.display()))?;
     std::fs::write(page, format!("{before}{begin}\n{table}\n{end}{after}"))?;
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! The stage `clients`: fetches programs and libraries that are used with Consul and runs their tests.
+//! The stage `clients`: fetches programs and libraries that are used with Consul and runs their
+//! tests.
 //!
-//! Downloads are cached in a directory with their version. `tests/suites/clients/tools` pins the versions and checksums of the
-//! Go programs.
+//! Downloads are cached in a directory with their version. `tests/suites/clients/tools` pins the
+//! versions and checksums of the Go programs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +14,8 @@ use crate::{go, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
-/// Directories of the Python environments and their client libraries: the one from 2018 and its maintained successor.
+/// Directories of the Python environments and their client libraries: the one from 2018 and its
+/// maintained successor.
 const PYTHON: &[(&str, &str)] =
     &[("python-consul-1.1.0", "python-consul==1.1.0"), ("py-consul-1.8.0", "py-consul==1.8.0")];
 /// Directory and package of the Node.js client.
@@ -30,7 +32,11 @@ const PROGRAMS: &[(&str, &str)] = &[
 /// Name, package and build flags of the Go programs.
 const GO_PROGRAMS: &[(&str, &str, &[&str])] = &[
     // Prometheus with only the service discovery for Consul.
-    ("prometheus", "github.com/prometheus/prometheus/cmd/prometheus", &["-tags", "remove_all_sd,enable_consul_sd"]),
+    (
+        "prometheus",
+        "github.com/prometheus/prometheus/cmd/prometheus",
+        &["-tags", "remove_all_sd,enable_consul_sd"],
+    ),
     ("consul-template", "github.com/hashicorp/consul-template", &[]),
     // An S3-compatible store that verifies all signatures.
     ("versitygw", "github.com/versity/versitygw/cmd/versitygw", &[]),
@@ -48,7 +54,8 @@ pub fn run(log: &Log) -> Result<()> {
         program(name)?;
     }
     for (name, package) in PYTHON {
-        fetch_python(log, &dir.join(name), package).with_context(|| format!("fetching {package}"))?;
+        fetch_python(log, &dir.join(name), package)
+            .with_context(|| format!("fetching {package}"))?;
     }
     fetch_node(log, &dir).context("fetching the Node.js client")?;
     fetch_java(log, &dir).context("fetching the Java client")?;
@@ -63,13 +70,20 @@ pub fn run(log: &Log) -> Result<()> {
 /// # Errors
 /// Fails when the program cannot be built.
 pub fn program(name: &str) -> Result<PathBuf> {
-    let (_, package, flags) = GO_PROGRAMS.iter().find(|(known, ..)| *known == name).context("no such program")?;
+    let (_, package, flags) =
+        GO_PROGRAMS.iter().find(|(known, ..)| *known == name).context("no such program")?;
     let target = tools::cache()?.join("bin").join(DIR).join(name);
-    go::build(&tools::root().join("tests/suites/clients/tools").join(name), package, flags, &target)?;
+    go::build(
+        &tools::root().join("tests/suites/clients/tools").join(name),
+        package,
+        flags,
+        &target,
+    )?;
     Ok(target)
 }
 
-/// Creates a virtual environment with a client library. Starts again if an earlier run was interrupted.
+/// Creates a virtual environment with a client library. Starts again if an earlier run was
+/// interrupted.
 fn fetch_python(log: &Log, target: &Path, package: &str) -> Result<()> {
     let done = target.join("fetched");
     if done.exists() {

@@ -12,11 +12,13 @@ const FROM_SOURCE: &str = "CONCORD_FROM_SOURCE";
 
 /// Reports whether micromamba is installed and downloads are enabled.
 pub fn is_enabled() -> bool {
-    tools::has_program("micromamba") && std::env::var_os(FROM_SOURCE).is_none_or(|value| value.is_empty())
+    tools::has_program("micromamba")
+        && std::env::var_os(FROM_SOURCE).is_none_or(|value| value.is_empty())
 }
 
-/// Downloads packages (`NAME=VERSION`) without their dependencies, and creates the directory `target` with the named
-/// programs. A name with a slash is the path of a file or directory in the packages.
+/// Downloads packages (`NAME=VERSION`) without their dependencies, and creates the directory
+/// `target` with the named programs. A name with a slash is the path of a file or directory in the
+/// packages.
 ///
 /// # Errors
 /// Fails when a package is not available or lacks a program. `target` then does not exist.
@@ -25,12 +27,14 @@ pub fn download(packages: &[&str], programs: &[&str], target: &Path) -> Result<(
     std::fs::create_dir_all(parent)?;
     let work = tempfile::tempdir_in(parent)?;
     let (prefix, partial) = (work.path().join("prefix"), work.path().join("programs"));
-    let mut micromamba = command("micromamba", ["create", "--yes", "--quiet", "--no-deps", "--override-channels"]);
+    let mut micromamba =
+        command("micromamba", ["create", "--yes", "--quiet", "--no-deps", "--override-channels"]);
     micromamba.args(["--channel", "conda-forge", "--prefix"]).arg(&prefix).args(packages);
     run(micromamba.env("CONDA_PKGS_DIRS", work.path().join("packages")))?;
     std::fs::create_dir(&partial)?;
     for name in programs {
-        let source = if name.contains('/') { prefix.join(name) } else { prefix.join("bin").join(name) };
+        let source =
+            if name.contains('/') { prefix.join(name) } else { prefix.join("bin").join(name) };
         std::fs::rename(&source, partial.join(source.file_name().unwrap_or_default()))
             .with_context(|| format!("the packages do not contain {name}"))?;
     }
@@ -45,9 +49,14 @@ pub fn program(name: &str, package: &str) -> Result<PathBuf> {
     if tools::has_program(name) {
         return Ok(name.into());
     }
-    let dir = tools::cache()?.join("bin").join(format!("{name}-{}", package.rsplit('=').next().unwrap_or_default()));
+    let dir = tools::cache()?
+        .join("bin")
+        .join(format!("{name}-{}", package.rsplit('=').next().unwrap_or_default()));
     if !dir.exists() {
-        ensure!(is_enabled(), "{name} is missing: install it, or install micromamba to have it downloaded");
+        ensure!(
+            is_enabled(),
+            "{name} is missing: install it, or install micromamba to have it downloaded"
+        );
         download(&[package], &[name], &dir)?;
     }
     Ok(dir.join(name))

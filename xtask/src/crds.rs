@@ -1,5 +1,5 @@
-//! `cargo xtask crds`: writes the files that are generated from the operator's types. With `--check`, it only compares
-//! them.
+//! `cargo xtask crds`: writes the files that are generated from the operator's types. With
+//! `--check`, it only compares them.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,8 @@ use crate::shell::{command, run};
 use crate::{fields, image, tools};
 
 /// First line of each generated file.
-const NOTE: &str = "# Generated from the operator's Rust types by `cargo xtask crds`. Do not edit.\n";
+const NOTE: &str =
+    "# Generated from the operator's Rust types by `cargo xtask crds`. Do not edit.\n";
 
 /// Runs the command.
 pub fn run_command(arguments: &[String]) -> Result<()> {
@@ -53,8 +54,10 @@ fn files() -> Result<Vec<(PathBuf, String)>> {
     let definitions: Vec<&str> = definitions.split("---\n").skip(1).collect();
     files.push((root.join("docs/resource-fields.md"), fields::page(&definitions)?));
     for definition in definitions {
-        let name =
-            definition.lines().find_map(|line| line.strip_prefix("  name: ")).context("a definition has a name")?;
+        let name = definition
+            .lines()
+            .find_map(|line| line.strip_prefix("  name: "))
+            .context("a definition has a name")?;
         let file = format!("{}.yaml", name.trim_end_matches(".concord.dev"));
         let text = format!("{NOTE}---\n{definition}");
         files.push((root.join("crds").join(&file), text.clone()));
@@ -63,8 +66,8 @@ fn files() -> Result<Vec<(PathBuf, String)>> {
     Ok(files)
 }
 
-/// Returns the output of the operator. It selects the whole workspace, like the tests, because Cargo would otherwise
-/// build with different features.
+/// Returns the output of the operator. It selects the whole workspace, like the tests, because
+/// Cargo would otherwise build with different features.
 fn operator(arguments: &[&str]) -> Result<String> {
     run(tools::cargo().args(["build", "--quiet", "--workspace", "--bin", "consul-operator"]))?;
     let program = tools::target_dir().join("debug/consul-operator");

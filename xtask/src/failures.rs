@@ -3,11 +3,13 @@
 /// Maximum number of lines that are printed for one test.
 const LINES_MAX: usize = 40;
 
-/// Returns the first lines of the message of a failed test of Rust, Go or Node.js. It is empty if there is none.
+/// Returns the first lines of the message of a failed test of Rust, Go or Node.js. It is empty if
+/// there is none.
 pub fn message<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
-    let lines = [of_rust(log, test), of_kubernetes(log, test), of_go(log, test), of_node(log, test)]
-        .into_iter()
-        .find(|it| !it.is_empty());
+    let lines =
+        [of_rust(log, test), of_kubernetes(log, test), of_go(log, test), of_node(log, test)]
+            .into_iter()
+            .find(|it| !it.is_empty());
     lines.into_iter().flatten().take(LINES_MAX).collect()
 }
 
@@ -15,20 +17,29 @@ pub fn message<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
 fn of_rust<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
     let heading = format!("---- {test} stdout ----");
     let output = log.lines().skip_while(|line| *line != heading).skip(1);
-    let output: Vec<&str> = output.take_while(|line| !line.starts_with("---- ") && *line != "failures:").collect();
-    let panic = output.iter().position(|line| line.starts_with("thread '") && line.contains(" panicked at "));
+    let output: Vec<&str> =
+        output.take_while(|line| !line.starts_with("---- ") && *line != "failures:").collect();
+    let panic = output
+        .iter()
+        .position(|line| line.starts_with("thread '") && line.contains(" panicked at "));
     output[panic.unwrap_or(0)..].to_vec()
 }
 
 /// Returns the error after the result of a test on Kubernetes.
 fn of_kubernetes<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
     let result = format!("test {test} ... FAILED (");
-    log.lines().skip_while(|line| !line.starts_with(&result)).skip(1).take_while(|line| !line.is_empty()).collect()
+    log.lines()
+        .skip_while(|line| !line.starts_with(&result))
+        .skip(1)
+        .take_while(|line| !line.is_empty())
+        .collect()
 }
 
-/// Returns the last lines that a test logged. Tests run concurrently, and `=== WORD NAME` precedes the lines of each.
+/// Returns the last lines that a test logged. Tests run concurrently, and `=== WORD NAME` precedes
+/// the lines of each.
 fn of_go<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
-    let is_test = |name: Option<&str>| name.is_some_and(|name| name.split('/').next() == Some(test));
+    let is_test =
+        |name: Option<&str>| name.is_some_and(|name| name.split('/').next() == Some(test));
     let (mut lines, mut failed, mut is_own) = (Vec::new(), Vec::new(), false);
     for line in log.lines() {
         if line.starts_with("=== ") {
@@ -40,7 +51,10 @@ fn of_go<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
                 failed = if line.starts_with("--- FAIL") { own } else { failed };
             }
             is_own = false;
-        } else if is_own && (line.starts_with("    ") || line.starts_with("panic: ")) && !is_agent_log(line) {
+        } else if is_own
+            && (line.starts_with("    ") || line.starts_with("panic: "))
+            && !is_agent_log(line)
+        {
             lines.push(line);
         }
     }
@@ -55,8 +69,14 @@ fn is_agent_log(line: &str) -> bool {
 
 /// Returns the details after a result in TAP format.
 fn of_node<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
-    let is_result = |line: &str| line.trim_start().starts_with("not ok ") && line.ends_with(&format!(" - {test}"));
-    log.lines().skip_while(|line| !is_result(line)).skip(1).take_while(|line| line.trim() != "...").collect()
+    let is_result = |line: &str| {
+        line.trim_start().starts_with("not ok ") && line.ends_with(&format!(" - {test}"))
+    };
+    log.lines()
+        .skip_while(|line| !is_result(line))
+        .skip(1)
+        .take_while(|line| line.trim() != "...")
+        .collect()
 }
 
 #[cfg(test)]
@@ -69,7 +89,10 @@ mod tests {
         assert_eq!(message(log, "a"), ["thread 'a' panicked at a.rs:1:", "no leader"]);
         assert_eq!(message(log, "b"), ["Error: b"]);
         assert!(message(log, "c").is_empty());
-        assert_eq!(message("test drain ... FAILED (1.0 s)\nno pod\n\nstate\n", "drain"), ["no pod"]);
+        assert_eq!(
+            message("test drain ... FAILED (1.0 s)\nno pod\n\nstate\n", "drain"),
+            ["no pod"]
+        );
     }
 
     #[test]

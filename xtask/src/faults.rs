@@ -1,5 +1,5 @@
-//! `cargo xtask faults`: runs servers of Concord and of the real Consul in a network with faults and compares the
-//! results.
+//! `cargo xtask faults`: runs servers of Concord and of the real Consul in a network with faults
+//! and compares the results.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -47,7 +47,9 @@ impl Plan {
         let (mut plan, mut of_consul) = (Self { first: 1, runs: 10, of_consul: 0, jobs: 1 }, None);
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let number = value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"))?;
+            let number = value
+                .parse::<u64>()
+                .with_context(|| format!("{argument}: not a number\n\n{USAGE}"))?;
             match name {
                 "--runs" => plan.runs = number,
                 "--of-consul" => of_consul = Some(number),
@@ -63,7 +65,8 @@ impl Plan {
     /// Returns the seeds, alternating between Concord and the real Consul.
     fn runs(&self) -> Vec<(u64, bool)> {
         let all = (0..self.runs.max(self.of_consul)).flat_map(|at| [(at, false), (at, true)]);
-        let wanted = all.filter(|(at, is_consul)| *at < if *is_consul { self.of_consul } else { self.runs });
+        let wanted =
+            all.filter(|(at, is_consul)| *at < if *is_consul { self.of_consul } else { self.runs });
         wanted.map(|(at, is_consul)| (self.first + at, is_consul)).collect()
     }
 }
@@ -91,18 +94,23 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Builds the agent and a test program that runs it in network namespaces. Returns the path of the test program.
+/// Builds the agent and a test program that runs it in network namespaces. Returns the path of the
+/// test program.
 pub fn build(test: &str) -> Result<PathBuf> {
     tools::install_packages(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
     Log::create(test)?.run(&mut tools::build_agent())?;
     tools::test_program(tools::test_programs(&[test]).arg("--no-run"), test)
 }
 
-/// Returns a command that runs a test of such a program, with its own directory for the servers' files.
+/// Returns a command that runs a test of such a program, with its own directory for the servers'
+/// files.
 pub fn command(program: &Path, test: &str, dir: &Path) -> Result<Command> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let mut command = Command::new(program);
-    command.args([test, "--exact", "--nocapture"]).env("TMPDIR", dir).env("CONCORD_ORACLE", tools::oracle()?);
+    command
+        .args([test, "--exact", "--nocapture"])
+        .env("TMPDIR", dir)
+        .env("CONCORD_ORACLE", tools::oracle()?);
     command.env("CONCORD_BIN", tools::target_dir().join("debug/consul"));
     Ok(command)
 }
@@ -118,7 +126,8 @@ fn one_run(program: &Path, seed: u64, is_consul: bool) -> Result<String> {
     let output = command.output().context("cannot start the test")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
-        std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+        std::fs::remove_dir_all(&dir)
+            .with_context(|| format!("cannot remove {}", dir.display()))?;
         return Ok(text);
     }
     Ok(text + &String::from_utf8_lossy(&output.stderr))
@@ -132,7 +141,8 @@ impl Sum {
             return self.failed.push(seed);
         };
         let count = |name: &str| {
-            let digits = line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+            let digits =
+                line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
             digits.and_then(|digits| digits.parse::<u64>().ok()).unwrap_or(0)
         };
         // The output contains the histories that are not linearizable.

@@ -19,7 +19,8 @@ pub fn page(definitions: &[&str]) -> Result<String> {
     let mut page = HEAD.to_owned();
     for definition in definitions {
         let definition: Value = serde_yaml::from_str(definition)?;
-        let kind = definition["spec"]["names"]["kind"].as_str().context("a definition has a kind")?;
+        let kind =
+            definition["spec"]["names"]["kind"].as_str().context("a definition has a kind")?;
         let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         writeln!(page, "\n## {kind}\n\n{}\n", description(schema))?;
         writeln!(page, "| field of `spec` | type | default | description |\n|---|---|---|---|")?;
@@ -30,18 +31,25 @@ pub fn page(definitions: &[&str]) -> Result<String> {
 
 fn write_fields(page: &mut String, prefix: &str, object: &Value) -> Result<()> {
     for (name, field) in object["properties"].as_object().into_iter().flatten() {
-        // Only in the schema so that a rule can forbid them, such as the reserved keys of `extraConfig`.
+        // Only in the schema so that a rule can forbid them, such as the reserved keys of
+        // `extraConfig`.
         if field["description"].is_null() && prefix.ends_with("extraConfig.") {
             continue;
         }
-        let is_required = object["required"].as_array().is_some_and(|names| names.iter().any(|it| it == name));
+        let is_required =
+            object["required"].as_array().is_some_and(|names| names.iter().any(|it| it == name));
         let default = match &field["default"] {
             _ if is_required => "required".to_owned(),
             // The rows of its fields show their defaults.
             Value::Null | Value::Object(_) => String::new(),
             value => format!("`{value}`"),
         };
-        writeln!(page, "| `{prefix}{name}` | {} | {default} | {} |", type_name(field), description(field))?;
+        writeln!(
+            page,
+            "| `{prefix}{name}` | {} | {default} | {} |",
+            type_name(field),
+            description(field)
+        )?;
         write_fields(page, &format!("{prefix}{name}."), field)?;
         write_fields(page, &format!("{prefix}{name}[]."), &field["items"])?;
     }
@@ -65,6 +73,7 @@ fn type_name(field: &Value) -> String {
 }
 
 fn description(field: &Value) -> String {
-    let words: Vec<&str> = field["description"].as_str().unwrap_or_default().split_whitespace().collect();
+    let words: Vec<&str> =
+        field["description"].as_str().unwrap_or_default().split_whitespace().collect();
     words.join(" ").replace('|', "\\|")
 }

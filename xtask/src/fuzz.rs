@@ -1,4 +1,5 @@
-//! `cargo xtask fuzz`: runs libFuzzer on all decoders of external input and keeps the inputs that reach new code.
+//! `cargo xtask fuzz`: runs libFuzzer on all decoders of external input and keeps the inputs that
+//! reach new code.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,7 +33,9 @@ impl Plan {
         let mut plan = Self { seconds: 60, jobs: 1, readers: Vec::new() };
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let number = || value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"));
+            let number = || {
+                value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"))
+            };
             match name {
                 "--seconds" => plan.seconds = number()?,
                 "--jobs" => plan.jobs = usize::try_from(number()?)?.max(1),
@@ -73,15 +76,28 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Builds the decoders with cargo-fuzz, which is installed if necessary. Returns the path of the program.
+/// Builds the decoders with cargo-fuzz, which is installed if necessary. Returns the path of the
+/// program.
 fn build() -> Result<PathBuf> {
     tools::install_packages(&[("c++", "g++")])?;
     let cargo_fuzz = tools::cargo_plugin("cargo-fuzz", CARGO_FUZZ)?;
     let target = tools::target_dir().join("fuzz");
     let mut build = Command::new(cargo_fuzz);
-    // Debug assertions stay enabled. Sanitizers require a nightly Rust and look for errors that safe Rust prevents.
-    build.args(["fuzz", "build", "--dev", "--sanitizer=none", "--strip-dead-code", "--features=libfuzzer-sys"]);
-    build.arg("--target-dir").arg(&target).env("CARGO_PROFILE_DEV_OPT_LEVEL", "1").current_dir(tools::root());
+    // Debug assertions stay enabled. Sanitizers require a nightly Rust and look for errors that
+    // safe Rust prevents.
+    build.args([
+        "fuzz",
+        "build",
+        "--dev",
+        "--sanitizer=none",
+        "--strip-dead-code",
+        "--features=libfuzzer-sys",
+    ]);
+    build
+        .arg("--target-dir")
+        .arg(&target)
+        .env("CARGO_PROFILE_DEV_OPT_LEVEL", "1")
+        .current_dir(tools::root());
     let status = build.status().context("cannot start cargo-fuzz")?;
     if !status.success() {
         bail!("cargo-fuzz ended with {status}");
@@ -95,7 +111,8 @@ fn build() -> Result<PathBuf> {
 fn is_sound(program: &Path, reader: &str, seconds: u64) -> Result<bool> {
     let dir = tools::target_dir().join("xtask/fuzz").join(reader);
     let learned = dir.join("learned");
-    std::fs::create_dir_all(&learned).with_context(|| format!("cannot create {}", learned.display()))?;
+    std::fs::create_dir_all(&learned)
+        .with_context(|| format!("cannot create {}", learned.display()))?;
     let mut command = Command::new(program);
     command
         .env("READER", reader)

@@ -7,15 +7,16 @@ use anyhow::{Context as _, Result, ensure};
 use crate::shell::{command, run};
 use crate::tools;
 
-/// Compiler flags that halve the build time: no inlining, no debug information, one thread per package. All programs
-/// use the same flags, so that Go compiles their common packages once.
+/// Compiler flags that halve the build time: no inlining, no debug information, one thread per
+/// package. All programs use the same flags, so that Go compiles their common packages once.
 const QUICK: &str = "-gcflags=all=-l -dwarf=false -c=1";
 /// Flag that restores the compiler's optimizations, for programs that are measured.
 pub const OPTIMIZED: &str = "-gcflags=all=";
 /// Growth of the compiler's heap between garbage collections, in percent.
 const HEAP_GROWTH: &str = "400";
 
-/// Builds a program of the module in the directory `module`, unless `target` exists. `flags` override the defaults.
+/// Builds a program of the module in the directory `module`, unless `target` exists. `flags`
+/// override the defaults.
 ///
 /// # Errors
 /// Fails when Go is missing, a module cannot be downloaded or the package does not compile.
@@ -32,7 +33,10 @@ fn compile(verb: &str, module: &Path, package: &str, flags: &[&str], target: &Pa
     if target.exists() {
         return Ok(());
     }
-    ensure!(tools::has_program("go"), "cannot build {package}: install Go 1.26.7 or newer and add it to PATH");
+    ensure!(
+        tools::has_program("go"),
+        "cannot build {package}: install Go 1.26.7 or newer and add it to PATH"
+    );
     let dir = target.parent().context("the program's path has no directory")?;
     std::fs::create_dir_all(dir)?;
     // An interrupted or concurrent build must not leave an incomplete program at the target.

@@ -1,7 +1,8 @@
-//! Runs the unmodified tests of HashiCorp's Go client against the agent. The tests start the `consul` in `PATH`.
+//! Runs the unmodified tests of HashiCorp's Go client against the agent. The tests start the
+//! `consul` in `PATH`.
 //!
-//! Each directory in `tests/data/go-client` pins one version of the client. Its `exceptions.txt` lists the tests that may
-//! fail, with the reasons.
+//! Each directory in `tests/data/go-client` pins one version of the client. Its `exceptions.txt`
+//! lists the tests that may fail, with the reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -22,16 +23,21 @@ struct Client {
     version: &'static str,
 }
 
-const CLIENTS: &[Client] =
-    &[Client { dir: "consul-1.8", version: "v1.7.0" }, Client { dir: "newest", version: "v1.34.5" }];
+const CLIENTS: &[Client] = &[
+    Client { dir: "consul-1.8", version: "v1.7.0" },
+    Client { dir: "newest", version: "v1.34.5" },
+];
 /// Packages with tests, and the names of the test programs.
-const PACKAGES: &[(&str, &str)] =
-    &[("github.com/hashicorp/consul/api", "api.test"), ("github.com/hashicorp/consul/api/watch", "watch.test")];
+const PACKAGES: &[(&str, &str)] = &[
+    ("github.com/hashicorp/consul/api", "api.test"),
+    ("github.com/hashicorp/consul/api/watch", "watch.test"),
+];
 /// Number of concurrent tests, each with its own agent.
 const PARALLEL: &str = "-test.parallel=4";
 /// Timeout of the test programs, which take up to four minutes on a busy machine.
 const TIMEOUT: &str = "-test.timeout=600s";
-/// Tests that require a response within a second or less. They cannot be changed, and fail if the machine stalls.
+/// Tests that require a response within a second or less. They cannot be changed, and fail if the
+/// machine stalls.
 const WITH_TIME_LIMIT: &[&str] = &[
     "TestAPI_AgentService",
     "TestAPI_LockForceInvalidate",
@@ -47,9 +53,11 @@ const WITH_TIME_LIMIT: &[&str] = &[
     "TestAPI_SessionCreateDestroyRenewPeriodic",
     "TestAPI_SessionRenewPeriodic_Cancel",
 ];
-/// Maximum number of repetitions of a failed test of [`WITH_TIME_LIMIT`]. No other test is repeated.
+/// Maximum number of repetitions of a failed test of [`WITH_TIME_LIMIT`]. No other test is
+/// repeated.
 const REPETITIONS_MAX: usize = 3;
-/// Environment variable with a regular expression. If it is set, only matching tests run, including exceptions.
+/// Environment variable with a regular expression. If it is set, only matching tests run, including
+/// exceptions.
 const ONLY: &str = "GO_CLIENT_TEST";
 
 /// Runs the stage.
@@ -66,12 +74,16 @@ pub fn run(log: &Log) -> Result<()> {
             let (consul, only) = (&consul, only.as_deref());
             scope.spawn(move || client.run(programs, consul, only, log))
         };
-        let runs: Vec<_> = CLIENTS.iter().zip(&programs).map(|(client, programs)| run(client, programs)).collect();
-        runs.into_iter().map(|run| run.join().unwrap_or_else(|_| Err(anyhow!("the run panicked")))).collect()
+        let runs: Vec<_> =
+            CLIENTS.iter().zip(&programs).map(|(client, programs)| run(client, programs)).collect();
+        runs.into_iter()
+            .map(|run| run.join().unwrap_or_else(|_| Err(anyhow!("the run panicked"))))
+            .collect()
     });
     let mut failed = 0;
     for (client, verdict) in CLIENTS.iter().zip(verdicts) {
-        let verdict = verdict.with_context(|| format!("tests of the Go client {}", client.version))?;
+        let verdict =
+            verdict.with_context(|| format!("tests of the Go client {}", client.version))?;
         log.note(&format!("Go client {}\n{}", client.version, verdict.text))?;
         failed += verdict.failed;
     }
@@ -96,11 +108,20 @@ impl Client {
     }
 
     /// Runs the tests that are not exceptions, or only those that match `only`.
-    fn run(&self, programs: &[PathBuf], consul: &Path, only: Option<&str>, log: &Log) -> Result<Verdict> {
+    fn run(
+        &self,
+        programs: &[PathBuf],
+        consul: &Path,
+        only: Option<&str>,
+        log: &Log,
+    ) -> Result<Verdict> {
         let exceptions = read_exceptions(&self.path().join("exceptions.txt"))?;
         let selection = match only {
             Some(only) => format!("-test.run={only}"),
-            None => format!("-test.skip=^({})$", exceptions.keys().map(String::as_str).collect::<Vec<_>>().join("|")),
+            None => format!(
+                "-test.skip=^({})$",
+                exceptions.keys().map(String::as_str).collect::<Vec<_>>().join("|")
+            ),
         };
         let (mut known, mut passed) = (BTreeSet::new(), BTreeSet::new());
         for program in programs {
@@ -135,7 +156,10 @@ fn run_tests(program: &Path, consul: &Path, selection: &str, log: &Log) -> Resul
     let mut paths = vec![work.path().to_path_buf()];
     paths.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let mut command = Command::new(program);
-    command.current_dir(work.path()).env("PATH", std::env::join_paths(paths)?).env("TMPDIR", work.path());
+    command
+        .current_dir(work.path())
+        .env("PATH", std::env::join_paths(paths)?)
+        .env("TMPDIR", work.path());
     command.args([selection, "-test.v", PARALLEL, TIMEOUT]).stdin(Stdio::null());
     // The process group includes the agents, so that they can be stopped if a test panics.
     let child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -158,8 +182,8 @@ fn tests_with(result: &str, output: &str) -> Vec<String> {
     names.filter_map(|rest| rest.split(' ').next()).map(str::to_owned).collect()
 }
 
-/// Returns the failed tests with a time limit as a regular expression. A test that hung has no result and is not
-/// included.
+/// Returns the failed tests with a time limit as a regular expression. A test that hung has no
+/// result and is not included.
 fn to_repeat(output: &str) -> Option<String> {
     let mut names = tests_with("FAIL", output);
     names.retain(|name| WITH_TIME_LIMIT.contains(&name.as_str()));
@@ -168,10 +192,14 @@ fn to_repeat(output: &str) -> Option<String> {
 
 /// Reads `exceptions.txt`. Returns the reason for each test.
 fn read_exceptions(path: &Path) -> Result<BTreeMap<String, String>> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let rows = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let text =
+        std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let rows =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     rows.map(|row| {
-        let (name, rest) = row.split_once(char::is_whitespace).with_context(|| format!("{row:?} has no reason"))?;
+        let (name, rest) = row
+            .split_once(char::is_whitespace)
+            .with_context(|| format!("{row:?} has no reason"))?;
         Ok((name.to_owned(), rest.trim().to_owned()))
     })
     .collect()
@@ -217,27 +245,33 @@ mod tests {
 
     #[test]
     fn only_top_level_passes_count() {
-        let text =
-            "=== RUN   TestA\n--- PASS: TestA (0.10s)\n    --- PASS: TestA/sub (0.00s)\n--- FAIL: TestB (1.00s)\n";
+        let text = "=== RUN   TestA\n--- PASS: TestA (0.10s)\n    --- PASS: TestA/sub (0.00s)\n--- FAIL: TestB (1.00s)\n";
         assert_eq!(tests_with("PASS", text), ["TestA"]);
     }
 
     #[test]
     fn only_failed_tests_with_a_time_limit_are_repeated() {
-        let others =
-            "--- FAIL: TestAPI_KV (1s)\n--- PASS: TestAPI_AgentService (1s)\n=== RUN   TestAPI_LockReclaimLock\n";
+        let others = "--- FAIL: TestAPI_KV (1s)\n--- PASS: TestAPI_AgentService (1s)\n=== RUN   TestAPI_LockReclaimLock\n";
         assert_eq!(to_repeat(others), None);
-        let output = format!("{others}--- FAIL: TestAPI_LockOneShot (5s)\n--- FAIL: TestAPI_SemaphoreOneShot (5s)\n");
-        assert_eq!(to_repeat(&output).as_deref(), Some("TestAPI_LockOneShot|TestAPI_SemaphoreOneShot"));
+        let output = format!(
+            "{others}--- FAIL: TestAPI_LockOneShot (5s)\n--- FAIL: TestAPI_SemaphoreOneShot (5s)\n"
+        );
+        assert_eq!(
+            to_repeat(&output).as_deref(),
+            Some("TestAPI_LockOneShot|TestAPI_SemaphoreOneShot")
+        );
     }
 
     #[test]
     fn a_test_fails_the_stage_unless_it_is_an_exception() {
         let exceptions = BTreeMap::from([("TestC".to_owned(), "later  no such part".to_owned())]);
-        let verdict = check_results(&names(&["TestA", "TestB", "TestC"]), &names(&["TestA"]), &exceptions).unwrap();
+        let verdict =
+            check_results(&names(&["TestA", "TestB", "TestC"]), &names(&["TestA"]), &exceptions)
+                .unwrap();
         assert_eq!(verdict.failed, 1);
         assert!(
-            verdict.text.contains("test TestB ... FAILED") && verdict.text.contains("not asked: TestC"),
+            verdict.text.contains("test TestB ... FAILED")
+                && verdict.text.contains("not asked: TestC"),
             "{}",
             verdict.text
         );

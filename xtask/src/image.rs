@@ -54,7 +54,8 @@ pub fn build() -> Result<()> {
     let archive = archive();
     step(&format!("image {}", name()), || build_image(&context(&dist_dir())?, &name(), &archive))?;
     let size = |path: &PathBuf| std::fs::metadata(path).map(|file| file.len()).unwrap_or_default();
-    let sizes = PROGRAMS.map(|program| format!("{program} {}", megabytes(size(&dist_dir().join(program)))));
+    let sizes =
+        PROGRAMS.map(|program| format!("{program} {}", megabytes(size(&dist_dir().join(program)))));
     let compressed = archive.with_extension("tar.gz");
     run(command("gzip", ["--keep", "--force"]).arg(&archive))?;
     println!(
@@ -81,7 +82,14 @@ pub fn build_for_tests(log: &Log) -> Result<PathBuf> {
 
 /// Builds the image with optimized programs, for measurements.
 pub fn build_for_measurements(log: &Log) -> Result<PathBuf> {
-    log.run(tools::cargo().args(["build", "--release", "--package", "agent", "--package", "operator"]))?;
+    log.run(tools::cargo().args([
+        "build",
+        "--release",
+        "--package",
+        "agent",
+        "--package",
+        "operator",
+    ]))?;
     image_from_profile("release")
 }
 
@@ -97,25 +105,29 @@ fn image_from_profile(profile: &str) -> Result<PathBuf> {
     std::fs::create_dir_all(&dir)?;
     let programs = PROGRAMS.map(|program| dir.join(program));
     for (program, stripped) in PROGRAMS.iter().zip(&programs) {
-        run(command("strip", ["-o"]).arg(stripped).arg(tools::target_dir().join(profile).join(program)))?;
+        run(command("strip", ["-o"])
+            .arg(stripped)
+            .arg(tools::target_dir().join(profile).join(program)))?;
     }
     let archive = dir.join("concord.tar");
     image_from_programs(&programs, &settings()?, &name(), &archive)?;
     Ok(archive)
 }
 
-/// Returns the last stage of the Dockerfile, which copies the programs from `dist/` in the build context instead of
-/// compiling them.
+/// Returns the last stage of the Dockerfile, which copies the programs from `dist/` in the build
+/// context instead of compiling them.
 pub fn last_stage() -> Result<String> {
     let text = std::fs::read_to_string(tools::root().join("Dockerfile"))?;
-    let start = text.rfind("\nFROM scratch\n").context("the Dockerfile has no stage FROM scratch")?;
+    let start =
+        text.rfind("\nFROM scratch\n").context("the Dockerfile has no stage FROM scratch")?;
     Ok(text[start + 1..].replace("--from=build ", "").replace("/dist/", "dist/"))
 }
 
 /// Returns the lines of the last stage after the one that copies the programs.
 fn settings() -> Result<String> {
     let stage = last_stage()?;
-    let (_, settings) = stage.split_once("/bin/\n").context("no line of the Dockerfile copies into /bin/")?;
+    let (_, settings) =
+        stage.split_once("/bin/\n").context("no line of the Dockerfile copies into /bin/")?;
     Ok(settings.to_owned())
 }
 
@@ -168,7 +180,8 @@ fn dist_dir() -> PathBuf {
     tools::root().join("dist")
 }
 
-/// Creates a build context that only contains what the last stage copies, with the programs from a directory.
+/// Creates a build context that only contains what the last stage copies, with the programs from a
+/// directory.
 pub fn context(programs: &Path) -> Result<PathBuf> {
     let dir = tools::target_dir().join("image/context");
     let dist = dir.join("dist");

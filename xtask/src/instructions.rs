@@ -1,5 +1,5 @@
-//! `cargo xtask instructions`: counts the processor instructions of the most frequent requests and compares them with
-//! the recorded counts. Unlike times, these counts are reproducible.
+//! `cargo xtask instructions`: counts the processor instructions of the most frequent requests and
+//! compares them with the recorded counts. Unlike times, these counts are reproducible.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -21,10 +21,12 @@ pub fn stage(log: &Log) -> Result<()> {
     compare(&measure("debug")?)
 }
 
-/// Runs the command. `--record` stores the counts; `--release` measures an optimized build without comparing.
+/// Runs the command. `--record` stores the counts; `--release` measures an optimized build without
+/// comparing.
 pub fn run_command(arguments: &[String]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let (profile, dir) = if arguments == ["--release"] { ("release", "release") } else { ("dev", "debug") };
+    let (profile, dir) =
+        if arguments == ["--release"] { ("release", "release") } else { ("dev", "debug") };
     let build = ["build", "--workspace", "--bin", "paths", "--profile", profile];
     match arguments.as_slice() {
         [] | ["--record"] | ["--release"] => tools::run(tools::cargo().args(build))?,
@@ -34,7 +36,8 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     match arguments.as_slice() {
         [] => compare(&counts),
         ["--record"] => {
-            let rows: String = counts.iter().map(|(path, count)| format!("{path}\t{count}\n")).collect();
+            let rows: String =
+                counts.iter().map(|(path, count)| format!("{path}\t{count}\n")).collect();
             Ok(std::fs::write(file(), rows)?)
         }
         _ => Ok(()),
@@ -68,7 +71,8 @@ fn measure(dir: &str) -> Result<Vec<(String, u64)>> {
 
 /// Returns the total count from the output of callgrind.
 fn collected(output: &str) -> Result<u64> {
-    let count = output.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse().ok());
+    let count =
+        output.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse().ok());
     count.with_context(|| format!("valgrind printed no count: {output}"))
 }
 
@@ -76,8 +80,10 @@ fn compare(counts: &[(String, u64)]) -> Result<()> {
     let recorded = std::fs::read_to_string(file()).with_context(|| file().display().to_string())?;
     let mut grown = Vec::new();
     for (path, count) in counts {
-        let before = recorded.lines().find_map(|line| line.strip_prefix(path.as_str())?.strip_prefix('\t'));
-        let before: u64 = before.with_context(|| format!("{path:?} was never recorded"))?.parse()?;
+        let before =
+            recorded.lines().find_map(|line| line.strip_prefix(path.as_str())?.strip_prefix('\t'));
+        let before: u64 =
+            before.with_context(|| format!("{path:?} was never recorded"))?.parse()?;
         if *count > before + before * GROWTH_MAX / 100 {
             grown.push(format!("{path}: {count} instructions, recorded were {before}"));
         }
@@ -96,7 +102,10 @@ mod tests {
 
     #[test]
     fn reads_the_output_of_callgrind() {
-        assert_eq!(collected("==7== Events    : Ir\n==7== Collected : 1234\n").expect("a count"), 1234);
+        assert_eq!(
+            collected("==7== Events    : Ir\n==7== Collected : 1234\n").expect("a count"),
+            1234
+        );
         assert!(collected("==7== no such program").is_err());
     }
 }

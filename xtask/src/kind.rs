@@ -1,4 +1,5 @@
-//! A Kubernetes cluster in Docker, created with [kind](https://kind.sigs.k8s.io). It saves building Kubernetes.
+//! A Kubernetes cluster in Docker, created with [kind](https://kind.sigs.k8s.io). It saves building
+//! Kubernetes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,17 +16,22 @@ const NAME: &str = "concord-xtask";
 
 /// Reports whether kind and kubectl are installed and Docker responds.
 pub fn is_available() -> bool {
-    ["kind", "kubectl"].into_iter().all(tools::has_program) && run(&mut command("docker", ["info"])).is_ok()
+    ["kind", "kubectl"].into_iter().all(tools::has_program)
+        && run(&mut command("docker", ["info"])).is_ok()
 }
 
-/// Creates the cluster unless it exists. Returns the path of its kubeconfig; that of the user is not changed.
+/// Creates the cluster unless it exists. Returns the path of its kubeconfig; that of the user is
+/// not changed.
 pub fn up() -> Result<PathBuf> {
     let kubeconfig = kubeconfig()?;
     if exists()? {
         run(kind(["export", "kubeconfig"]).arg("--kubeconfig").arg(&kubeconfig))?;
     } else {
-        let create = || run(kind(["create", "cluster"]).args(["--wait=180s", "--kubeconfig"]).arg(&kubeconfig));
-        long_step("create a cluster with kind", 2, create).context("`cargo xtask up --no-kind` works without kind")?;
+        let create = || {
+            run(kind(["create", "cluster"]).args(["--wait=180s", "--kubeconfig"]).arg(&kubeconfig))
+        };
+        long_step("create a cluster with kind", 2, create)
+            .context("`cargo xtask up --no-kind` works without kind")?;
     }
     Ok(kubeconfig)
 }
@@ -35,7 +41,11 @@ pub fn load_image(archive: &Path, from: &str, to: &str) -> Result<()> {
     run(kind(["load", "image-archive"]).arg(archive))?;
     let names = [from, to].map(images::qualified_name);
     for node in run(&mut kind(["get", "nodes"]))?.lines() {
-        run(command("docker", ["exec", node, "ctr", "--namespace=k8s.io", "images", "tag", "--force"]).args(&names))?;
+        run(command(
+            "docker",
+            ["exec", node, "ctr", "--namespace=k8s.io", "images", "tag", "--force"],
+        )
+        .args(&names))?;
     }
     Ok(())
 }
@@ -46,7 +56,9 @@ pub fn down() -> Result<()> {
         return Ok(());
     }
     let kubeconfig = kubeconfig()?;
-    step("delete the cluster of kind", || run(kind(["delete", "cluster"]).arg("--kubeconfig").arg(&kubeconfig)))?;
+    step("delete the cluster of kind", || {
+        run(kind(["delete", "cluster"]).arg("--kubeconfig").arg(&kubeconfig))
+    })?;
     // The file is missing if the creation was interrupted.
     let _ = std::fs::remove_file(kubeconfig);
     Ok(())

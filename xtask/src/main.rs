@@ -1,5 +1,5 @@
-//! Development commands of the project: `cargo xtask COMMAND`. They start other programs and edit files; this crate
-//! contains no product code.
+//! Development commands of the project: `cargo xtask COMMAND`. They start other programs and edit
+//! files; this crate contains no product code.
 
 mod alerts;
 mod architecture;

@@ -1,5 +1,5 @@
-//! `cargo xtask mutants`: changes the code that decides about access, one operator or function at a time, and checks
-//! that a test notices each change.
+//! `cargo xtask mutants`: changes the code that decides about access, one operator or function at a
+//! time, and checks that a test notices each change.
 
 use std::process::Command;
 
@@ -29,10 +29,18 @@ const UNIT_TESTS: &[&str] = &["--lib"];
 const ACL_TESTS: &[&str] = &["--test=integration", "--", "acl::", "permitted_", "peering::imports"];
 
 const AREAS: &[Area] = &[
-    Area { name: "rules", files: &["crates/core/acl/src/{access,authorizer}.rs"], package: "acl", tests: UNIT_TESTS },
+    Area {
+        name: "rules",
+        files: &["crates/core/acl/src/{access,authorizer}.rs"],
+        package: "acl",
+        tests: UNIT_TESTS,
+    },
     Area {
         name: "writes",
-        files: &["crates/core/state/src/{authorization,write_set}.rs", "crates/core/server/src/acl/objects.rs"],
+        files: &[
+            "crates/core/state/src/{authorization,write_set}.rs",
+            "crates/core/server/src/acl/objects.rs",
+        ],
         package: "server",
         tests: ACL_TESTS,
     },
@@ -42,7 +50,12 @@ const AREAS: &[Area] = &[
         package: "server",
         tests: ACL_TESTS,
     },
-    Area { name: "intentions", files: &["crates/mesh/xds/src/intentions.rs"], package: "xds", tests: UNIT_TESTS },
+    Area {
+        name: "intentions",
+        files: &["crates/mesh/xds/src/intentions.rs"],
+        package: "xds",
+        tests: UNIT_TESTS,
+    },
     Area {
         name: "certificates",
         files: &["crates/mesh/connect-ca/src/{identity,leaf}.rs"],
@@ -64,7 +77,9 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     }
     let known = std::fs::read_to_string(tools::root().join("xtask/surviving-mutants.txt"))?;
     let mut unexplained = 0;
-    for area in AREAS.iter().filter(|area| names.is_empty() || names.iter().any(|name| name == area.name)) {
+    for area in
+        AREAS.iter().filter(|area| names.is_empty() || names.iter().any(|name| name == area.name))
+    {
         for survivor in survivors(area, options)? {
             let reason = reason_of(&known, &survivor);
             unexplained += usize::from(reason.is_none());
@@ -72,7 +87,9 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         }
     }
     if unexplained > 0 {
-        bail!("{unexplained} mutants survived: add a test, or a reason to xtask/surviving-mutants.txt");
+        bail!(
+            "{unexplained} mutants survived: add a test, or a reason to xtask/surviving-mutants.txt"
+        );
     }
     Ok(())
 }
@@ -82,10 +99,19 @@ fn survivors(area: &Area, options: &[String]) -> Result<Vec<String>> {
     let output = tools::target_dir().join("xtask/mutants").join(area.name);
     std::fs::create_dir_all(&output)?;
     let mut command = Command::new(tools::cargo_plugin("cargo-mutants", CARGO_MUTANTS)?);
-    command.args(["mutants", "--workspace", "--line-col=false", "--baseline=skip", "--timeout=300"]);
+    command.args([
+        "mutants",
+        "--workspace",
+        "--line-col=false",
+        "--baseline=skip",
+        "--timeout=300",
+    ]);
     command.args(["--test-package", area.package, "--output"]).arg(&output);
     command.arg(format!("--cargo-arg={}", area.tests[0]));
-    command.args(area.files.iter().flat_map(|files| ["--file", files])).args(options).current_dir(tools::root());
+    command
+        .args(area.files.iter().flat_map(|files| ["--file", files]))
+        .args(options)
+        .current_dir(tools::root());
     command.arg("--").args(&area.tests[1..]);
     // Without this, a test that already fails would seem to notice every mutant.
     tools::run(tools::cargo().args(["test", "--package", area.package]).args(area.tests))?;

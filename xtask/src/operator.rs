@@ -17,6 +17,9 @@ pub fn run(log: &Log) -> Result<()> {
     log.run(tools::build_agent().args(["--bin", "consul-operator"]))?;
     let mut command = tools::test_programs(&["operator"]);
     command.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
-    command.env("CONCORD_ETCD", etcd).env("CONCORD_KUBE_APISERVER", api_server).env("CONCORD_S3", store);
+    command
+        .env("CONCORD_ETCD", etcd)
+        .env("CONCORD_KUBE_APISERVER", api_server)
+        .env("CONCORD_S3", store);
     log.run(&mut command)
 }

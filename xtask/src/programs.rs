@@ -1,7 +1,9 @@
-//! `cargo xtask programs`: builds large third-party programs and runs the tests that use them with an agent.
+//! `cargo xtask programs`: builds large third-party programs and runs the tests that use them with
+//! an agent.
 //!
-//! They are not part of `cargo xtask test`, because building them takes many minutes. The programs are cached in a
-//! directory with their versions. `tests/suites/clients/tools` pins the versions and checksums of the Go programs.
+//! They are not part of `cargo xtask test`, because building them takes many minutes. The programs
+//! are cached in a directory with their versions. `tests/suites/clients/tools` pins the versions
+//! and checksums of the Go programs.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,8 +16,10 @@ use crate::{conda, go, mesh, tools};
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
 /// Debian packages that the tests need, by program.
-const PACKAGES: &[(&str, &str)] = &[("javac", "default-jdk-headless"), ("mvn", "maven"), ("iptables", "iptables")];
-/// Packages from conda-forge. Those of Nomad and Vault are the last ones there under an open-source license.
+const PACKAGES: &[(&str, &str)] =
+    &[("javac", "default-jdk-headless"), ("mvn", "maven"), ("iptables", "iptables")];
+/// Packages from conda-forge. Those of Nomad and Vault are the last ones there under an open-source
+/// license.
 const CONDA_PACKAGES: &[&str] = &[
     "nomad=1.6.3",
     "cni-plugins=1.3.0",
@@ -41,7 +45,11 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     if !arguments.is_empty() {
         bail!("usage: cargo xtask programs");
     }
-    if stage::run("programs", run)?.is_ok { Ok(()) } else { bail!("the tests of some programs failed") }
+    if stage::run("programs", run)?.is_ok {
+        Ok(())
+    } else {
+        bail!("the tests of some programs failed")
+    }
 }
 
 fn run(log: &Log) -> Result<()> {
@@ -55,13 +63,19 @@ fn run(log: &Log) -> Result<()> {
     }
     let downloaded = tools::cache()?.join("bin").join(CONDA_PACKAGES.join("-").replace('=', "-"));
     if !downloaded.exists() {
-        ensure!(conda::is_enabled(), "Nomad, Vault, OpenTofu and Traefik come from conda-forge: install micromamba");
+        ensure!(
+            conda::is_enabled(),
+            "Nomad, Vault, OpenTofu and Traefik come from conda-forge: install micromamba"
+        );
         conda::download(CONDA_PACKAGES, CONDA_FILES, &downloaded)?;
     }
     let envoy = mesh::envoy(log).context("fetching Envoy")?;
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["programs"]);
-    command.env("CONCORD_PROGRAMS", &dir).env("CONCORD_DOWNLOADS", downloaded).env("CONCORD_ENVOY", envoy);
+    command
+        .env("CONCORD_PROGRAMS", &dir)
+        .env("CONCORD_DOWNLOADS", downloaded)
+        .env("CONCORD_ENVOY", envoy);
     log.run(command.args(["--", "--nocapture", "--test-threads", "1"]))
 }
 

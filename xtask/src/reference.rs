@@ -1,12 +1,14 @@
-//! `cargo xtask reference`: writes `docs/configuration.md` from the schema of the configuration. With `--check`, it
-//! only compares them.
+//! `cargo xtask reference`: writes `docs/configuration.md` from the schema of the configuration.
+//! With `--check`, it only compares them.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use config::PROVIDERS;
-use config::schema::{CHECK, Field, FieldKind, HEADER, Kind, RENAMED, SERVICE, Setting, Support, WATCH, settings};
+use config::schema::{
+    CHECK, Field, FieldKind, HEADER, Kind, RENAMED, SERVICE, Setting, Support, WATCH, settings,
+};
 
 use crate::tools;
 
@@ -90,7 +92,8 @@ fn page() -> String {
     page.push_str(
         "\n## Settings\n\n| key | type | default | flag | reload | description |\n|---|---|---|---|---|---|\n",
     );
-    let mut working: Vec<&Setting> = settings().filter(|setting| setting.support == Support::Works).collect();
+    let mut working: Vec<&Setting> =
+        settings().filter(|setting| setting.support == Support::Works).collect();
     working.sort_by_key(|setting| (setting.key.contains('.'), setting.key));
     for setting in working {
         let _ = writeln!(
@@ -118,11 +121,13 @@ fn page() -> String {
     }
     page.push_str(CLOUDS);
     for (name, arguments) in PROVIDERS {
-        let arguments: Vec<String> = arguments.iter().map(|argument| format!("`{argument}`")).collect();
+        let arguments: Vec<String> =
+            arguments.iter().map(|argument| format!("`{argument}`")).collect();
         let _ = writeln!(page, "| `{name}` | {} |", arguments.join(", "));
     }
     page.push_str(FOREIGN);
-    let mut foreign: Vec<&Setting> = settings().filter(|setting| setting.support != Support::Works).collect();
+    let mut foreign: Vec<&Setting> =
+        settings().filter(|setting| setting.support != Support::Works).collect();
     foreign.sort_by_key(|setting| (setting.key.contains('.'), setting.key));
     for setting in foreign {
         let (treated, reason) = match setting.support {
@@ -193,7 +198,8 @@ fn rows(page: &mut String, path: &str, fields: &[Field], depth: usize) {
             }
         };
         let _ = writeln!(page, "| `{name}` | {kind} |");
-        let is_known = name.ends_with("sidecar_service") || matches!(field.name, "check" | "checks");
+        let is_known =
+            name.ends_with("sidecar_service") || matches!(field.name, "check" | "checks");
         if let Some((fields, between)) = below.filter(|_| depth < 4 && !is_known) {
             rows(page, &format!("{name}{between}"), fields, depth + 1);
         }

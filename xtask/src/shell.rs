@@ -1,5 +1,5 @@
-//! Execution of other programs. Errors contain the command and its output. No shell is involved: arguments are never
-//! split or expanded.
+//! Execution of other programs. Errors contain the command and its output. No shell is involved:
+//! arguments are never split or expanded.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -14,7 +14,10 @@ use anyhow::{Context, Result, bail};
 const ERROR_OUTPUT_BYTES_MAX: usize = 4000;
 
 /// Creates a command from a program and its arguments.
-pub fn command<S: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoIterator<Item = S>) -> Command {
+pub fn command<S: AsRef<OsStr>>(
+    program: impl AsRef<OsStr>,
+    args: impl IntoIterator<Item = S>,
+) -> Command {
     let mut command = Command::new(program);
     command.args(args);
     command
@@ -22,9 +25,13 @@ pub fn command<S: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoItera
 
 /// Runs a command without printing its output, and returns its stdout.
 ///
-/// Fails when the command cannot be started or returns a nonzero exit status; the error contains its output.
+/// Fails when the command cannot be started or returns a nonzero exit status; the error contains
+/// its output.
 pub fn run(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {}", name(command)))?;
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .with_context(|| format!("cannot start {}", name(command)))?;
     checked(command, &output)
 }
 

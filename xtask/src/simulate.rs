@@ -54,7 +54,9 @@ impl Plan {
         let mut plan = Self { seeds: 1..=1, jobs, bug: String::new() };
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let number = || value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"));
+            let number = || {
+                value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"))
+            };
             match name {
                 "--seeds" => count = number()?,
                 "--from" => first = number()?,
@@ -128,7 +130,10 @@ fn one_seed(program: &Path, seed: u64, bug: &str) -> Result<String> {
 impl Sum {
     fn add(&mut self, seed: u64, text: String) {
         self.seeds += 1;
-        let verdict = text.lines().find_map(|line| line.split_once("simulation: ")).map_or("", |(_, verdict)| verdict);
+        let verdict = text
+            .lines()
+            .find_map(|line| line.split_once("simulation: "))
+            .map_or("", |(_, verdict)| verdict);
         for (name, value) in verdict.split(' ').filter_map(|word| word.split_once('=')) {
             if let (false, Ok(value)) = (matches!(name, "seed" | "trace"), value.parse::<u64>()) {
                 *self.counts.entry(name.to_owned()).or_default() += value;
@@ -140,7 +145,8 @@ impl Sum {
     }
 
     fn describe(&self) -> String {
-        let counts: Vec<String> = self.counts.iter().map(|(name, value)| format!("{value} {name}")).collect();
+        let counts: Vec<String> =
+            self.counts.iter().map(|(name, value)| format!("{value} {name}")).collect();
         format!(
             "{} simulated schedules, {} of them broke a promise: {}",
             self.seeds,
@@ -151,14 +157,22 @@ impl Sum {
 
     fn verdict(&self) -> Result<()> {
         for (seed, text) in &self.broken {
-            println!("{text}\nseed {seed} violated a guarantee; repeat it with: cargo xtask simulate --seed={seed}");
+            println!(
+                "{text}\nseed {seed} violated a guarantee; repeat it with: cargo xtask simulate --seed={seed}"
+            );
         }
-        if self.broken.is_empty() { Ok(()) } else { bail!("{} seeds violated a guarantee", self.broken.len()) }
+        if self.broken.is_empty() {
+            Ok(())
+        } else {
+            bail!("{} seeds violated a guarantee", self.broken.len())
+        }
     }
 
     /// Fails if an injected bug was not detected.
     fn verdict_on(&self, bug: &str) -> Result<()> {
-        let Some((seed, text)) = self.broken.first() else { bail!("{bug} was not detected by {} seeds", self.seeds) };
+        let Some((seed, text)) = self.broken.first() else {
+            bail!("{bug} was not detected by {} seeds", self.seeds)
+        };
         println!("{text}\n{bug} was detected by seed {seed}");
         Ok(())
     }

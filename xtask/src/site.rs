@@ -1,4 +1,5 @@
-//! `cargo xtask site`: builds the documentation with mdBook. Its table of contents comes from `docs/README.md`.
+//! `cargo xtask site`: builds the documentation with mdBook. Its table of contents comes from
+//! `docs/README.md`.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -9,7 +10,8 @@ use crate::shell::{command, run};
 use crate::{conda, tools};
 
 /// Files that the pages link to, as patterns for Git.
-const SOURCES: &[&str] = &[":(glob)*.md", "docs", "packaging", "bench/results", "charts/concord/README.md"];
+const SOURCES: &[&str] =
+    &[":(glob)*.md", "docs", "packaging", "bench/results", "charts/concord/README.md"];
 /// Pages outside of `docs/`, with their titles.
 const OTHER_PAGES: &[(&str, &str)] = &[
     ("Helm chart", "charts/concord/README.md"),
@@ -18,9 +20,9 @@ const OTHER_PAGES: &[(&str, &str)] = &[
     ("Architecture", "ARCHITECTURE.md"),
     ("Contributing", "CONTRIBUTING.md"),
 ];
-/// Configuration of mdBook. Its default preprocessors would rename each README without changing the links to it.
-const BOOK: &str =
-    "[book]\ntitle = \"Concord\"\n\n[build]\ncreate-missing = false\nuse-default-preprocessors = false\n";
+/// Configuration of mdBook. Its default preprocessors would rename each README without changing the
+/// links to it.
+const BOOK: &str = "[book]\ntitle = \"Concord\"\n\n[build]\ncreate-missing = false\nuse-default-preprocessors = false\n";
 
 /// Builds the site. Returns its directory.
 pub fn build() -> Result<PathBuf> {
@@ -33,13 +35,17 @@ pub fn build() -> Result<PathBuf> {
         std::fs::copy(root.join(file), copy)?;
     }
     std::fs::write(book.path().join("book.toml"), BOOK)?;
-    std::fs::write(source.join("SUMMARY.md"), summary(&std::fs::read_to_string(root.join("docs/README.md"))?)?)?;
+    std::fs::write(
+        source.join("SUMMARY.md"),
+        summary(&std::fs::read_to_string(root.join("docs/README.md"))?)?,
+    )?;
     let site = tools::target_dir().join("site");
     run(command(mdbook, ["build", "--dest-dir"]).arg(&site).arg(book.path()))?;
     Ok(site)
 }
 
-/// Returns the table of contents: the headings of the index, and the pages in the first column of its tables.
+/// Returns the table of contents: the headings of the index, and the pages in the first column of
+/// its tables.
 fn summary(index: &str) -> Result<String> {
     let mut summary = "[Concord](README.md)\n[All pages](docs/README.md)\n".to_owned();
     for line in index.lines() {

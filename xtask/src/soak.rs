@@ -1,5 +1,5 @@
-//! `cargo xtask soak`: runs servers for a long time with load, faults and membership changes, and checks that their
-//! resource usage does not grow.
+//! `cargo xtask soak`: runs servers for a long time with load, faults and membership changes, and
+//! checks that their resource usage does not grow.
 
 use anyhow::{Context as _, Result, bail};
 
@@ -13,7 +13,9 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     let minutes = match arguments {
         [] => 60,
         [argument] => {
-            let digits = argument.strip_prefix("--minutes=").context("usage: cargo xtask soak [--minutes=N]")?;
+            let digits = argument
+                .strip_prefix("--minutes=")
+                .context("usage: cargo xtask soak [--minutes=N]")?;
             digits.parse::<u64>().with_context(|| format!("{digits:?} is not a number"))?
         }
         _ => bail!("usage: cargo xtask soak [--minutes=N]"),
@@ -21,7 +23,10 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     let program = faults::build("soak")?;
     let dir = tools::target_dir().join("xtask/soak");
     let mut command = faults::command(&program, TEST, &dir)?;
-    let status = command.env("SOAK_MINUTES", minutes.to_string()).status().context("cannot start the test")?;
+    let status = command
+        .env("SOAK_MINUTES", minutes.to_string())
+        .status()
+        .context("cannot start the test")?;
     if !status.success() {
         bail!("the soak test failed; the logs of its servers are in {}", dir.display());
     }

@@ -1,4 +1,5 @@
-//! A stage of `cargo xtask test`: runs commands, writes their output to a log, and prints one line with its duration.
+//! A stage of `cargo xtask test`: runs commands, writes their output to a log, and prints one line
+//! with its duration.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -75,7 +76,9 @@ impl Log {
     }
 
     fn text(&self) -> String {
-        std::fs::read(&self.path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        std::fs::read(&self.path)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .unwrap_or_default()
     }
 }
 
@@ -113,7 +116,8 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
         }
     }
     let with_message = |name: String| {
-        let message = crate::failures::message(&text, &name).into_iter().map(str::to_owned).collect();
+        let message =
+            crate::failures::message(&text, &name).into_iter().map(str::to_owned).collect();
         FailedTest { name, message }
     };
     let failed_tests = failed_tests(&text).into_iter().map(with_message).collect();
@@ -129,7 +133,8 @@ fn failed_tests(log: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Adds up the summary lines of the test runners: those of Cargo, and those of Node.js in TAP format.
+/// Adds up the summary lines of the test runners: those of Cargo, and those of Node.js in TAP
+/// format.
 fn count_tests(log: &str) -> Count {
     let mut count = Count::default();
     for line in log.lines().filter(|line| line.starts_with("test result: ")) {
@@ -137,7 +142,8 @@ fn count_tests(log: &str) -> Count {
         count.failed += number_before(line, " failed");
     }
     for line in log.lines() {
-        let after = |word: &str| line.strip_prefix(word).and_then(|digits| digits.parse::<u64>().ok());
+        let after =
+            |word: &str| line.strip_prefix(word).and_then(|digits| digits.parse::<u64>().ok());
         count.passed += after("# pass ").unwrap_or(0);
         count.failed += after("# fail ").unwrap_or(0);
     }
@@ -145,7 +151,10 @@ fn count_tests(log: &str) -> Count {
 }
 
 fn number_before(line: &str, word: &str) -> u64 {
-    line.find(word).and_then(|end| line[..end].rsplit(' ').next()).and_then(|digits| digits.parse().ok()).unwrap_or(0)
+    line.find(word)
+        .and_then(|end| line[..end].rsplit(' ').next())
+        .and_then(|digits| digits.parse().ok())
+        .unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ pub fn compare_and_store(outcomes: &[Outcome]) -> Result<()> {
 
 /// Returns the stored duration of a stage in seconds, if the stage has grown since.
 fn grown_from(stored: &str, name: &str, seconds: f64) -> Option<f64> {
-    let before: f64 = stored.lines().find_map(|row| row.strip_prefix(name)?.strip_prefix('\t')?.parse().ok())?;
+    let before: f64 =
+        stored.lines().find_map(|row| row.strip_prefix(name)?.strip_prefix('\t')?.parse().ok())?;
     (seconds > before * GROWTH_FACTOR && seconds > before + GROWTH_SECONDS).then_some(before)
 }
 

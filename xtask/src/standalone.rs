@@ -1,4 +1,5 @@
-//! The stage `tools`: tests unmodified third-party programs with an agent, with one test program per group.
+//! The stage `tools`: tests unmodified third-party programs with an agent, with one test program
+//! per group.
 
 use anyhow::{Context as _, Result};
 
@@ -6,8 +7,11 @@ use crate::stage::Log;
 use crate::{kubernetes, tools};
 
 /// Debian packages that the tests need, by program.
-const PROGRAMS: &[(&str, &str)] =
-    &[("/usr/sbin/unbound", "unbound"), ("/usr/sbin/named", "bind9"), ("/usr/sbin/dnsmasq", "dnsmasq-base")];
+const PROGRAMS: &[(&str, &str)] = &[
+    ("/usr/sbin/unbound", "unbound"),
+    ("/usr/sbin/named", "bind9"),
+    ("/usr/sbin/dnsmasq", "dnsmasq-base"),
+];
 
 /// Test programs of the `tests` crate.
 const TESTS: &[&str] = &["resolvers"];

@@ -1,6 +1,8 @@
-//! Supply chain checks: licenses and sources of all dependencies are compared with `deny.toml`, and an SBOM is written.
+//! Supply chain checks: licenses and sources of all dependencies are compared with `deny.toml`, and
+//! an SBOM is written.
 //!
-//! `cargo xtask audit` runs `cargo deny` with the same file, which also checks for published vulnerabilities.
+//! `cargo xtask audit` runs `cargo deny` with the same file, which also checks for published
+//! vulnerabilities.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,15 +32,25 @@ pub fn stage(log: &Log) -> Result<()> {
         ensure!(one == other, "two SBOMs of the same tree differ");
     }
     if tools::has_program("cargo-deny") {
-        log.run(tools::cargo().args(["deny", "--offline", "check", "bans", "licenses", "sources"]))?;
+        log.run(tools::cargo().args([
+            "deny",
+            "--offline",
+            "check",
+            "bans",
+            "licenses",
+            "sources",
+        ]))?;
     }
     Ok(())
 }
 
-/// Runs `cargo xtask audit`. It downloads the database of advisories, so it is not a stage of the tests.
+/// Runs `cargo xtask audit`. It downloads the database of advisories, so it is not a stage of the
+/// tests.
 pub fn audit() -> Result<()> {
-    let (actionlint, deny) =
-        (conda::program("actionlint", "actionlint=1.7.12")?, conda::program("cargo-deny", "cargo-deny=0.19.0")?);
+    let (actionlint, deny) = (
+        conda::program("actionlint", "actionlint=1.7.12")?,
+        conda::program("cargo-deny", "cargo-deny=0.19.0")?,
+    );
     step("workflows", || run(command(actionlint, ["-oneline"]).current_dir(tools::root())))?;
     for check in ["licenses", "bans", "sources", "advisories"] {
         step(check, || run(command(&deny, ["check", check]).current_dir(tools::root())))?;
@@ -92,12 +104,18 @@ fn packages() -> Result<BTreeMap<String, Package>> {
     let mut all = BTreeMap::new();
     for package in list(&metadata["packages"]) {
         let source = package["source"].as_str().map(str::to_owned);
-        let (name, version, license) = (text(&package["name"]), text(&package["version"]), text(&package["license"]));
-        all.insert(text(&package["id"]), Package { name, version, license, source, uses: Vec::new() });
+        let (name, version, license) =
+            (text(&package["name"]), text(&package["version"]), text(&package["license"]));
+        all.insert(
+            text(&package["id"]),
+            Package { name, version, license, source, uses: Vec::new() },
+        );
     }
     for node in list(&metadata["resolve"]["nodes"]) {
         let uses = list(&node["deps"]);
-        let uses = uses.iter().filter(|used| list(&used["dep_kinds"]).iter().any(|kind| kind["kind"] != "dev"));
+        let uses = uses
+            .iter()
+            .filter(|used| list(&used["dep_kinds"]).iter().any(|kind| kind["kind"] != "dev"));
         if let Some(package) = all.get_mut(&text(&node["id"])) {
             package.uses = uses.map(|used| text(&used["pkg"])).collect();
         }
@@ -133,7 +151,8 @@ struct Policy {
 fn policy() -> Result<Policy> {
     let text = std::fs::read_to_string(tools::root().join("deny.toml"))?;
     let list = |start: &str| -> Result<Vec<String>> {
-        let (_, rest) = text.split_once(start).with_context(|| format!("deny.toml has no {start:?}"))?;
+        let (_, rest) =
+            text.split_once(start).with_context(|| format!("deny.toml has no {start:?}"))?;
         let (list, _) = rest.split_once(']').context("deny.toml: a list does not end")?;
         Ok(list.split('"').skip(1).step_by(2).map(str::to_owned).collect())
     };
@@ -147,7 +166,10 @@ fn problems(packages: &BTreeMap<String, Package>, policy: &Policy) -> Vec<String
     for package in packages.values() {
         let (name, version) = (&package.name, &package.version);
         if !is_allowed(&package.license, &policy.licenses) {
-            found.push(format!("{name} {version}: deny.toml does not allow its licence {:?}", package.license));
+            found.push(format!(
+                "{name} {version}: deny.toml does not allow its licence {:?}",
+                package.license
+            ));
         }
         if package.source.as_deref().is_some_and(|source| !source.starts_with(REGISTRY)) {
             found.push(format!("{name} {version} comes from {:?}", package.source));
@@ -226,7 +248,8 @@ fn bill(packages: &BTreeMap<String, Package>, program: &str) -> Result<String> {
     };
     let dependencies = |id: &String| {
         let package = &packages[id];
-        let uses: BTreeSet<String> = package.uses.iter().filter_map(|id| packages.get(id)).map(reference).collect();
+        let uses: BTreeSet<String> =
+            package.uses.iter().filter_map(|id| packages.get(id)).map(reference).collect();
         json!({"ref": reference(package), "dependsOn": uses})
     };
     let bill = json!({
@@ -252,9 +275,14 @@ fn checksums() -> Result<BTreeMap<(String, String), String>> {
     for block in text.split("[[package]]").skip(1) {
         let field = |name: &str| {
             let start = format!("{name} = \"");
-            block.lines().find_map(|line| line.strip_prefix(&start)).map(|rest| rest.trim_end_matches('"').to_owned())
+            block
+                .lines()
+                .find_map(|line| line.strip_prefix(&start))
+                .map(|rest| rest.trim_end_matches('"').to_owned())
         };
-        if let (Some(name), Some(version), Some(checksum)) = (field("name"), field("version"), field("checksum")) {
+        if let (Some(name), Some(version), Some(checksum)) =
+            (field("name"), field("version"), field("checksum"))
+        {
             found.insert((name, version), checksum);
         }
     }
@@ -267,13 +295,20 @@ mod tests {
 
     #[test]
     fn license_expressions_are_evaluated() {
-        let allowed = ["MIT", "Apache-2.0", "Apache-2.0 WITH LLVM-exception", "ISC"].map(str::to_owned);
-        for good in
-            ["MIT", "MIT OR GPL-3.0", "MIT/Apache-2.0", "(GPL-3.0 OR MIT) AND ISC", "Apache-2.0 WITH LLVM-exception"]
-        {
+        let allowed =
+            ["MIT", "Apache-2.0", "Apache-2.0 WITH LLVM-exception", "ISC"].map(str::to_owned);
+        for good in [
+            "MIT",
+            "MIT OR GPL-3.0",
+            "MIT/Apache-2.0",
+            "(GPL-3.0 OR MIT) AND ISC",
+            "Apache-2.0 WITH LLVM-exception",
+        ] {
             assert!(is_allowed(good, &allowed), "{good}");
         }
-        for bad in ["", "GPL-3.0", "MIT AND GPL-3.0", "MIT WITH x", "(MIT", "MIT)", "MIT MIT", "OR MIT"] {
+        for bad in
+            ["", "GPL-3.0", "MIT AND GPL-3.0", "MIT WITH x", "(MIT", "MIT)", "MIT MIT", "OR MIT"]
+        {
             assert!(!is_allowed(bad, &allowed), "{bad}");
         }
     }
@@ -285,20 +320,32 @@ mod tests {
         assert_eq!(problems(&packages, &policy().expect("deny.toml")), Vec::<String>::new());
         let none = Policy { licenses: vec!["ISC".to_owned()], banned: vec!["tokio".to_owned()] };
         let found = problems(&packages, &none).join("\n");
-        assert!(found.contains("deny.toml bans it") && found.contains("does not allow its licence"));
-        let bill: Value = serde_json::from_str(&bill(&packages, "agent").expect("a bill")).expect("JSON");
-        let names: Vec<&str> =
-            bill["components"].as_array().expect("a list").iter().filter_map(|c| c["name"].as_str()).collect();
-        assert!(names.contains(&"rustls") && !names.contains(&"proptest") && !names.contains(&"kube"));
+        assert!(
+            found.contains("deny.toml bans it") && found.contains("does not allow its licence")
+        );
+        let bill: Value =
+            serde_json::from_str(&bill(&packages, "agent").expect("a bill")).expect("JSON");
+        let names: Vec<&str> = bill["components"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .filter_map(|c| c["name"].as_str())
+            .collect();
+        assert!(
+            names.contains(&"rustls") && !names.contains(&"proptest") && !names.contains(&"kube")
+        );
     }
 
     #[test]
     fn the_image_has_no_shell_and_its_agent_no_root() {
         let text = crate::image::last_stage().expect("the Dockerfile");
-        let directives: Vec<&str> = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
+        let directives: Vec<&str> =
+            text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
         assert_eq!(directives[0], "FROM scratch");
-        let copied: Vec<&&str> =
-            directives.iter().filter(|order| order.starts_with("COPY") || order.starts_with("ADD")).collect();
+        let copied: Vec<&&str> = directives
+            .iter()
+            .filter(|order| order.starts_with("COPY") || order.starts_with("ADD"))
+            .collect();
         let dirs = "COPY --chown=65532:65532 dist/folders/ /consul/";
         assert_eq!(copied, [&"COPY dist/consul dist/consul-operator /bin/", &dirs]);
         assert!(!directives.iter().any(|order| order.starts_with("RUN")));

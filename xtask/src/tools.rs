@@ -6,13 +6,16 @@ use std::sync::Mutex;
 
 use anyhow::{Context as _, Result, bail};
 
-/// Features of all builds of the tests. With different ones, Cargo would build the `tests` crate again.
-pub const TEST_FEATURES: &str = "--features=tests/clients,tests/kubernetes,tests/mesh,tests/operator,tests/programs";
+/// Features of all builds of the tests. With different ones, Cargo would build the `tests` crate
+/// again.
+pub const TEST_FEATURES: &str =
+    "--features=tests/clients,tests/kubernetes,tests/mesh,tests/operator,tests/programs";
 
 /// Returns the root directory of the source tree.
 pub fn root() -> PathBuf {
     // Read at run time, because clones with a common target directory run each other's programs.
-    let manifest = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    let manifest =
+        std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     let manifest = Path::new(&manifest);
     manifest.parent().unwrap_or(manifest).to_path_buf()
 }
@@ -32,21 +35,27 @@ pub fn library_dirs() -> Result<Vec<PathBuf>> {
 pub fn cache() -> Result<PathBuf> {
     let base = match std::env::var_os("XDG_CACHE_HOME") {
         Some(dir) if !dir.is_empty() => PathBuf::from(dir),
-        _ => PathBuf::from(std::env::var_os("HOME").context("neither HOME nor XDG_CACHE_HOME is set")?).join(".cache"),
+        _ => PathBuf::from(
+            std::env::var_os("HOME").context("neither HOME nor XDG_CACHE_HOME is set")?,
+        )
+        .join(".cache"),
     };
     let dir = base.join("concord");
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create the cache directory {}", dir.display()))?;
+    std::fs::create_dir_all(&dir)
+        .with_context(|| format!("cannot create the cache directory {}", dir.display()))?;
     Ok(dir)
 }
 
 /// Returns a command for the Cargo that started this program.
 ///
-/// It removes Cargo's environment variables about this package. Some build scripts depend on them and would run again
-/// whenever Cargo is called directly.
+/// It removes Cargo's environment variables about this package. Some build scripts depend on them
+/// and would run again whenever Cargo is called directly.
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+        if name.to_str().is_some_and(|name| {
+            name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+        }) {
             command.env_remove(name);
         }
     }
@@ -61,23 +70,25 @@ pub fn cargo_plugin(name: &str, version: &str) -> Result<PathBuf> {
     if !program.is_file() {
         println!("    fetching {name} {version}");
         // The plug-ins only start Cargo, so they need no optimization.
-        run(cargo().args(["install", name, "--debug", "--locked", "--version", version, "--root"]).arg(&dir))?;
+        run(cargo()
+            .args(["install", name, "--debug", "--locked", "--version", version, "--root"])
+            .arg(&dir))?;
     }
     Ok(program)
 }
 
 /// Returns a Cargo command that builds the agent for tests: `target/debug/consul`.
 ///
-/// It selects the whole workspace, like all builds of the tests. Otherwise, Cargo would select fewer features for the
-/// dependencies and build them and the agent a second time.
+/// It selects the whole workspace, like all builds of the tests. Otherwise, Cargo would select
+/// fewer features for the dependencies and build them and the agent a second time.
 pub fn build_agent() -> Command {
     let mut command = cargo();
     command.args(["build", "--workspace", "--bin", "consul"]);
     command
 }
 
-/// Returns a Cargo command that runs test programs of the `tests` crate. It selects the whole workspace for the same
-/// reason as [`build_agent`].
+/// Returns a Cargo command that runs test programs of the `tests` crate. It selects the whole
+/// workspace for the same reason as [`build_agent`].
 pub fn test_programs(names: &[&str]) -> Command {
     let mut command = cargo();
     command.env("CONCORD_BIN", target_dir().join("debug/consul"));
@@ -96,9 +107,13 @@ pub fn test_program(command: &mut Command, name: &str) -> Result<PathBuf> {
         bail!("the test program {name} does not build");
     }
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let messages = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
-    let programs = messages.filter(|message| message["target"]["name"] == name && message["profile"]["test"] == true);
-    let path = programs.filter_map(|message| message["executable"].as_str().map(PathBuf::from)).next_back();
+    let messages =
+        text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+    let programs = messages
+        .filter(|message| message["target"]["name"] == name && message["profile"]["test"] == true);
+    let path = programs
+        .filter_map(|message| message["executable"].as_str().map(PathBuf::from))
+        .next_back();
     path.with_context(|| format!("cargo built no test program {name}"))
 }
 
@@ -110,10 +125,18 @@ pub fn target_dir() -> PathBuf {
 /// Runs a command and returns its stdout. If it fails, the error contains its stderr.
 pub fn run(command: &mut Command) -> Result<String> {
     let rendered = format!("{command:?}");
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {rendered}"))?;
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .with_context(|| format!("cannot start {rendered}"))?;
     if !output.status.success() {
         let text = String::from_utf8_lossy(&output.stderr);
-        bail!("{rendered} failed with {}:\n{}{}", output.status, String::from_utf8_lossy(&output.stdout), text);
+        bail!(
+            "{rendered} failed with {}:\n{}{}",
+            output.status,
+            String::from_utf8_lossy(&output.stdout),
+            text
+        );
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -135,8 +158,11 @@ pub fn install_packages(wanted: &[(&str, &str)]) -> Result<()> {
     // Stages run at the same time, but apt does not.
     static APT: Mutex<()> = Mutex::new(());
     let _only_one = APT.lock();
-    let missing: Vec<&str> =
-        wanted.iter().filter(|(program, _)| !has_program(program)).map(|(_, package)| *package).collect();
+    let missing: Vec<&str> = wanted
+        .iter()
+        .filter(|(program, _)| !has_program(program))
+        .map(|(_, package)| *package)
+        .collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -144,17 +170,19 @@ pub fn install_packages(wanted: &[(&str, &str)]) -> Result<()> {
         bail!("these packages are missing, install them first: {}", missing.join(" "));
     }
     println!("    installing the Debian packages {}", missing.join(" "));
-    run(Command::new("apt-get").args(["update", "-qq"])).context("apt-get update (are you root?)")?;
+    run(Command::new("apt-get").args(["update", "-qq"]))
+        .context("apt-get update (are you root?)")?;
     let mut install = Command::new("apt-get");
-    // Waits for the package lock, because a machine that has just started may be installing updates.
+    // Waits for the package lock, because a machine that has just started may be installing
+    // updates.
     install.env("DEBIAN_FRONTEND", "noninteractive").args(["-o", "DPkg::Lock::Timeout=300"]);
     install.args(["install", "-y", "-qq", "--no-install-recommends"]);
     run(install.args(missing)).context("apt-get install")?;
     Ok(())
 }
 
-/// Returns the path of the real Consul 1.8.7, which the conformance tests use for comparison. It is the last free
-/// version that Debian packaged, and is downloaded once through apt.
+/// Returns the path of the real Consul 1.8.7, which the conformance tests use for comparison. It is
+/// the last free version that Debian packaged, and is downloaded once through apt.
 pub fn oracle() -> Result<PathBuf> {
     let dir = cache()?.join("oracle-1.8.7");
     let program = dir.join("consul");

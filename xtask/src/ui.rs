@@ -1,8 +1,8 @@
-//! The stage `ui`: checks the sources of the web UI, checks that the built page in the repository is up to date, and
-//! tests the pages in a real browser with a real agent.
+//! The stage `ui`: checks the sources of the web UI, checks that the built page in the repository
+//! is up to date, and tests the pages in a real browser with a real agent.
 //!
-//! Building the agent does not require this stage, because the built page is in `ui/dist`. `cargo xtask ui` rebuilds
-//! it.
+//! Building the agent does not require this stage, because the built page is in `ui/dist`.
+//! `cargo xtask ui` rebuilds it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,12 +13,17 @@ use crate::stage::Log;
 use crate::tools;
 
 /// Debian packages that the stage needs, by program.
-const PROGRAMS: &[(&str, &str)] =
-    &[("node", "nodejs"), ("npm", "npm"), ("/usr/bin/chromium-headless-shell", "chromium-headless-shell")];
+const PROGRAMS: &[(&str, &str)] = &[
+    ("node", "nodejs"),
+    ("npm", "npm"),
+    ("/usr/bin/chromium-headless-shell", "chromium-headless-shell"),
+];
 /// Font of the screenshots.
-const FONT: &[(&str, &str)] = &[("/usr/share/fonts/opentype/inter/Inter-Regular.otf", "fonts-inter")];
+const FONT: &[(&str, &str)] =
+    &[("/usr/share/fonts/opentype/inter/Inter-Regular.otf", "fonts-inter")];
 /// Source files of the page, relative to `ui`.
-const SOURCES: &[&str] = &["package.json", "package-lock.json", ".npmrc", "tsconfig.json", "build.mjs", "src", "tests"];
+const SOURCES: &[&str] =
+    &["package.json", "package-lock.json", ".npmrc", "tsconfig.json", "build.mjs", "src", "tests"];
 
 /// Runs the stage.
 ///
@@ -37,7 +42,8 @@ pub fn stage(log: &Log) -> Result<()> {
     log.run(test.args(tests(&work)?))
 }
 
-/// Runs `cargo xtask ui`: builds the page in the repository and takes the screenshots for the documentation.
+/// Runs `cargo xtask ui`: builds the page in the repository and takes the screenshots for the
+/// documentation.
 ///
 /// # Errors
 /// Fails when a program is not available or the page cannot be built.
@@ -119,7 +125,8 @@ fn tests(work: &Path) -> Result<Vec<PathBuf>> {
 fn compare(built: &Path, committed: &Path) -> Result<()> {
     for entry in std::fs::read_dir(built)? {
         let name = entry?.file_name();
-        let is_same = std::fs::read(built.join(&name))? == std::fs::read(committed.join(&name)).unwrap_or_default();
+        let is_same = std::fs::read(built.join(&name))?
+            == std::fs::read(committed.join(&name)).unwrap_or_default();
         if !is_same {
             bail!("ui/dist/{} is outdated: run cargo xtask ui", name.display());
         }

@@ -1,4 +1,5 @@
-//! `cargo xtask up`: installs the operator and a cluster in a real Kubernetes, and shows the cluster from inside a pod.
+//! `cargo xtask up`: installs the operator and a cluster in a real Kubernetes, and shows the
+//! cluster from inside a pod.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -12,10 +13,12 @@ use crate::progress::{seconds, step};
 use crate::shell::{command, run, run_with_input};
 use crate::{kind, parallel, tools};
 
-/// Timeout for cluster DNS to serve the new domain: its configuration is mounted and reloaded with delays.
+/// Timeout for cluster DNS to serve the new domain: its configuration is mounted and reloaded with
+/// delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
 
-/// Target of the installation: the test cluster on this machine, a cluster of kind, or an existing cluster of the user.
+/// Target of the installation: the test cluster on this machine, a cluster of kind, or an existing
+/// cluster of the user.
 enum Target {
     Own { cluster: Cluster, image: String },
     Kind { kubeconfig: PathBuf, image: String },
@@ -28,8 +31,10 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         return Cluster::up().map(drop);
     }
     let start = Instant::now();
-    let (flags, options): (Vec<&str>, Vec<&str>) =
-        arguments.iter().map(String::as_str).partition(|argument| ["--release", "--no-kind"].contains(argument));
+    let (flags, options): (Vec<&str>, Vec<&str>) = arguments
+        .iter()
+        .map(String::as_str)
+        .partition(|argument| ["--release", "--no-kind"].contains(argument));
     let is_release = flags.contains(&"--release");
     let target = match given(&options)? {
         Some(target) => target,
@@ -41,24 +46,37 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     let manifest = tools::root().join("cluster.yaml");
     step("kubectl apply -f cluster.yaml: cluster ready", || {
         run(target.kubectl().arg("apply").arg("-f").arg(&manifest))?;
-        run(target.kubectl().args(["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=180s"]))
+        run(target.kubectl().args([
+            "wait",
+            "--for=condition=Ready",
+            "consulcluster/consul",
+            "--timeout=180s",
+        ]))
     })?;
     let ready = applied.elapsed();
     step("a pod to look from", || start_pod(&target))?;
     let dns = step("DNS from the pod", || resolve(&target))?;
-    let nodes = step("HTTP from the pod", || exec(&target, "wget -q -O - http://consul-agent:8500/v1/catalog/nodes"))?;
-    let status = run(target.kubectl().args(["get", "consulclusters,statefulsets,daemonsets,services"]))?;
+    let nodes = step("HTTP from the pod", || {
+        exec(&target, "wget -q -O - http://consul-agent:8500/v1/catalog/nodes")
+    })?;
+    let status =
+        run(target.kubectl().args(["get", "consulclusters,statefulsets,daemonsets,services"]))?;
     println!("\n$ nslookup consul.service.consul\n{}", dns.trim());
     println!("\n$ wget -q -O - http://consul-agent:8500/v1/catalog/nodes\n{}", nodes.trim());
     println!("\n$ kubectl get consulclusters,statefulsets,daemonsets,services\n{}", status.trim());
-    println!("\nThe cluster was ready {} after apply; everything took {}.", seconds(ready), seconds(start.elapsed()));
+    println!(
+        "\nThe cluster was ready {} after apply; everything took {}.",
+        seconds(ready),
+        seconds(start.elapsed())
+    );
     target.explain();
     Ok(())
 }
 
 /// Returns the user's cluster, if the environment or the arguments name one.
 fn given(arguments: &[&str]) -> Result<Option<Target>> {
-    let mut kubeconfig = std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty()).map(PathBuf::from);
+    let mut kubeconfig =
+        std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty()).map(PathBuf::from);
     let mut image = std::env::var("CONCORD_IMAGE").ok();
     let mut arguments = arguments.iter().copied();
     while let Some(argument) = arguments.next() {
@@ -102,10 +120,14 @@ fn start_kind(is_release: bool) -> Result<Target> {
     Ok(Target::Kind { kubeconfig, image })
 }
 
-/// Builds the image. Returns its archive, and a name that depends on the contents, so that Kubernetes replaces the pods
-/// after a change.
+/// Builds the image. Returns its archive, and a name that depends on the contents, so that
+/// Kubernetes replaces the pods after a change.
 fn build_image(is_release: bool) -> Result<(PathBuf, String)> {
-    let archive = if is_release { image::build().map(|()| image::archive()) } else { image::build_quickly() }?;
+    let archive = if is_release {
+        image::build().map(|()| image::archive())
+    } else {
+        image::build_quickly()
+    }?;
     let name = image::name_of_contents(&archive)?;
     Ok((archive, name))
 }
@@ -141,17 +163,23 @@ impl Target {
     fn explain(&self) {
         match self {
             Self::Own { cluster, .. } => {
-                println!("\nThis Kubernetes lives in network namespaces of this machine. To use it:");
+                println!(
+                    "\nThis Kubernetes lives in network namespaces of this machine. To use it:"
+                );
                 println!("  alias kubectl={}", cluster.layout.kubectl().display());
             }
             Self::Kind { kubeconfig, .. } => {
                 println!("\nThis Kubernetes runs in Docker. To use it:");
                 println!("  alias kubectl='kubectl --kubeconfig {}'", kubeconfig.display());
             }
-            Self::Given { kubeconfig, .. } => println!("\nInstalled with {}.", kubeconfig.display()),
+            Self::Given { kubeconfig, .. } => {
+                println!("\nInstalled with {}.", kubeconfig.display())
+            }
         }
         println!("  kubectl get consulcluster consul -o yaml");
-        println!("  kubectl exec concord-hello -- wget -q -O - http://consul-agent:8500/v1/agent/members");
+        println!(
+            "  kubectl exec concord-hello -- wget -q -O - http://consul-agent:8500/v1/agent/members"
+        );
         println!("  kubectl exec consul-server-0 -- consul members");
         println!("Remove it with:");
         match self {
@@ -168,11 +196,23 @@ impl Target {
 /// Applies `operator.yaml` with the image of the target, and waits until the operator is ready.
 fn install(target: &Target) -> Result<String> {
     let path = tools::root().join("operator.yaml");
-    let manifest = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let manifest = std::fs::read_to_string(&path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     let manifest = manifest.replace(&image::name(), target.image());
     run_with_input(target.kubectl().args(["apply", "-f", "-"]), &manifest)?;
-    run(target.kubectl().args(["wait", "--for=condition=Established", "crd/consulclusters.concord.dev"]))?;
-    let operator = ["-n", "concord-system", "rollout", "status", "deployment/concord-operator", "--timeout=120s"];
+    run(target.kubectl().args([
+        "wait",
+        "--for=condition=Established",
+        "crd/consulclusters.concord.dev",
+    ]))?;
+    let operator = [
+        "-n",
+        "concord-system",
+        "rollout",
+        "status",
+        "deployment/concord-operator",
+        "--timeout=120s",
+    ];
     run(target.kubectl().args(operator))
 }
 
@@ -192,7 +232,12 @@ fn start_pod(target: &Target) -> Result<String> {
         },
     });
     run_with_input(target.kubectl().args(["apply", "-f", "-"]), &pod.to_string())?;
-    run(target.kubectl().args(["wait", "--for=condition=Ready", "pod/concord-hello", "--timeout=120s"]))
+    run(target.kubectl().args([
+        "wait",
+        "--for=condition=Ready",
+        "pod/concord-hello",
+        "--timeout=120s",
+    ]))
 }
 
 fn resolve(target: &Target) -> Result<String> {

@@ -1,16 +1,21 @@
-//! The clients of the simulation. They use keys, transactions, the catalog, locks and watches, and record the results.
+//! The clients of the simulation. They use keys, transactions, the catalog, locks and watches, and
+//! record the results.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{Blob, Deregistration, Key, KvChange, KvVerb, NodeService, Registration, Session, SessionId, TxnOp};
+use model::{
+    Blob, Deregistration, Key, KvChange, KvVerb, NodeService, Registration, Session, SessionId,
+    TxnOp,
+};
 use rpc::connection::CallError;
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::Target;
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, Query, ReadMeta, ReadOptions, Request, Response, Write,
+    Action, Answer, Body, Cluster, Consistency, ErrorKind, Query, ReadMeta, ReadOptions, Request,
+    Response, Write,
 };
 use tokio::time::sleep;
 
@@ -92,10 +97,13 @@ pub async fn send(server: usize, action: Action) -> Result<Response, NoResponse>
         _ => REQUEST_TIMEOUT,
     };
     let request = Request { datacenter: String::new(), token: model::Token::default(), action };
-    let response = world::call(target, Method::Request as u8, message::encode(&request), limit).await;
+    let response =
+        world::call(target, Method::Request as u8, message::encode(&request), limit).await;
     match response {
         Ok(bytes) => message::decode_response(&bytes).map_err(|error| match error.kind {
-            ErrorKind::NoLeader | ErrorKind::Busy | ErrorKind::BadRequest => NoResponse::ProposeError,
+            ErrorKind::NoLeader | ErrorKind::Busy | ErrorKind::BadRequest => {
+                NoResponse::ProposeError
+            }
             _ => NoResponse::Unknown,
         }),
         Err(CallError::Lost(_)) => Err(NoResponse::Unknown),
@@ -137,7 +145,9 @@ impl Pair {
 
     fn write(self, slot: usize, value: Option<u32>) -> Write {
         match (self, value) {
-            (Self::Keys(_), Some(value)) => Write::Kv(change(KvVerb::Set, self.key(slot), value, 0)),
+            (Self::Keys(_), Some(value)) => {
+                Write::Kv(change(KvVerb::Set, self.key(slot), value, 0))
+            }
             (Self::Keys(_), None) => Write::Kv(change(KvVerb::Delete, self.key(slot), 0, 0)),
             (Self::Services(_), Some(value)) => registration(Some(NodeService {
                 id: self.service(slot).as_str().into(),
@@ -160,13 +170,19 @@ impl Pair {
                 let prefix = Key::from(format!("{self:?}/").as_str());
                 let (_, response) = read(Query::KvList { prefix, times: false }, options).await?;
                 let Answer::Kv(rows) = response else { panic!("no keys: {response:?}") };
-                let value = |slot| rows.iter().find(|row| row.key == self.key(slot)).map(|row| number(&row.value));
+                let value = |slot| {
+                    rows.iter().find(|row| row.key == self.key(slot)).map(|row| number(&row.value))
+                };
                 Ok([value(0), value(1)])
             }
             Self::Services(_) => {
-                let (_, response) = read(Query::NodeServices { node: NODE.into() }, options).await?;
-                let Answer::NodeServices(node) = response else { panic!("no services: {response:?}") };
-                let port = |slot| Some(node.as_ref()?.services.get(&self.service(slot))?.port as u32);
+                let (_, response) =
+                    read(Query::NodeServices { node: NODE.into() }, options).await?;
+                let Answer::NodeServices(node) = response else {
+                    panic!("no services: {response:?}")
+                };
+                let port =
+                    |slot| Some(node.as_ref()?.services.get(&self.service(slot))?.port as u32);
                 Ok([port(0), port(1)])
             }
         }
@@ -174,11 +190,20 @@ impl Pair {
 }
 
 fn number(value: &Blob) -> u32 {
-    std::str::from_utf8(&value.0).ok().and_then(|text| text.parse().ok()).expect("a number was written")
+    std::str::from_utf8(&value.0)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .expect("a number was written")
 }
 
 fn change(verb: KvVerb, key: Key, value: u32, index: u64) -> KvChange {
-    KvChange { verb, key, value: Blob::new(value.to_string().into_bytes()), index, ..KvChange::default() }
+    KvChange {
+        verb,
+        key,
+        value: Blob::new(value.to_string().into_bytes()),
+        index,
+        ..KvChange::default()
+    }
 }
 
 fn registration(service: Option<NodeService>) -> Registration {
@@ -208,7 +233,8 @@ pub async fn use_pairs() {
 pub async fn read_all_pairs() {
     let pairs: Vec<Pair> = HISTORY.with_borrow(|history| history.pairs.keys().copied().collect());
     for pair in pairs {
-        let options = || ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
+        let options =
+            || ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
         let (started, mut tries) = (time(), 0);
         let seen = loop {
             tries += 1;
@@ -228,7 +254,8 @@ pub async fn read_all_pairs() {
     note(|history| history.is_complete = true);
 }
 
-/// Executes an operation. Returns it and whether its result is known; `None` if it was certainly not executed.
+/// Executes an operation. Returns it and whether its result is known; `None` if it was certainly
+/// not executed.
 async fn one_turn(pair: Pair) -> Option<(Op, bool)> {
     let slot = between(0, 1) as usize;
     let done = |operation: Op, response: Result<bool, NoResponse>| match response {
@@ -245,12 +272,17 @@ async fn one_turn(pair: Pair) -> Option<(Op, bool)> {
         4..=6 => pair.read(fresh_enough()).await.ok().map(|seen| (Op::GetBoth { seen }, true)),
         7 | 8 if matches!(pair, Pair::Keys(_)) => {
             let query = Query::KvGet { key: pair.key(slot), times: false };
-            let (_, Answer::Kv(rows)) = read(query, fresh_enough()).await.ok()? else { return None };
-            let (expected, index) = rows.first().map_or((None, 0), |it| (Some(number(&it.value)), it.modify_index));
+            let (_, Answer::Kv(rows)) = read(query, fresh_enough()).await.ok()? else {
+                return None;
+            };
+            let (expected, index) =
+                rows.first().map_or((None, 0), |it| (Some(number(&it.value)), it.modify_index));
             rest(0, 30).await;
             let value = fresh();
-            // The earlier read is not part of this operation. It only provided the index of the expected value.
-            let response = written(Write::Kv(change(KvVerb::Cas, pair.key(slot), value, index))).await;
+            // The earlier read is not part of this operation. It only provided the index of the
+            // expected value.
+            let response =
+                written(Write::Kv(change(KvVerb::Cas, pair.key(slot), value, index))).await;
             done(Op::Cas { slot, expected, value, done: response.ok() }, response)
         }
         _ if matches!(pair, Pair::Keys(_)) => {
@@ -296,7 +328,8 @@ pub async fn use_lock() {
 
 /// Acquires the lock with a session that is valid for at least its TTL from `renewed`.
 async fn hold(id: &SessionId, mut renewed: Duration) {
-    let lock = |verb| Write::Kv(KvChange { session: id.clone(), ..change(verb, Key::from("lock"), 1, 0) });
+    let lock =
+        |verb| Write::Kv(KvChange { session: id.clone(), ..change(verb, Key::from("lock"), 1, 0) });
     while !is_over() && time() < renewed + TTL * 2 {
         let requested_at = time();
         match send_to_any(Action::Write(lock(KvVerb::Lock))).await {
@@ -349,9 +382,13 @@ pub async fn count_up() {
         value += 1;
         // A check-and-set makes late retries harmless.
         loop {
-            let options = ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
-            if let Ok((_, Answer::Kv(rows))) = read(Query::KvGet { key: key(), times: false }, options).await {
-                let (last, index) = rows.first().map_or((0, 0), |row| (number(&row.value), row.modify_index));
+            let options =
+                ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
+            if let Ok((_, Answer::Kv(rows))) =
+                read(Query::KvGet { key: key(), times: false }, options).await
+            {
+                let (last, index) =
+                    rows.first().map_or((0, 0), |row| (number(&row.value), row.modify_index));
                 let change = change(KvVerb::Cas, key(), value, index);
                 if last == value || written(Write::Kv(change)).await == Ok(true) {
                     break;
@@ -368,7 +405,11 @@ pub async fn count_up() {
 pub async fn watch(watcher: usize) {
     let mut index = 0;
     loop {
-        let options = ReadOptions { min_index: index, wait_ms: WAIT.as_millis() as u64, ..ReadOptions::default() };
+        let options = ReadOptions {
+            min_index: index,
+            wait_ms: WAIT.as_millis() as u64,
+            ..ReadOptions::default()
+        };
         let requested_at = time();
         match read(Query::KvGet { key: Key::from("watched"), times: false }, options).await {
             Ok((meta, Answer::Kv(rows))) => {

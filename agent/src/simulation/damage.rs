@@ -1,6 +1,8 @@
-//! Damage to synced Raft files: flipped bits, lost and misdirected writes, shortened and missing files.
+//! Damage to synced Raft files: flipped bits, lost and misdirected writes, shortened and missing
+//! files.
 //!
-//! One server at a time is damaged, and the next one only after the first has fetched the state again.
+//! One server at a time is damaged, and the next one only after the first has fetched the state
+//! again.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -32,8 +34,12 @@ fn is_whole(server: usize) -> bool {
 /// Kills a server, damages one of its files and restarts it, if the cluster can tolerate this.
 pub fn strike(server: usize) {
     let dir = servers::data_dir(server);
-    let owner = Receipt::read(&dir.join("raft.receipt")).ok().flatten().and_then(|receipt| receipt.owner);
-    if !is_whole(server) || !DAMAGED.get().is_none_or(is_whole) || !owner.is_some_and(|owner| owner.has_peers) {
+    let owner =
+        Receipt::read(&dir.join("raft.receipt")).ok().flatten().and_then(|receipt| receipt.owner);
+    if !is_whole(server)
+        || !DAMAGED.get().is_none_or(is_whole)
+        || !owner.is_some_and(|owner| owner.has_peers)
+    {
         return;
     }
     DAMAGED.set(Some(server));
@@ -42,7 +48,8 @@ pub fn strike(server: usize) {
         // The machine restarts, so the server cannot know that its receipt is complete.
         fault_injection::count_power_failure();
     }
-    let mut files = [files_in(&dir.join("raft/snapshots")), files_in(&dir.join("raft/wal"))].concat();
+    let mut files =
+        [files_in(&dir.join("raft/snapshots")), files_in(&dir.join("raft/wal"))].concat();
     files.insert(0, dir.join("raft.receipt"));
     // The last segment is the most interesting file.
     let file = &files[below(2 * files.len()).min(files.len() - 1)];
@@ -69,7 +76,9 @@ pub fn flip_in_log(server: usize, wanted: &[u8]) {
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let is_used = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal" || extension == "snap");
+    let is_used = |path: &PathBuf| {
+        path.extension().is_some_and(|extension| extension == "wal" || extension == "snap")
+    };
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(is_used).collect();
     files.sort();
     files

@@ -1,9 +1,10 @@
 //! Disks of the simulated servers. They track unsynced changes and can lose them.
 //!
-//! The files are real files below one directory, so that the tested code can read them as usual. Each change is
-//! recorded with the previous content until it is synced; a power failure reverts a random part of the recorded
-//! changes. File contents are lost by sector, in any combination; directory entries are lost in order, as in file
-//! systems with a journal. A disk can also be full or fail at any operation.
+//! The files are real files below one directory, so that the tested code can read them as usual.
+//! Each change is recorded with the previous content until it is synced; a power failure reverts a
+//! random part of the recorded changes. File contents are lost by sector, in any combination;
+//! directory entries are lost in order, as in file systems with a journal. A disk can also be full
+//! or fail at any operation.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -75,10 +76,26 @@ struct OpenFile {
 
 /// An unsynced change, with the data to revert it.
 enum Change {
-    Written { identity: u64, file: Rc<Handle>, offset: u64, old: Vec<u8>, new_bytes: usize, old_length: u64 },
-    Created { path: PathBuf },
-    Renamed { from: PathBuf, to: PathBuf, replaced: Option<PathBuf> },
-    Removed { path: PathBuf, saved: PathBuf },
+    Written {
+        identity: u64,
+        file: Rc<Handle>,
+        offset: u64,
+        old: Vec<u8>,
+        new_bytes: usize,
+        old_length: u64,
+    },
+    Created {
+        path: PathBuf,
+    },
+    Renamed {
+        from: PathBuf,
+        to: PathBuf,
+        replaced: Option<PathBuf>,
+    },
+    Removed {
+        path: PathBuf,
+        saved: PathBuf,
+    },
 }
 
 impl Change {
@@ -86,7 +103,9 @@ impl Change {
     fn dir(&self) -> Option<&Path> {
         match self {
             Self::Written { .. } => None,
-            Self::Created { path } | Self::Removed { path, .. } | Self::Renamed { to: path, .. } => path.parent(),
+            Self::Created { path }
+            | Self::Removed { path, .. }
+            | Self::Renamed { to: path, .. } => path.parent(),
         }
     }
 }
@@ -95,7 +114,14 @@ type Result<T> = std::result::Result<T, c_int>;
 
 impl Disks {
     fn disk_of(&self, path: &Path) -> Option<usize> {
-        path.strip_prefix(&self.root).ok()?.iter().next()?.to_str()?.parse().ok().filter(|at| *at < self.disks.len())
+        path.strip_prefix(&self.root)
+            .ok()?
+            .iter()
+            .next()?
+            .to_str()?
+            .parse()
+            .ok()
+            .filter(|at| *at < self.disks.len())
     }
 
     /// Creates a hard link to a file that is about to be removed or replaced.
@@ -138,7 +164,10 @@ fn with<T>(act: impl FnOnce(&mut Disks) -> T) -> Option<T> {
     if IS_UNTRACKED.get() {
         return None;
     }
-    DISKS.try_with(|disks| disks.try_borrow_mut().ok().map(|mut disks| act(&mut disks))).ok().flatten()
+    DISKS
+        .try_with(|disks| disks.try_borrow_mut().ok().map(|mut disks| act(&mut disks)))
+        .ok()
+        .flatten()
 }
 
 /// Creates `count` disks below a directory.
@@ -165,8 +194,8 @@ pub fn open(path: &Path, flags: c_int, real: impl Fn() -> c_int) -> Result<c_int
         {
             return Some(Err(code));
         }
-        // Truncating a file loses its content like removing it, so the old content is saved until the change is
-        // durable.
+        // Truncating a file loses its content like removing it, so the old content is saved until
+        // the change is durable.
         if is_cut && let Some(saved) = disks.save(path) {
             let _ = std::fs::copy(path, saved.with_extension("copy"))
                 .and_then(|_| std::fs::rename(saved.with_extension("copy"), &saved));
@@ -195,8 +224,14 @@ pub fn close(file: c_int) {
     drop(open);
 }
 
-/// Writes with the system call `real`, which takes a length. `offset` defaults to the file's position.
-pub fn write(file: c_int, offset: Option<u64>, length: usize, real: impl Fn(usize) -> isize) -> Result<isize> {
+/// Writes with the system call `real`, which takes a length. `offset` defaults to the file's
+/// position.
+pub fn write(
+    file: c_int,
+    offset: Option<u64>,
+    length: usize,
+    real: impl Fn(usize) -> isize,
+) -> Result<isize> {
     let written = with(|disks| {
         let open = disks.open.get(&file)?.clone();
         let beside = open.beside?;
@@ -214,7 +249,14 @@ pub fn write(file: c_int, offset: Option<u64>, length: usize, real: impl Fn(usiz
         let (old, old_length) = read_old(&beside, offset, length);
         let done = real(length);
         let new_bytes = usize::try_from(done).unwrap_or(0);
-        let change = Change::Written { identity: open.identity, file: beside, offset, old, new_bytes, old_length };
+        let change = Change::Written {
+            identity: open.identity,
+            file: beside,
+            offset,
+            old,
+            new_bytes,
+            old_length,
+        };
         disk.unsynced.push(change);
         Some(disk.end(done))
     });
@@ -233,7 +275,8 @@ fn read_old(file: &Handle, offset: u64, length: usize) -> (Vec<u8>, u64) {
 /// Returns the handle as a file that does not close it when dropped.
 #[expect(unsafe_code, reason = "lends a file that the handle keeps open")]
 fn borrowed(file: &Handle) -> std::mem::ManuallyDrop<std::fs::File> {
-    // SAFETY: the file descriptor is open for the lifetime of the handle, and `ManuallyDrop` never closes it.
+    // SAFETY: the file descriptor is open for the lifetime of the handle, and `ManuallyDrop` never
+    // closes it.
     std::mem::ManuallyDrop::new(unsafe { std::fs::File::from_raw_fd(file.0) })
 }
 
@@ -247,10 +290,20 @@ pub fn truncate(file: c_int, length: u64, real: impl Fn() -> c_int) -> Result<c_
             return Some(Err(code));
         }
         let old_length = borrowed(&beside).metadata().map_or(0, |facts| facts.len());
-        let (old, _) = read_old(&beside, length, usize::try_from(old_length.saturating_sub(length)).unwrap_or(0));
+        let (old, _) = read_old(
+            &beside,
+            length,
+            usize::try_from(old_length.saturating_sub(length)).unwrap_or(0),
+        );
         let done = real();
-        let change =
-            Change::Written { identity: open.identity, file: beside, offset: length, old, new_bytes: 0, old_length };
+        let change = Change::Written {
+            identity: open.identity,
+            file: beside,
+            offset: length,
+            old,
+            new_bytes: 0,
+            old_length,
+        };
         disk.unsynced.push(change);
         Some(disk.end(done))
     });
@@ -270,13 +323,16 @@ pub fn sync(file: c_int) -> Result<()> {
             Change::Written { identity, .. } => *identity == open.identity,
             names => names.dir() == Some(&open.path),
         };
-        let (durable, pending) = std::mem::take(&mut disk.unsynced).into_iter().partition(|change| is_durable(change));
+        let (durable, pending) =
+            std::mem::take(&mut disk.unsynced).into_iter().partition(|change| is_durable(change));
         disk.unsynced = pending;
         disk.end(durable)
     });
     let durable: Vec<Change> = forgotten.unwrap_or_else(|| Ok(Vec::new()))?;
     for change in durable {
-        if let Change::Renamed { replaced: Some(saved), .. } | Change::Removed { saved, .. } = change {
+        if let Change::Renamed { replaced: Some(saved), .. } | Change::Removed { saved, .. } =
+            change
+        {
             let _ = std::fs::remove_file(saved);
         }
     }
@@ -364,10 +420,12 @@ pub fn thaw(disk: usize) {
     });
 }
 
-/// Simulates a power failure, which loses a random part of the unsynced changes. Returns the number of changes that
-/// were lost completely or in part.
+/// Simulates a power failure, which loses a random part of the unsynced changes. Returns the number
+/// of changes that were lost completely or in part.
 pub fn cut_power(disk: usize, random: &mut StdRng) -> usize {
-    let Some(unsynced) = with(|disks| std::mem::take(&mut disks.disks[disk].unsynced)) else { return 0 };
+    let Some(unsynced) = with(|disks| std::mem::take(&mut disks.disks[disk].unsynced)) else {
+        return 0;
+    };
     fault_injection::count_power_failure();
     let names = unsynced.iter().filter(|change| change.dir().is_some()).count();
     let durable_names = random.random_range(0..=names);
@@ -387,7 +445,8 @@ pub fn cut_power(disk: usize, random: &mut StdRng) -> usize {
     lost
 }
 
-/// Makes everything on a disk durable, and then changes its files without the knowledge of its server.
+/// Makes everything on a disk durable, and then changes its files without the knowledge of its
+/// server.
 pub fn change_durably(disk: usize, change: impl FnOnce()) {
     // Dropped outside the closure, because closing a handle uses the disks again.
     drop(with(|disks| std::mem::take(&mut disks.disks[disk].unsynced)));

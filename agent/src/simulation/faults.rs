@@ -1,4 +1,5 @@
-//! Random faults: crashes, power failures, partitions, pauses, full, slow and damaged disks, and new addresses.
+//! Random faults: crashes, power failures, partitions, pauses, full, slow and damaged disks, and
+//! new addresses.
 
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ pub fn change_conditions() {
 
 /// Injects faults until `end`, in nanoseconds since the start, and counts them.
 ///
-/// A run either damages files or removes servers, because a cluster of two cannot always repair a damaged one.
+/// A run either damages files or removes servers, because a cluster of two cannot always repair a
+/// damaged one.
 pub fn inject_faults(end: u64, damages: bool) {
     if host::now() >= end {
         return;
@@ -74,7 +76,8 @@ fn restart_later(server: usize, most_ms: u64) {
     world::after(pause, move || start(server));
 }
 
-/// Damages the files of a server. Half of the time, another server has missed the last writes and the leader fails.
+/// Damages the files of a server. Half of the time, another server has missed the last writes and
+/// the leader fails.
 fn damage_files(end: u64) {
     if chance() {
         return damage::strike(victim());
@@ -116,7 +119,10 @@ fn one_fault(removes: bool) {
                 restart_later(server, 1500);
             }
         }
-        3 | 4 => disk::let_die(server - 1, disk::DiskFailure { operation: between(1, 40), is_after: chance() }),
+        3 | 4 => disk::let_die(
+            server - 1,
+            disk::DiskFailure { operation: between(1, 40), is_after: chance() },
+        ),
         5 => divide(),
         6 => {
             let (from, to) = (server, some_server());
@@ -138,7 +144,9 @@ fn one_fault(removes: bool) {
                 kill(server, chance(), false);
                 restart_later(server, 500);
             }
-            world::after(Duration::from_millis(between(500, 5000)), move || disk::set_full(server - 1, false));
+            world::after(Duration::from_millis(between(500, 5000)), move || {
+                disk::set_full(server - 1, false)
+            });
         }
         10 => change_conditions(),
         11 => {
@@ -184,7 +192,9 @@ fn block(ways: &[(usize, usize)]) {
     let ways = ways.to_vec();
     world::with(|world| ways.iter().for_each(|(from, to)| world.set_blocked(*from, *to, true)));
     world::after(Duration::from_millis(between(200, 9000)), move || {
-        world::with(|world| ways.iter().for_each(|(from, to)| world.set_blocked(*from, *to, false)));
+        world::with(|world| {
+            ways.iter().for_each(|(from, to)| world.set_blocked(*from, *to, false))
+        });
     });
 }
 
@@ -192,7 +202,8 @@ fn block(ways: &[(usize, usize)]) {
 pub fn heal() {
     world::with(|world| {
         world.heal();
-        world.conditions = FaultConditions { latency_us: 500, disk_us: 500, ..FaultConditions::default() };
+        world.conditions =
+            FaultConditions { latency_us: 500, disk_us: 500, ..FaultConditions::default() };
         world.note("calm");
     });
     for server in all() {

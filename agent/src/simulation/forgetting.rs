@@ -1,5 +1,5 @@
-//! The schedule in which damage is most dangerous, and which random faults rarely produce: only two servers have a
-//! write, one of them fails, and the other one loses it to a flipped bit.
+//! The schedule in which damage is most dangerous, and which random faults rarely produce: only two
+//! servers have a write, one of them fails, and the other one loses it to a flipped bit.
 
 use std::path::Path;
 use std::time::Duration;
@@ -21,7 +21,8 @@ fn run_for(seconds: u64) {
 /// Returns whether a server leads without the key.
 fn leads_without_key(server: usize) -> bool {
     world::with(|world| world.service(server)).is_some_and(|service| {
-        service.0.raft().leadership().is_local() && service.0.raft().reader().load().kv(&Key::from(KEY)).is_none()
+        service.0.raft().leadership().is_local()
+            && service.0.raft().reader().load().kv(&Key::from(KEY)).is_none()
     })
 }
 
@@ -34,9 +35,15 @@ pub fn forget_a_write(seed: u64, root: &Path) -> Vec<String> {
     world::create(seed, roles.len() + 1);
     disk::format(root, roles.len(), false);
     let (latency_us, disk_us) = (random.random_range(200..5000), random.random_range(100..8000));
-    world::with(|world| world.conditions = world::FaultConditions { latency_us, disk_us, ..Default::default() });
-    let plan =
-        servers::Plan { root: root.to_owned(), expect: roles.len(), snapshot_threshold: 5000, trailing_logs: 50 };
+    world::with(|world| {
+        world.conditions = world::FaultConditions { latency_us, disk_us, ..Default::default() }
+    });
+    let plan = servers::Plan {
+        root: root.to_owned(),
+        expect: roles.len(),
+        snapshot_threshold: 5000,
+        trailing_logs: 50,
+    };
     servers::prepare(plan);
     servers::all().for_each(servers::start);
     run_for(3);
@@ -59,10 +66,13 @@ pub fn forget_a_write(seed: u64, root: &Path) -> Vec<String> {
         returns.into_iter().for_each(servers::start);
         run_for(6);
         if let Some(server) = servers::all().find(|server| leads_without_key(*server)) {
-            return vec![format!("an acknowledged write is lost: server {server} leads without it")];
+            return vec![format!(
+                "an acknowledged write is lost: server {server} leads without it"
+            )];
         }
     }
-    let mut broken: Vec<String> = run::converge().err().into_iter().chain(run::take_panics()).collect();
+    let mut broken: Vec<String> =
+        run::converge().err().into_iter().chain(run::take_panics()).collect();
     world::with(|world| broken.append(&mut world.violations));
     broken
 }

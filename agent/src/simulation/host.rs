@@ -1,8 +1,10 @@
-//! The operating system of a simulated thread: clocks, random numbers, timeouts, and files that can lose data.
+//! The operating system of a simulated thread: clocks, random numbers, timeouts, and files that can
+//! lose data.
 //!
-//! This module replaces functions of the C library, only in the test program. On simulated threads, they use the
-//! simulation; on all other threads, they call the system. The tested code therefore runs unchanged, including the
-//! clocks, random numbers and file operations of the standard library and all dependencies.
+//! This module replaces functions of the C library, only in the test program. On simulated threads,
+//! they use the simulation; on all other threads, they call the system. The tested code therefore
+//! runs unchanged, including the clocks, random numbers and file operations of the standard library
+//! and all dependencies.
 
 #![expect(unsafe_code, reason = "defines functions of the C library")]
 
@@ -56,11 +58,16 @@ pub struct Idle;
 impl Future for Idle {
     type Output = Option<u64>;
 
-    fn poll(self: std::pin::Pin<&mut Self>, context: &mut std::task::Context<'_>) -> std::task::Poll<Option<u64>> {
+    fn poll(
+        self: std::pin::Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<u64>> {
         match PARKED.take() {
             Some(wait) => {
                 TURNS.set(0);
-                std::task::Poll::Ready(u64::try_from(wait).ok().map(|wait| now() + wait * 1_000_000))
+                std::task::Poll::Ready(
+                    u64::try_from(wait).ok().map(|wait| now() + wait * 1_000_000),
+                )
             }
             None => {
                 WAKER.set(Some(context.waker().clone()));
@@ -122,12 +129,19 @@ fn next_chance() -> u64 {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn epoll_wait(poll: c_int, events: *mut libc::epoll_event, most: c_int, wait: c_int) -> c_int {
+unsafe extern "C" fn epoll_wait(
+    poll: c_int,
+    events: *mut libc::epoll_event,
+    most: c_int,
+    wait: c_int,
+) -> c_int {
     let is_simulated = is_simulated();
     let real_wait = if is_simulated { 0 } else { wait };
     let no_mask = std::ptr::null::<c_void>();
     // SAFETY: the arguments are passed on unchanged, except for the timeout.
-    let found = unsafe { libc::syscall(libc::SYS_epoll_pwait, poll, events, most, real_wait, no_mask, 8) } as c_int;
+    let found =
+        unsafe { libc::syscall(libc::SYS_epoll_pwait, poll, events, most, real_wait, no_mask, 8) }
+            as c_int;
     if is_simulated {
         TURNS.set(TURNS.get() + 1);
         assert!(TURNS.get() < TURNS_MAX, "a task spins at {} ns", now());
@@ -165,7 +179,8 @@ unsafe extern "C" fn close(file: c_int) -> c_int {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> isize {
     // SAFETY: the arguments are passed on unchanged, or with a smaller length.
-    let real = |length: usize| unsafe { libc::syscall(libc::SYS_write, file, bytes, length) as isize };
+    let real =
+        |length: usize| unsafe { libc::syscall(libc::SYS_write, file, bytes, length) as isize };
     if !is_simulated() {
         return real(length);
     }
@@ -173,13 +188,21 @@ unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> 
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn pwrite64(file: c_int, bytes: *const c_void, length: usize, offset: i64) -> isize {
+unsafe extern "C" fn pwrite64(
+    file: c_int,
+    bytes: *const c_void,
+    length: usize,
+    offset: i64,
+) -> isize {
     // SAFETY: the arguments are passed on unchanged, or with a smaller length.
-    let real = |length: usize| unsafe { libc::syscall(libc::SYS_pwrite64, file, bytes, length, offset) as isize };
+    let real = |length: usize| unsafe {
+        libc::syscall(libc::SYS_pwrite64, file, bytes, length, offset) as isize
+    };
     if !is_simulated() {
         return real(length);
     }
-    disk::write(file, u64::try_from(offset).ok(), length, real).unwrap_or_else(|code| fail(code) as isize)
+    disk::write(file, u64::try_from(offset).ok(), length, real)
+        .unwrap_or_else(|code| fail(code) as isize)
 }
 
 #[unsafe(no_mangle)]
@@ -214,7 +237,9 @@ unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
 unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
     // SAFETY: the arguments are passed on unchanged; both are C strings.
     unsafe {
-        let real = || libc::syscall(libc::SYS_renameat2, libc::AT_FDCWD, from, libc::AT_FDCWD, to, 0) as c_int;
+        let real = || {
+            libc::syscall(libc::SYS_renameat2, libc::AT_FDCWD, from, libc::AT_FDCWD, to, 0) as c_int
+        };
         match (simulated_path(from), simulated_path(to)) {
             (Some(from), Some(to)) => disk::rename(from, to, real).unwrap_or_else(fail),
             _ => real(),
@@ -239,7 +264,8 @@ pub fn open_untracked(path: &Path) -> Option<Handle> {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes()).ok()?;
     let flags = libc::O_RDWR | libc::O_CLOEXEC;
     // SAFETY: the path is a C string that outlives the call.
-    let file = unsafe { libc::syscall(libc::SYS_openat, libc::AT_FDCWD, path.as_ptr(), flags, 0) } as c_int;
+    let file = unsafe { libc::syscall(libc::SYS_openat, libc::AT_FDCWD, path.as_ptr(), flags, 0) }
+        as c_int;
     (file >= 0).then_some(Handle(file))
 }
 
@@ -252,7 +278,8 @@ pub fn close_untracked(file: c_int) {
 /// Writes to a file, bypassing the functions above.
 pub fn write_untracked(file: c_int, offset: u64, bytes: &[u8]) {
     // SAFETY: the buffer outlives the call.
-    let done = unsafe { libc::syscall(libc::SYS_pwrite64, file, bytes.as_ptr(), bytes.len(), offset) };
+    let done =
+        unsafe { libc::syscall(libc::SYS_pwrite64, file, bytes.as_ptr(), bytes.len(), offset) };
     assert_eq!(done, bytes.len() as i64, "the disk below the simulation is full");
 }
 

@@ -89,8 +89,9 @@ fn step(state: &State, operation: &Op) -> Option<State> {
     Some(next)
 }
 
-/// Replaces all values that no response depends on by the same value. This does not change the result, but it makes
-/// writes without a response identical, so that the search tries one of them instead of every combination.
+/// Replaces all values that no response depends on by the same value. This does not change the
+/// result, but it makes writes without a response identical, so that the search tries one of them
+/// instead of every combination.
 fn rename_unseen(calls: &mut [Call<Op>]) {
     let mut seen = BTreeSet::<u32>::new();
     for call in calls.iter() {
@@ -124,19 +125,24 @@ fn is_explained(mut calls: Vec<Call<Op>>) -> bool {
 fn known_at(calls: &[Call<Op>], time: Duration) -> Vec<Call<Op>> {
     let begun = calls.iter().filter(|call| call.started <= time).cloned();
     let cut = begun.map(|call| Call { ended: call.ended.filter(|ended| *ended <= time), ..call });
-    cut.filter(|call| call.ended.is_some() || !matches!(call.operation, Op::GetBoth { .. })).collect()
+    cut.filter(|call| call.ended.is_some() || !matches!(call.operation, Op::GetBoth { .. }))
+        .collect()
 }
 
-/// Returns the shortest prefix of a history that is not linearizable; its last response is the anomaly.
+/// Returns the shortest prefix of a history that is not linearizable; its last response is the
+/// anomaly.
 ///
-/// The search starts with short prefixes, because it is only slow for histories that are not linearizable.
+/// The search starts with short prefixes, because it is only slow for histories that are not
+/// linearizable.
 fn unexplained(calls: &[Call<Op>]) -> Option<String> {
     let mut ends: Vec<Duration> = calls.iter().filter_map(|call| call.ended).collect();
     ends.sort();
     let end = ends.into_iter().find(|end| !is_explained(known_at(calls, *end)))?;
     let mut part = known_at(calls, end);
     part.sort_by_key(|call| call.started);
-    let lines = part.iter().map(|call| format!("    {:?} to {:?}: {:?}", call.started, call.ended, call.operation));
+    let lines = part
+        .iter()
+        .map(|call| format!("    {:?} to {:?}: {:?}", call.started, call.ended, call.operation));
     Some(lines.collect::<Vec<_>>().join("\n"))
 }
 
@@ -154,13 +160,16 @@ impl History {
         }
         broken.extend(self.check_locks());
         for (watcher, watch_responses) in &self.watch_responses {
-            broken.extend(self.check_watch(watch_responses, heal).map(|what| format!("watcher {watcher}: {what}")));
+            broken.extend(
+                self.check_watch(watch_responses, heal)
+                    .map(|what| format!("watcher {watcher}: {what}")),
+            );
         }
         broken
     }
 
-    /// Checks that the lock never has two holders, that no session acquires it during the lock-delay, and that fencing
-    /// tokens increase.
+    /// Checks that the lock never has two holders, that no session acquires it during the
+    /// lock-delay, and that fencing tokens increase.
     fn check_locks(&mut self) -> Option<String> {
         self.holds.sort_by_key(|hold| hold.fencing_token);
         self.holds.windows(2).find_map(|pair| {
@@ -182,14 +191,16 @@ impl History {
             }
         }
         for (value, at) in &self.counted {
-            if let Some(stale) =
-                watch_responses.iter().find(|response| response.requested_at > *at && response.value < *value)
+            if let Some(stale) = watch_responses
+                .iter()
+                .find(|response| response.requested_at > *at && response.value < *value)
             {
                 return Some(format!("asked after {value} was acknowledged at {at:?}: {stale:?}"));
             }
         }
-        if let Some(wrong) =
-            watch_responses.iter().find(|response| response.index == 0 || response.modified > response.index)
+        if let Some(wrong) = watch_responses
+            .iter()
+            .find(|response| response.index == 0 || response.modified > response.index)
         {
             return Some(format!("an index that is too small: {wrong:?}"));
         }
@@ -217,16 +228,26 @@ mod tests {
         };
         let call = |_| {
             let started = random.random_range(0..14);
-            let ended = Some(started + random.random_range(0..7)).filter(|_| random.random_range(0..3) > 0);
+            let ended =
+                Some(started + random.random_range(0..7)).filter(|_| random.random_range(0..3) > 0);
             let slot = random.random_range(0..2);
             let mut some = || Some(random.random_range(0..6)).filter(|value| *value > 0);
             let operation = match started % 4 {
                 0 => Op::Put { slot, value: Some(fresh()) },
                 1 => Op::GetBoth { seen: [some(), some()] },
-                2 => Op::Cas { slot, expected: some(), value: fresh(), done: ended.map(|ended| ended % 2 == 0) },
+                2 => Op::Cas {
+                    slot,
+                    expected: some(),
+                    value: fresh(),
+                    done: ended.map(|ended| ended % 2 == 0),
+                },
                 _ => Op::SetBoth { values: [fresh(), fresh()] },
             };
-            Call { started: Duration::from_secs(started), ended: ended.map(Duration::from_secs), operation }
+            Call {
+                started: Duration::from_secs(started),
+                ended: ended.map(Duration::from_secs),
+                operation,
+            }
         };
         (0..7).map(call).collect()
     }

@@ -1,4 +1,5 @@
-//! All servers of a cluster leave at the same time, as after `consul leave` on each of them, and return later.
+//! All servers of a cluster leave at the same time, as after `consul leave` on each of them, and
+//! return later.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,10 +43,16 @@ fn leave_together(seed: u64, root: &Path) -> Vec<String> {
     world::create(seed, SERVERS + 1);
     disk::format(root, SERVERS, false);
     world::with(|world| {
-        world.conditions = world::FaultConditions { latency_us: 500, disk_us: 500, ..Default::default() }
+        world.conditions =
+            world::FaultConditions { latency_us: 500, disk_us: 500, ..Default::default() }
     });
     let (snapshot_threshold, trailing_logs) = (5000, 50);
-    servers::prepare(servers::Plan { root: root.to_owned(), expect: SERVERS, snapshot_threshold, trailing_logs });
+    servers::prepare(servers::Plan {
+        root: root.to_owned(),
+        expect: SERVERS,
+        snapshot_threshold,
+        trailing_logs,
+    });
     servers::all().for_each(servers::start);
     run_for(START);
     let spread = SPREAD_MS[random.random_range(0..SPREAD_MS.len())];

@@ -1,9 +1,10 @@
-//! Deterministic simulation of whole clusters. The real Raft node, log, snapshots, state and leader tasks run with
-//! simulated clocks, networks and disks, which fail at random. Clients use the cluster, and their histories are
-//! checked.
+//! Deterministic simulation of whole clusters. The real Raft node, log, snapshots, state and leader
+//! tasks run with simulated clocks, networks and disks, which fail at random. Clients use the
+//! cluster, and their histories are checked.
 //!
-//! `cargo xtask simulate` runs thousands of seeds, each in its own process; `cargo xtask simulate --seed=N` repeats
-//! one. `SIMULATION_TRACE=1` prints the events, `SIMULATION_LOG=debug` the log of the servers.
+//! `cargo xtask simulate` runs thousands of seeds, each in its own process;
+//! `cargo xtask simulate --seed=N` repeats one. `SIMULATION_TRACE=1` prints the events,
+//! `SIMULATION_LOG=debug` the log of the servers.
 
 mod clients;
 mod damage;

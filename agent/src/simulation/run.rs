@@ -46,7 +46,10 @@ struct Verdict {
 }
 
 /// Runs a function on a new simulated thread, with a directory for the disks.
-pub fn on_simulated_thread<T: Send + 'static>(seed: u64, run: impl FnOnce(&Path) -> T + Send + 'static) -> T {
+pub fn on_simulated_thread<T: Send + 'static>(
+    seed: u64,
+    run: impl FnOnce(&Path) -> T + Send + 'static,
+) -> T {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let hook = std::panic::take_hook();
@@ -58,7 +61,8 @@ pub fn on_simulated_thread<T: Send + 'static>(seed: u64, run: impl FnOnce(&Path)
         }));
     });
     // Created outside the simulated thread, because its name is random.
-    let dir = tempfile::Builder::new().prefix("simulation").tempdir_in(memory_dir()).expect("a folder");
+    let dir =
+        tempfile::Builder::new().prefix("simulation").tempdir_in(memory_dir()).expect("a folder");
     let root = dir.path().to_owned();
     let thread = std::thread::Builder::new().stack_size(16 * 1024 * 1024).spawn(move || {
         host::simulate(seed);
@@ -100,7 +104,9 @@ fn run(seed: u64, root: &Path) -> Verdict {
 
     let inject_faults = Duration::from_secs(random.random_range(FAULT_TIME.0..FAULT_TIME.1));
     let heal = inject_faults.as_nanos() as u64;
-    world::after(Duration::from_secs(random.random_range(0..4)), move || faults::inject_faults(heal, seed % 2 == 1));
+    world::after(Duration::from_secs(random.random_range(0..4)), move || {
+        faults::inject_faults(heal, seed % 2 == 1)
+    });
     world::run_until(heal);
     faults::heal();
     let end = heal + LAST_WORK.as_nanos() as u64;
@@ -110,11 +116,13 @@ fn run(seed: u64, root: &Path) -> Verdict {
     world::run_until(heal + PEACE.as_nanos() as u64);
     let converged = converge();
     let mut history = clients::take_history();
-    // Messages sent before the last change of the network can be delayed by up to the timeout of a connection.
+    // Messages sent before the last change of the network can be delayed by up to the timeout of a
+    // connection.
     let mut broken = history.find_violations(Duration::from_nanos(heal) + Duration::from_secs(9));
     broken.extend(converged.err());
     let calls: usize = history.pairs.values().map(Vec::len).sum();
-    let (holds, watch_responses) = (history.holds.len(), history.watch_responses.values().map(Vec::len).sum::<usize>());
+    let (holds, watch_responses) =
+        (history.holds.len(), history.watch_responses.values().map(Vec::len).sum::<usize>());
     let verdict = world::with(|world| {
         broken.append(&mut world.violations);
         broken.append(&mut take_panics());
@@ -140,13 +148,19 @@ pub fn converge() -> Result<(), String> {
     let deadline = host::now() + CONVERGENCE.as_nanos() as u64;
     loop {
         let states = states();
-        let Some(((_, first), rest)) = states.split_first() else { return Err("no server is a member".to_owned()) };
+        let Some(((_, first), rest)) = states.split_first() else {
+            return Err("no server is a member".to_owned());
+        };
         if rest.iter().all(|(_, state)| state == first) {
             return Ok(());
         }
         if host::now() > deadline {
-            let indexes: Vec<String> = states.iter().map(|(server, it)| format!("{server}: {}", it.0)).collect();
-            return Err(format!("the servers did not come to the same state; indexes {}", indexes.join(", ")));
+            let indexes: Vec<String> =
+                states.iter().map(|(server, it)| format!("{server}: {}", it.0)).collect();
+            return Err(format!(
+                "the servers did not come to the same state; indexes {}",
+                indexes.join(", ")
+            ));
         }
         world::run_until(host::now() + 500_000_000);
     }
@@ -215,6 +229,8 @@ fn in_processes(seeds: &[u64]) -> Vec<String> {
 fn the_same_seed_gives_the_same_trace() {
     let verdicts = in_processes(&[7, 7, 18]);
     assert_eq!(verdicts[0], verdicts[1]);
-    let trace = |verdict: &str| verdict.split(' ').find(|word| word.starts_with("trace=")).map(str::to_owned);
+    let trace = |verdict: &str| {
+        verdict.split(' ').find(|word| word.starts_with("trace=")).map(str::to_owned)
+    };
     assert_ne!(trace(&verdicts[0]), trace(&verdicts[2]));
 }

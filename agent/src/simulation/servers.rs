@@ -1,4 +1,5 @@
-//! The servers of the simulation: the real Raft node, log, state and leader tasks, with simulated gossip.
+//! The servers of the simulation: the real Raft node, log, state and leader tasks, with simulated
+//! gossip.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -91,7 +92,8 @@ pub fn start(server: usize) {
     }
     world::with(|world| world.note(&format!("start {server}")));
     disk::thaw(server - 1);
-    let (plan, moves) = with(|fleet| (fleet.plan.clone(), fleet.moves.get(&server).copied().unwrap_or(0)));
+    let (plan, moves) =
+        with(|fleet| (fleet.plan.clone(), fleet.moves.get(&server).copied().unwrap_or(0)));
     let address = SocketAddr::from((Ipv4Addr::new(10, 0, moves, server as u8), 8300));
     world::switch_on(server, serve(server, address, plan));
 }
@@ -106,15 +108,20 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
         compare_interval: COMPARE_INTERVAL,
         ..RaftSettings::new(id_of(server), name_of(server).as_str().into(), address, Some(dir))
     };
-    let raft = match RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await {
+    let raft = match RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone())
+        .await
+    {
         Ok(raft) => raft,
         Err(error) => return give_up(server, &format!("cannot start: {error}")),
     };
-    let local = Server::new("dc1", raft.clone(), pool, directory).with_sessions(SessionClocks::new(TTL_MIN));
+    let local = Server::new("dc1", raft.clone(), pool, directory)
+        .with_sessions(SessionClocks::new(TTL_MIN));
     let local = Arc::new(local);
     world::with(|world| world.listen(server, id_of(server), address, RpcHandler(local.clone())));
     let observer = local.clone();
-    tokio::spawn(async move { observer.sessions().observe_lock_delays(observer.raft().reader()).await });
+    tokio::spawn(
+        async move { observer.sessions().observe_lock_delays(observer.raft().reader()).await },
+    );
     tokio::spawn(lead(local.clone()));
     let expect = if server <= plan.expect { plan.expect as u32 } else { 0 };
     let manager = MembershipManager::new(local, expect, Rules::default());
@@ -129,7 +136,9 @@ async fn report_divergence(raft: RaftNode) {
     while raft.comparison().diverged.is_empty() {
         tokio::time::sleep(COMPARE_INTERVAL / 4).await;
     }
-    world::with(|world| world.record_violation(format!("the states differ: {:?}", raft.comparison())));
+    world::with(|world| {
+        world.record_violation(format!("the states differ: {:?}", raft.comparison()))
+    });
 }
 
 /// Stops a server that cannot continue and restarts it later. Only a disk fault may be the cause.
@@ -142,7 +151,9 @@ fn give_up(server: usize, cause: &str) {
     world::with(|world| {
         world.note(&format!("server {server} {cause}"));
         if !is_expected {
-            world.record_violation(format!("server {server} gave up without a fault of its disk: {cause}"));
+            world.record_violation(format!(
+                "server {server} gave up without a fault of its disk: {cause}"
+            ));
         }
     });
     world::after(Duration::ZERO, move || kill(server, false, false));
@@ -166,8 +177,8 @@ async fn lead(local: Arc<Server>) {
     }
 }
 
-/// Kills a server, as by `kill -9` or by a power failure, which loses unsynced data. If `is_silent` is set, its clients
-/// only notice through timeouts.
+/// Kills a server, as by `kill -9` or by a power failure, which loses unsynced data. If `is_silent`
+/// is set, its clients only notice through timeouts.
 pub fn kill(server: usize, loses_power: bool, is_silent: bool) {
     if !world::with(|world| world.is_on(server)) {
         return;
@@ -211,7 +222,8 @@ pub fn all() -> std::ops::Range<usize> {
 fn gossip() {
     for observer in all() {
         let others: Vec<usize> = all().collect();
-        let known: Vec<KnownServer> = others.into_iter().filter_map(|other| opinion(observer, other)).collect();
+        let known: Vec<KnownServer> =
+            others.into_iter().filter_map(|other| opinion(observer, other)).collect();
         world::on_machine(observer, move || {
             if let Some(RpcHandler(local)) = world::with(|world| world.service(observer)) {
                 local.directory().update_from_gossip(known);
@@ -226,7 +238,8 @@ fn gossip() {
 fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
     let now = super::host::now();
     let address = world::with(|world| {
-        let is_reachable = observer == other || (world.is_open(observer, other) && world.is_open(other, observer));
+        let is_reachable =
+            observer == other || (world.is_open(observer, other) && world.is_open(other, observer));
         world.address(other).filter(|_| is_reachable)
     });
     with(|fleet| {
@@ -250,7 +263,8 @@ fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
             takes_tls: false,
             since: Instant::now(),
         };
-        let (known, gone_since) = fleet.member_states.entry((observer, other)).or_insert_with(|| (fresh.clone(), None));
+        let (known, gone_since) =
+            fleet.member_states.entry((observer, other)).or_insert_with(|| (fresh.clone(), None));
         *gone_since = None;
         if known.status != MemberStatus::Alive || known.address != address {
             *known = fresh;

@@ -1,7 +1,9 @@
-//! Simulated machines in virtual time. Each has its own runtime, and a single event queue drives them all.
+//! Simulated machines in virtual time. Each has its own runtime, and a single event queue drives
+//! them all.
 //!
-//! Each machine runs until it is idle. When all are idle, the clock advances to the next event or timer. A machine can
-//! therefore be paused like a process or killed with all its tasks, and a seed always produces the same run.
+//! Each machine runs until it is idle. When all are idle, the clock advances to the next event or
+//! timer. A machine can therefore be paused like a process or killed with all its tasks, and a seed
+//! always produces the same run.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -218,7 +220,13 @@ impl World {
     }
 
     /// Starts to serve requests.
-    pub fn listen(&mut self, machine: usize, id: uuid::Uuid, address: SocketAddr, service: RpcHandler) {
+    pub fn listen(
+        &mut self,
+        machine: usize,
+        id: uuid::Uuid,
+        address: SocketAddr,
+        service: RpcHandler,
+    ) {
         let it = &mut self.machines[machine];
         (it.id, it.address, it.service) = (id, Some(address), Some(service));
     }
@@ -236,8 +244,8 @@ impl World {
         usual
     }
 
-    /// Sends a message from one machine to another. `act` runs there, unless the message is lost; then the connection
-    /// fails after a while.
+    /// Sends a message from one machine to another. `act` runs there, unless the message is lost;
+    /// then the connection fails after a while.
     fn send(&mut self, way: MessageRoute, act: Callback) {
         self.messages += 1;
         if way.from != CLIENTS && disk::is_dead(way.from - 1) {
@@ -251,11 +259,16 @@ impl World {
                 return self.lose(way.call, Duration::from_nanos(at - host::now()));
             }
             let life = self.machines[way.to].life;
-            self.push_at(at, None, Box::new(move || with(|world| world.arrive_late(way, life, act))));
+            self.push_at(
+                at,
+                None,
+                Box::new(move || with(|world| world.arrive_late(way, life, act))),
+            );
             return;
         }
         if way.is_ordered || !self.conditions.reorders {
-            let last = self.last_arrival.entry((way.from, way.to, way.connection_kind)).or_default();
+            let last =
+                self.last_arrival.entry((way.from, way.to, way.connection_kind)).or_default();
             at = at.max(*last + 1);
             *last = at;
         }
@@ -283,20 +296,35 @@ impl World {
         }
     }
 
-    fn begin_call(&mut self, target: Target, method: u8, payload: Bytes, sender: oneshot::Sender<CallResult>) -> u64 {
+    fn begin_call(
+        &mut self,
+        target: Target,
+        method: u8,
+        payload: Bytes,
+        sender: oneshot::Sender<CallResult>,
+    ) -> u64 {
         self.next += 1;
         let call = self.next;
         let from = self.current();
-        let not_sent = |cause: &str| Err(CallError::NotSent(format!("cannot reach {}: {cause}", target.address)));
+        let not_sent = |cause: &str| {
+            Err(CallError::NotSent(format!("cannot reach {}: {cause}", target.address)))
+        };
         let position = self.machines.iter().position(|it| it.address == Some(target.address));
         let life = self.machines[from].life;
-        self.waiting.insert(call, PendingCall { from: (from, life), to: position.unwrap_or(usize::MAX), sender });
+        self.waiting.insert(
+            call,
+            PendingCall { from: (from, life), to: position.unwrap_or(usize::MAX), sender },
+        );
         let Some(to) = position.filter(|to| self.machines[*to].service.is_some()) else {
             self.respond(call, Duration::from_micros(200), not_sent("connection refused"));
             return call;
         };
         if target.server.is_some_and(|id| id != self.machines[to].id) {
-            self.respond(call, Duration::from_micros(200), not_sent("another server has this address now"));
+            self.respond(
+                call,
+                Duration::from_micros(200),
+                not_sent("another server has this address now"),
+            );
             return call;
         }
         if !self.is_open(from, to) && self.random.random() {
@@ -335,7 +363,10 @@ impl World {
                     task.abort();
                 }
             };
-            self.send(MessageRoute { from, to, connection_kind: u8::MAX, is_ordered: false, call }, Box::new(stop));
+            self.send(
+                MessageRoute { from, to, connection_kind: u8::MAX, is_ordered: false, call },
+                Box::new(stop),
+            );
         }
     }
 }
@@ -391,7 +422,8 @@ pub fn transport(
     Box::pin(call(target, method, payload, limit))
 }
 
-/// Sends a request to a server over the simulated network, as `ConnectionPool::call` does over the real one.
+/// Sends a request to a server over the simulated network, as `ConnectionPool::call` does over the
+/// real one.
 pub async fn call(target: Target, method: u8, payload: Bytes, limit: Duration) -> CallResult {
     let (sender, response) = oneshot::channel();
     let _take_back = CancelOnDrop(with(|world| world.begin_call(target, method, payload, sender)));
@@ -419,18 +451,25 @@ pub fn switch_on(machine: usize, task: impl Future<Output = ()> + Send + 'static
     with(|world| {
         let it = &mut world.machines[machine];
         assert!(it.runtime.is_none(), "machine {machine} is on");
-        *it = Machine { runtime: Some(Rc::new(runtime)), life: it.life + 1, is_ready: true, ..Machine::default() };
+        *it = Machine {
+            runtime: Some(Rc::new(runtime)),
+            life: it.life + 1,
+            is_ready: true,
+            ..Machine::default()
+        };
     });
 }
 
-/// Kills a machine with all its tasks. Its clients notice immediately, or later after a power failure.
+/// Kills a machine with all its tasks. Its clients notice immediately, or later after a power
+/// failure.
 pub fn switch_off(machine: usize, is_silent: bool) {
     let gone = with(|world| {
         let it = &mut world.machines[machine];
         let gone = (it.runtime.take(), it.service.take());
         it.life += 1;
         (it.address, it.timer) = (None, None);
-        let mut calls: Vec<u64> = world.waiting.iter().filter(|(_, it)| it.to == machine).map(|it| *it.0).collect();
+        let mut calls: Vec<u64> =
+            world.waiting.iter().filter(|(_, it)| it.to == machine).map(|it| *it.0).collect();
         calls.sort_unstable();
         for call in calls {
             // After a power failure, only a timeout reveals that the connection is gone.
@@ -508,9 +547,12 @@ impl World {
     fn next(&mut self) -> Next {
         let now = host::now();
         let is_due = |it: &Machine| {
-            it.runtime.is_some() && it.stopped_until <= now && (it.is_ready || it.timer.is_some_and(|at| at <= now))
+            it.runtime.is_some()
+                && it.stopped_until <= now
+                && (it.is_ready || it.timer.is_some_and(|at| at <= now))
         };
-        let due: Vec<usize> = (0..self.machines.len()).filter(|at| is_due(&self.machines[*at])).collect();
+        let due: Vec<usize> =
+            (0..self.machines.len()).filter(|at| is_due(&self.machines[*at])).collect();
         if !due.is_empty() {
             return Next::Run(due[self.random.random_range(0..due.len())]);
         }
@@ -524,7 +566,8 @@ impl World {
     }
 }
 
-/// Runs the simulation until `end`, in nanoseconds since the start, or until a guarantee is violated.
+/// Runs the simulation until `end`, in nanoseconds since the start, or until a guarantee is
+/// violated.
 pub fn run_until(end: u64) {
     loop {
         match with(World::next) {

@@ -1,5 +1,6 @@
-//! Runs one of the most frequent code paths a given number of times, for `cargo xtask instructions`, which counts the
-//! processor instructions. Without arguments, prints the names of the paths.
+//! Runs one of the most frequent code paths a given number of times, for
+//! `cargo xtask instructions`, which counts the processor instructions. Without arguments, prints
+//! the names of the paths.
 
 use std::future::Future as _;
 use std::hint::black_box;
@@ -46,7 +47,9 @@ fn main() -> Result<()> {
         return Ok(());
     };
     let times: u32 = times.parse().with_context(|| format!("{times}: not a number"))?;
-    let Some((_, prepare)) = PATHS.iter().find(|(path, _)| path == name) else { bail!("no path {name:?}") };
+    let Some((_, prepare)) = PATHS.iter().find(|(path, _)| path == name) else {
+        bail!("no path {name:?}")
+    };
     let mut act = prepare()?;
     for _ in 0..times {
         act();
@@ -64,8 +67,12 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Result<Self> {
-        let mut fixture =
-            Self { store: Store::new(), shared: Shared::new("dc1"), guard: Guard::new(AclSettings::off()), index: 0 };
+        let mut fixture = Self {
+            store: Store::new(),
+            shared: Shared::new("dc1"),
+            guard: Guard::new(AclSettings::off()),
+            index: 0,
+        };
         for number in 0..INSTANCES {
             fixture.apply(&register(number, "passing")?.encode());
         }
@@ -86,7 +93,9 @@ impl Fixture {
         let options = ReadOptions { form, ..ReadOptions::default() };
         let reader = self.store.reader();
         let reading =
-            read(&reader, &self.shared, requester, &options, query.clone(), 0, |_: Duration| std::future::pending());
+            read(&reader, &self.shared, requester, &options, query.clone(), 0, |_: Duration| {
+                std::future::pending()
+            });
         match pin!(reading).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(reading)) => reading.body,
             Poll::Ready(Err(error)) => unreachable!("the question is right: {error:?}"),
@@ -107,7 +116,12 @@ fn register(number: u64, status: &str) -> Result<Command> {
 
 fn put(number: u64) -> Command {
     let key = Key::new(format!("app/settings/{}", number % 100).into_bytes());
-    Command::KvChange(KvChange { verb: KvVerb::Set, key, value: Blob::new(vec![b'v'; 256]), ..KvChange::default() })
+    Command::KvChange(KvChange {
+        verb: KvVerb::Set,
+        key,
+        value: Blob::new(vec![b'v'; 256]),
+        ..KvChange::default()
+    })
 }
 
 fn health() -> Query {
@@ -157,10 +171,21 @@ fn dns_answer() -> Result<Box<dyn FnMut()>> {
     Ok(Box::new(move || {
         let Ok(question) = dns::Question::read(&packet) else { unreachable!("a question") };
         let (client, transport) = (None, dns::Transport::Udp);
-        let context = dns::Context { question: &question, settings: &settings, client, transport, unix_seconds: 0 };
-        let dns::Plan::Lookup(lookup) = dns::plan(context) else { unreachable!("the name of a service") };
-        let Body::Rows(Answer::Health(rows)) = fixture.read(&query, Form::Rows) else { unreachable!("rows") };
-        let choices = choices.get_or_insert_with(|| dns::Choices::of_service(context, &lookup.datacenter, &rows));
+        let context = dns::Context {
+            question: &question,
+            settings: &settings,
+            client,
+            transport,
+            unix_seconds: 0,
+        };
+        let dns::Plan::Lookup(lookup) = dns::plan(context) else {
+            unreachable!("the name of a service")
+        };
+        let Body::Rows(Answer::Health(rows)) = fixture.read(&query, Form::Rows) else {
+            unreachable!("rows")
+        };
+        let choices = choices
+            .get_or_insert_with(|| dns::Choices::of_service(context, &lookup.datacenter, &rows));
         black_box(dns::pack(context, &choices.some(context, &mut random)));
     }))
 }
@@ -173,7 +198,10 @@ fn gossip_packet() -> Result<Box<dyn FnMut()>> {
 
 fn access_rule() -> Result<Box<dyn FnMut()>> {
     let rule = |number: u32| format!("service \"web-{number}\" {{ policy = \"write\" }}\n");
-    let text: String = (0..100).map(rule).chain(["service_prefix \"\" { policy = \"read\" }".to_owned()]).collect();
+    let text: String = (0..100)
+        .map(rule)
+        .chain(["service_prefix \"\" { policy = \"read\" }".to_owned()])
+        .collect();
     let rules = Rules::parse(&text, Syntax::Current).map_err(|error| anyhow::anyhow!("{error}"))?;
     let authorizer = Authorizer::new([&rules], acl::Default::Deny);
     Ok(Box::new(move || {

@@ -1,5 +1,5 @@
-//! Registers 10,000 services with a check each at one agent and waits until anti-entropy has synchronized them to the
-//! catalog.
+//! Registers 10,000 services with a check each at one agent and waits until anti-entropy has
+//! synchronized them to the catalog.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +28,11 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
     let mut control = Connection::open(address).await?;
     let mut index = 0;
     let there = loop {
-        let response = control.request("GET", &format!("/v1/catalog/services?index={index}&wait=5s"), b"").await?;
-        let services: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&response.body)?;
+        let response = control
+            .request("GET", &format!("/v1/catalog/services?index={index}&wait=5s"), b"")
+            .await?;
+        let services: serde_json::Map<String, serde_json::Value> =
+            serde_json::from_slice(&response.body)?;
         let there = services.keys().filter(|name| name.starts_with("many-")).count();
         if there == COUNT || started.elapsed() > TIME_MAX {
             break there;

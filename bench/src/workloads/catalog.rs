@@ -28,7 +28,11 @@ pub(super) fn registration(service: &str, instance: usize, output: &str) -> Vec<
 }
 
 /// Sends one `PUT` request for each number over several connections. Each must return status 200.
-pub(super) async fn in_parts(address: SocketAddr, count: usize, make: fn(usize) -> (String, Vec<u8>)) -> Result<()> {
+pub(super) async fn in_parts(
+    address: SocketAddr,
+    count: usize,
+    make: fn(usize) -> (String, Vec<u8>),
+) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for part in 0..PARTS {
         tasks.spawn(async move {
@@ -76,19 +80,27 @@ pub(super) async fn register(cluster: &mut Cluster, settings: WorkloadSettings) 
         };
         clients.push(Http::open(cluster.only()?.http(), make).await?);
     }
-    Ok(metric::of("register a new instance, 32 clients", &closed_loop(clients, settings.time).await?))
+    Ok(metric::of(
+        "register a new instance, 32 clients",
+        &closed_loop(clients, settings.time).await?,
+    ))
 }
 
-/// Deregisters instances created by [`register`]. If there are fewer of them, the remaining requests have no effect;
-/// this is the same for both programs.
-pub(super) async fn deregister(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+/// Deregisters instances created by [`register`]. If there are fewer of them, the remaining
+/// requests have no effect; this is the same for both programs.
+pub(super) async fn deregister(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+) -> Result<Metrics> {
     let serial = Arc::new(AtomicUsize::new(0));
     let mut clients = Vec::new();
     for _ in 0..PARTS {
         let serial = serial.clone();
         let make = move || {
             let instance = serial.fetch_add(1, Ordering::Relaxed);
-            let body = serde_json::json!({"Node": format!("node-bulk-{instance}")}).to_string().into_bytes();
+            let body = serde_json::json!({"Node": format!("node-bulk-{instance}")})
+                .to_string()
+                .into_bytes();
             HttpCall { method: "PUT", path: "/v1/catalog/deregister".to_owned(), body }
         };
         clients.push(Http::open(cluster.only()?.http(), make).await?);

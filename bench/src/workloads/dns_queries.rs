@@ -22,7 +22,10 @@ pub(super) async fn send_queries(
     for (name, kind) in [("A", A), ("SRV", SRV)] {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            clients.push(Dns::open(cluster.only()?.dns(), &format!("{service}.service.consul"), kind).await?);
+            clients.push(
+                Dns::open(cluster.only()?.dns(), &format!("{service}.service.consul"), kind)
+                    .await?,
+            );
         }
         let name = format!("DNS {name} of {instances} instances");
         metrics.extend(measure(cluster.only()?, &name, clients, settings).await?);

@@ -11,8 +11,8 @@ use crate::metric::{Metric, Metrics, Unit};
 
 /// Timeout for a cluster of three servers to recover.
 const RECOVER_MAX: Duration = Duration::from_secs(60);
-/// Timeout of a write: a server without a leader may block the request, while another server may already know the new
-/// leader.
+/// Timeout of a write: a server without a leader may block the request, while another server may
+/// already know the new leader.
 const TRY_MAX: Duration = Duration::from_millis(300);
 
 /// Stops the leader gracefully, as for an update, and restarts it afterwards.
@@ -28,7 +28,11 @@ pub(super) async fn graceful(cluster: &mut Cluster, _: WorkloadSettings) -> Resu
         // The process has already ended, so it does not have to be killed before the restart.
         Err(error).context("starting the stopped server again")
     })?;
-    Ok(vec![Metric::new("leader stopped: longest time without a write", Unit::Ms, gap.as_secs_f64() * 1000.0)])
+    Ok(vec![Metric::new(
+        "leader stopped: longest time without a write",
+        Unit::Ms,
+        gap.as_secs_f64() * 1000.0,
+    )])
 }
 
 /// Kills the leader and measures the time until the next write is accepted.
@@ -43,7 +47,11 @@ pub(super) async fn killed(cluster: &mut Cluster, _: WorkloadSettings) -> Result
         for address in &survivors {
             if write(*address).await.is_ok() {
                 let ms = died.elapsed().as_secs_f64() * 1000.0;
-                return Ok(vec![Metric::new("leader killed: time until the next write", Unit::Ms, ms)]);
+                return Ok(vec![Metric::new(
+                    "leader killed: time until the next write",
+                    Unit::Ms,
+                    ms,
+                )]);
             }
         }
         tokio::time::sleep(Duration::from_millis(2)).await;

@@ -1,5 +1,5 @@
-//! Memory usage of a million keys, and the time to read them, save them and restart with them. It runs only on request,
-//! because it takes minutes.
+//! Memory usage of a million keys, and the time to read them, save them and restart with them. It
+//! runs only on request, because it takes minutes.
 
 use std::time::{Duration, Instant};
 
@@ -75,7 +75,8 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
     Ok(metrics)
 }
 
-/// Returns the median time of a read in milliseconds. A write before each read prevents cached responses.
+/// Returns the median time of a read in milliseconds. A write before each read prevents cached
+/// responses.
 async fn timed(connection: &mut Connection, path: &str, times: usize) -> Result<f64> {
     let mut taken = Outcome::new()?;
     for number in 0..times {

@@ -1,4 +1,5 @@
-//! Reads, writes and transactions in the KV store, through the leader, a follower and a client agent.
+//! Reads, writes and transactions in the KV store, through the leader, a follower and a client
+//! agent.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -68,13 +69,22 @@ fn count(clients: usize) -> String {
     if clients == 1 { "1 client".to_owned() } else { format!("{clients} clients") }
 }
 
-pub(super) async fn put_three(cluster: &mut Cluster, settings: WorkloadSettings, clients: usize) -> Result<Metrics> {
+pub(super) async fn put_three(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+    clients: usize,
+) -> Result<Metrics> {
     let leader = cluster.leader().await?;
-    let outcome = run(cluster.servers[leader].http(), clients, settings.time, put_call, 256).await?;
+    let outcome =
+        run(cluster.servers[leader].http(), clients, settings.time, put_call, 256).await?;
     Ok(metric::of(&format!("put to three servers, {}", count(clients)), &outcome))
 }
 
-pub(super) async fn get(cluster: &mut Cluster, settings: WorkloadSettings, mode: &'static str) -> Result<Metrics> {
+pub(super) async fn get(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+    mode: &'static str,
+) -> Result<Metrics> {
     let make = match mode {
         "stale" => |random: &mut SmallRng, _| read(random, "?stale"),
         "consistent" => |random: &mut SmallRng, _| read(random, "?consistent"),
@@ -99,7 +109,10 @@ pub(super) async fn mixed(cluster: &mut Cluster, settings: WorkloadSettings) -> 
     Ok(metric::of(&format!("90 % get, 10 % put, {}", count(CLIENTS)), &outcome))
 }
 
-pub(super) async fn transactions(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+pub(super) async fn transactions(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+) -> Result<Metrics> {
     let make = |random: &mut SmallRng, size: usize| {
         let value = base64::engine::general_purpose::STANDARD.encode(vec![b'v'; size]);
         let operation = |_| serde_json::json!({"KV": {"Verb": "set", "Key": format!("t/{}", random.random_range(0..KEYS)), "Value": value}});
@@ -111,13 +124,19 @@ pub(super) async fn transactions(cluster: &mut Cluster, settings: WorkloadSettin
     Ok(metric::of(&format!("transactions of {OPERATIONS} keys, 16 clients"), &outcome))
 }
 
-pub(super) async fn through_follower(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+pub(super) async fn through_follower(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let follower = (0..cluster.servers.len()).find(|one| *one != leader).context("no follower")?;
     through(cluster.servers[follower].http(), "a follower", settings).await
 }
 
-pub(super) async fn through_client(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
+pub(super) async fn through_client(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+) -> Result<Metrics> {
     let client = cluster.client().await?;
     through(client.http(), "a client agent", settings).await
 }

@@ -43,19 +43,24 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
         watchers.spawn(watch(address, path, seen.clone()));
     }
     tokio::time::sleep(SETTLE).await;
-    let (responses, bytes) = (seen.responses.load(Ordering::Relaxed), seen.bytes.load(Ordering::Relaxed));
+    let (responses, bytes) =
+        (seen.responses.load(Ordering::Relaxed), seen.bytes.load(Ordering::Relaxed));
     let cpu = server.cpu_seconds()?;
     let mut control = Connection::open(address).await?;
     let mut second = tokio::time::interval(Duration::from_secs(1));
     for change in 0..CHANGES {
         second.tick().await;
-        let body = registration(&format!("crowd-{}", change % SERVICES), 0, &format!("change {change}"));
+        let body =
+            registration(&format!("crowd-{}", change % SERVICES), 0, &format!("change {change}"));
         let response = control.request("PUT", "/v1/catalog/register", &body).await?;
         ensure!(response.status == 200, "a change was answered with {}", response.status);
     }
     second.tick().await;
     let woken = seen.responses.load(Ordering::Relaxed) - responses;
-    ensure!(woken >= (CHANGES * CLIENTS) as u64, "{woken} answers to {CHANGES} changes for {CLIENTS} clients each");
+    ensure!(
+        woken >= (CHANGES * CLIENTS) as u64,
+        "{woken} answers to {CHANGES} changes for {CLIENTS} clients each"
+    );
     let name = "100 clients with 100 watches each, one change a second for 30 s";
     let metrics = vec![
         Metric::new(format!("{name}: processor"), Unit::CpuSeconds, server.cpu_seconds()? - cpu),
@@ -75,7 +80,8 @@ async fn watch(address: SocketAddr, path: String, seen: Arc<Seen>) -> Result<()>
     let mut connection = Connection::open(address).await?;
     let mut index = 0;
     loop {
-        let response = connection.request("GET", &format!("{path}?index={index}&wait=300s"), b"").await?;
+        let response =
+            connection.request("GET", &format!("{path}?index={index}&wait=300s"), b"").await?;
         ensure!(response.status == 200, "{path} was answered with {}", response.status);
         seen.responses.fetch_add(1, Ordering::Relaxed);
         seen.bytes.fetch_add(response.body.len() as u64, Ordering::Relaxed);

@@ -32,7 +32,10 @@ pub struct WorkloadSettings {
     pub time: Duration,
 }
 
-type Run = for<'a> fn(&'a mut Cluster, WorkloadSettings) -> Pin<Box<dyn Future<Output = Result<Metrics>> + Send + 'a>>;
+type Run = for<'a> fn(
+    &'a mut Cluster,
+    WorkloadSettings,
+) -> Pin<Box<dyn Future<Output = Result<Metrics>> + Send + 'a>>;
 
 /// Runs clients against a server. Returns their metrics and the server's cost per request.
 async fn measure<C: Client>(
@@ -132,13 +135,28 @@ pub const GROUPS: &[Group] = &[
         on_request: true,
         workloads: &[work!("agent 10000", agents::run)],
     },
-    Group { name: "a million keys", servers: 1, on_request: true, workloads: &[work!("keys 1000000", keys::run)] },
+    Group {
+        name: "a million keys",
+        servers: 1,
+        on_request: true,
+        workloads: &[work!("keys 1000000", keys::run)],
+    },
     Group {
         name: "a large catalog",
         servers: 1,
         on_request: true,
         workloads: &[work!("subscribers", subscribers::run)],
     },
-    Group { name: "the service mesh", servers: 1, on_request: true, workloads: &[work!("proxy", proxy::run)] },
-    Group { name: "many proxies", servers: 3, on_request: true, workloads: &[work!("proxies", proxies::run)] },
+    Group {
+        name: "the service mesh",
+        servers: 1,
+        on_request: true,
+        workloads: &[work!("proxy", proxy::run)],
+    },
+    Group {
+        name: "many proxies",
+        servers: 3,
+        on_request: true,
+        workloads: &[work!("proxies", proxies::run)],
+    },
 ];

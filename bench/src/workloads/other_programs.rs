@@ -18,7 +18,8 @@ const KEYS: u32 = 100_000;
 /// Number of clients per connection, as in etcd's own benchmark.
 const CLIENTS_PER_CONNECTION: usize = 16;
 
-/// Measures etcd with its own protocol and default durability, with the same keys, values and clients.
+/// Measures etcd with its own protocol and default durability, with the same keys, values and
+/// clients.
 pub async fn etcd(path: &Path, cores: &str, settings: WorkloadSettings) -> Result<Metrics> {
     let data = tempfile::tempdir_in(std::env::current_dir()?)?;
     let address = random_address();
@@ -32,14 +33,17 @@ pub async fn etcd(path: &Path, cores: &str, settings: WorkloadSettings) -> Resul
         format!("--initial-cluster=default={peer}"),
         "--log-level=error".to_owned(),
     ];
-    let start = Start { path: path.to_owned(), arguments: arguments.into(), cores: cores.to_owned() };
+    let start =
+        Start { path: path.to_owned(), arguments: arguments.into(), cores: cores.to_owned() };
     let _program = Program::start(start, address)?;
     let server = std::net::SocketAddr::new(address, 2379);
     let put = |random: &mut SmallRng| EtcdCall::Put {
         key: format!("bench/{}", random.random_range(0..KEYS)),
         value: vec![b'v'; 256],
     };
-    let get = |random: &mut SmallRng| EtcdCall::Get { key: format!("bench/{}", random.random_range(0..KEYS)) };
+    let get = |random: &mut SmallRng| EtcdCall::Get {
+        key: format!("bench/{}", random.random_range(0..KEYS)),
+    };
     let started = Instant::now();
     while run(server, 1, Duration::from_millis(1), put).await.is_err() {
         if started.elapsed() > START_MAX {
@@ -48,10 +52,15 @@ pub async fn etcd(path: &Path, cores: &str, settings: WorkloadSettings) -> Resul
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let mut metrics = Vec::new();
-    for (name, clients) in [("put, 1 client", 1), ("put, 64 clients", 64), ("put, 256 clients", 256)] {
+    for (name, clients) in
+        [("put, 1 client", 1), ("put, 64 clients", 64), ("put, 256 clients", 256)]
+    {
         metrics.extend(metric::of(name, &run(server, clients, settings.time, put).await?));
     }
-    metrics.extend(metric::of("get consistent, 64 clients", &run(server, 64, settings.time, get).await?));
+    metrics.extend(metric::of(
+        "get consistent, 64 clients",
+        &run(server, 64, settings.time, get).await?,
+    ));
     Ok(metrics)
 }
 
@@ -77,7 +86,9 @@ pub async fn unbound(path: &Path, cores: &str, settings: WorkloadSettings) -> Re
     let data = tempfile::tempdir_in(std::env::current_dir()?)?;
     let address = random_address();
     let records = |name: &str, count: usize| -> String {
-        (0..count).map(|number| format!("  local-data: \"{name}.service.consul. 0 A 10.0.0.{number}\"\n")).collect()
+        (0..count)
+            .map(|number| format!("  local-data: \"{name}.service.consul. 0 A 10.0.0.{number}\"\n"))
+            .collect()
     };
     let configuration = format!(
         "server:\n  interface: {address}@8600\n  access-control: 127.0.0.0/8 allow\n  num-threads: 2\n  chroot: \"\"\n  \
@@ -103,7 +114,9 @@ pub async fn unbound(path: &Path, cores: &str, settings: WorkloadSettings) -> Re
             }
             match closed_loop(clients, settings.time).await {
                 Ok(outcome) => break outcome,
-                Err(error) if started.elapsed() > START_MAX => return Err(error).context("Unbound does not answer"),
+                Err(error) if started.elapsed() > START_MAX => {
+                    return Err(error).context("Unbound does not answer");
+                }
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         };

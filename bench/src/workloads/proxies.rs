@@ -1,5 +1,5 @@
-//! 10,000 proxies that get their configuration from the leader of three servers, and an intention that concerns all of
-//! them. The workload fails if that causes an election.
+//! 10,000 proxies that get their configuration from the leader of three servers, and an intention
+//! that concerns all of them. The workload fails if that causes an election.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let leader = cluster.leader().await?;
-    let (server, follower) = (&cluster.servers[leader], &cluster.servers[(leader + 1) % cluster.servers.len()]);
+    let (server, follower) =
+        (&cluster.servers[leader], &cluster.servers[(leader + 1) % cluster.servers.len()]);
     let (address, agent) = (server.http(), server.grpc());
     let mut control = Connection::open(address).await?;
     if this_agent(&mut control).await?["xDS"]["Ports"].is_null() {
@@ -51,7 +52,10 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
     let term = raft_statistic(&mut control, "term").await?;
     let before = server.memory_mb()?;
     let started = Instant::now();
-    let (ready, permits) = (Arc::new(Barrier::new(PROXIES + 1)), Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)));
+    let (ready, permits) = (
+        Arc::new(Barrier::new(PROXIES + 1)),
+        Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)),
+    );
     let mut proxies = JoinSet::new();
     for number in 0..PROXIES {
         let (ready, permits) = (Arc::clone(&ready), Arc::clone(&permits));
@@ -71,7 +75,11 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
     let changed = Instant::now();
     let path = "/v1/connect/intentions/exact?source=*&destination=*";
     let response = control.request("PUT", path, br#"{"Action": "deny"}"#).await?;
-    ensure!(response.status == 200, "the intention was refused: {}", String::from_utf8_lossy(&response.body));
+    ensure!(
+        response.status == 200,
+        "the intention was refused: {}",
+        String::from_utf8_lossy(&response.body)
+    );
     let (mut last, mut streams) = (changed, Vec::new());
     while let Some(proxy) = proxies.join_next().await {
         let (received, stream) = proxy??;
@@ -83,7 +91,11 @@ pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Me
     ensure!(raft_statistic(&mut control, "term").await? == term, "the proxies caused an election");
     let name = "10,000 proxies";
     Ok(vec![
-        Metric::new(format!("{name}: until all have their configuration"), Unit::Seconds, connected),
+        Metric::new(
+            format!("{name}: until all have their configuration"),
+            Unit::Seconds,
+            connected,
+        ),
         Metric::new(format!("{name}: memory"), Unit::Mb, memory),
         Metric::new(
             format!("{name}: until the last one has an intention"),
@@ -117,10 +129,14 @@ async fn this_agent(control: &mut Connection) -> Result<serde_json::Value> {
 
 async fn raft_statistic(control: &mut Connection, name: &str) -> Result<String> {
     let agent = this_agent(control).await?;
-    Ok(agent["Stats"]["raft"][name].as_str().with_context(|| format!("the server reports no {name}"))?.to_owned())
+    Ok(agent["Stats"]["raft"][name]
+        .as_str()
+        .with_context(|| format!("the server reports no {name}"))?
+        .to_owned())
 }
 
-/// Samples the time since a follower last heard from the leader. It has its own thread, which the proxies cannot delay.
+/// Samples the time since a follower last heard from the leader. It has its own thread, which the
+/// proxies cannot delay.
 struct HeartbeatMonitor {
     stop: mpsc::Sender<()>,
     thread: JoinHandle<Result<Duration>>,
@@ -131,7 +147,8 @@ impl HeartbeatMonitor {
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (mut control, mut longest) = (runtime.block_on(Connection::open(follower))?, Duration::ZERO);
+            let (mut control, mut longest) =
+                (runtime.block_on(Connection::open(follower))?, Duration::ZERO);
             while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let text = runtime.block_on(raft_statistic(&mut control, "last_contact"))?;
                 longest = longest.max(model::parse_duration(&text)?);
@@ -143,7 +160,12 @@ impl HeartbeatMonitor {
 
     fn longest_gap_ms(self) -> Result<f64> {
         drop(self.stop);
-        Ok(self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?.as_secs_f64() * 1000.0)
+        Ok(self
+            .thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?
+            .as_secs_f64()
+            * 1000.0)
     }
 }
 
@@ -159,7 +181,11 @@ fn id(number: usize) -> String {
 async fn configured(mut stream: ProxyStream) -> Result<ProxyStream> {
     stream.subscribe(Kind::Cluster, Vec::new())?;
     let clusters = stream.next().await?;
-    let names = clusters.resources.into_iter().map(|resource| resource.name).filter(|name| name != "local_app");
+    let names = clusters
+        .resources
+        .into_iter()
+        .map(|resource| resource.name)
+        .filter(|name| name != "local_app");
     stream.subscribe(Kind::Endpoints, names.collect())?;
     stream.next().await?;
     stream.subscribe(Kind::Secret, vec!["leaf".to_owned(), "roots".to_owned()])?;

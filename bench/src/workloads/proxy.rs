@@ -1,4 +1,5 @@
-//! Requests through two proxies with mutual TLS: the built-in proxy of the measured program, and Envoy with Concord.
+//! Requests through two proxies with mutual TLS: the built-in proxy of the measured program, and
+//! Envoy with Concord.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -30,7 +31,8 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
     let (address, agent) = (cluster.only()?.http(), cluster.only()?.ip);
     let mut control = Connection::open(address).await?;
     let this_agent = control.request("GET", "/v1/agent/self", b"").await?;
-    let serves_envoy = !serde_json::from_slice::<serde_json::Value>(&this_agent.body)?["xDS"]["Ports"].is_null();
+    let serves_envoy =
+        !serde_json::from_slice::<serde_json::Value>(&this_agent.body)?["xDS"]["Ports"].is_null();
     let mut pairs = vec![start(cluster, &mut control, agent, "built-in proxy", 0, None).await?];
     if let Some(envoy) = std::env::var("CONCORD_ENVOY").ok().filter(|_| serves_envoy) {
         pairs.push(start(cluster, &mut control, agent, "Envoy", 1, Some(&envoy)).await?);
@@ -65,23 +67,38 @@ async fn start(
     let (api, web) = (format!("api-{number}"), format!("web-{number}"));
     let upstream = json!({"DestinationName": api, "LocalBindAddress": agent, "LocalBindPort": upstream_address.port()});
     let mut proxies = Vec::new();
-    for (service, port, upstreams) in [(&api, 21_000, json!([])), (&web, 22_000, json!([upstream]))] {
+    for (service, port, upstreams) in [(&api, 21_000, json!([])), (&web, 22_000, json!([upstream]))]
+    {
         let proxy = json!({"LocalServiceAddress": agent, "Config": {"bind_address": agent}, "Upstreams": upstreams});
         let check = json!({"Name": "listener", "TCP": format!("{agent}:{}", port + number), "Interval": "1s"});
         let sidecar = json!({"Port": port + number, "Proxy": proxy, "Checks": [check]});
         let body = json!({"Name": service, "Address": agent, "Port": 8500, "Connect": {"SidecarService": sidecar}});
-        let response = control.request("PUT", "/v1/agent/service/register", body.to_string().as_bytes()).await?;
-        ensure!(response.status == 200, "the service was refused: {}", String::from_utf8_lossy(&response.body));
-        let mut arguments = vec!["connect".to_owned(), if envoy.is_some() { "envoy" } else { "proxy" }.to_owned()];
+        let response = control
+            .request("PUT", "/v1/agent/service/register", body.to_string().as_bytes())
+            .await?;
+        ensure!(
+            response.status == 200,
+            "the service was refused: {}",
+            String::from_utf8_lossy(&response.body)
+        );
+        let mut arguments =
+            vec!["connect".to_owned(), if envoy.is_some() { "envoy" } else { "proxy" }.to_owned()];
         arguments.extend([format!("-http-addr={agent}:8500"), format!("-sidecar-for={service}")]);
         if let Some(envoy) = envoy {
             let admin = format!("-admin-bind={agent}:{}", 19_000 + port / 1000);
-            arguments.extend([admin, format!("-envoy-binary={envoy}"), "--".to_owned(), "--log-level".to_owned()]);
+            arguments.extend([
+                admin,
+                format!("-envoy-binary={envoy}"),
+                "--".to_owned(),
+                "--log-level".to_owned(),
+            ]);
             arguments.push("error".to_owned());
         }
         proxies.push(cluster.run(arguments, agent)?);
     }
-    let Ok(proxies) = <[Program; 2]>::try_from(proxies) else { unreachable!("two services have two proxies") };
+    let Ok(proxies) = <[Program; 2]>::try_from(proxies) else {
+        unreachable!("two services have two proxies")
+    };
     let pair = Pair { name, upstream_address, proxies };
     let deadline = Instant::now() + START_MAX;
     while let Err(error) = pair.try_request().await {
@@ -97,7 +114,10 @@ fn call() -> HttpCall {
 
 impl Pair {
     async fn try_request(&self) -> Result<()> {
-        Connection::open(self.upstream_address).await?.request("GET", "/v1/agent/version", b"").await?;
+        Connection::open(self.upstream_address)
+            .await?
+            .request("GET", "/v1/agent/version", b"")
+            .await?;
         Ok(())
     }
 

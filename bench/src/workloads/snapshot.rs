@@ -1,4 +1,5 @@
-//! Saves and restores a snapshot of the data of the other workloads, and measures memory and disk usage.
+//! Saves and restores a snapshot of the data of the other workloads, and measures memory and disk
+//! usage.
 
 use std::time::Instant;
 
@@ -9,7 +10,10 @@ use super::WorkloadSettings;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 
-pub(super) async fn save_and_restore(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
+pub(super) async fn save_and_restore(
+    cluster: &mut Cluster,
+    _: WorkloadSettings,
+) -> Result<Metrics> {
     let disk = cluster.disk_mb()?;
     let server = cluster.only()?;
     let memory = server.memory_mb()?;

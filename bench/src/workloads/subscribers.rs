@@ -1,4 +1,5 @@
-//! A large catalog with 172,000 instances on 10,000 nodes, and 10,000 watchers of one service that changes.
+//! A large catalog with 172,000 instances on 10,000 nodes, and 10,000 watchers of one service that
+//! changes.
 
 use std::time::Instant;
 
@@ -31,7 +32,11 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
                 let body = serde_json::to_vec(&operations(node))?;
                 let response = connection.request("PUT", "/v1/txn", &body).await?;
                 let text = String::from_utf8_lossy(&response.body);
-                ensure!(response.status == 200, "a transaction was answered with {}: {text}", response.status);
+                ensure!(
+                    response.status == 200,
+                    "a transaction was answered with {}: {text}",
+                    response.status
+                );
             }
             anyhow::Ok(())
         });
@@ -45,7 +50,11 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
         Metric::new(format!("{name}: memory"), Unit::Mb, cluster.only()?.memory_mb()? - empty),
     ];
     metrics.extend(watches::wake(cluster, settings, 1, SUBSCRIBERS).await?);
-    metrics.push(Metric::new(format!("{name}: memory with the watchers"), Unit::Mb, cluster.only()?.memory_mb()?));
+    metrics.push(Metric::new(
+        format!("{name}: memory with the watchers"),
+        Unit::Mb,
+        cluster.only()?.memory_mb()?,
+    ));
     Ok(metrics)
 }
 
@@ -53,7 +62,8 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
 fn operations(node: usize) -> Vec<serde_json::Value> {
     let name = format!("host-{node:05}");
     let address = format!("10.{}.{}.{}", node >> 16, (node >> 8) & 255, node & 255);
-    let mut operations = vec![json!({"Node": {"Verb": "set", "Node": {"Node": name, "Address": address}}})];
+    let mut operations =
+        vec![json!({"Node": {"Verb": "set", "Node": {"Node": name, "Address": address}}})];
     for instance in (node..INSTANCES).step_by(NODES) {
         let service = format!("large-{}", instance % SERVICES);
         operations.push(json!({"Service": {"Verb": "set", "Node": name, "Service":

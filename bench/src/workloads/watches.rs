@@ -16,8 +16,8 @@ use crate::metric::{Metric, Metrics, Unit};
 /// Time for all blocking queries to reach the server.
 const SETTLE: Duration = Duration::from_millis(1500);
 
-/// Starts blocking queries for one service, changes it once, and measures the time until each watcher has the new
-/// response.
+/// Starts blocking queries for one service, changes it once, and measures the time until each
+/// watcher has the new response.
 pub(super) async fn wake(
     cluster: &mut Cluster,
     _: WorkloadSettings,
@@ -38,7 +38,11 @@ pub(super) async fn wake(
             ready.wait().await;
             let response = connection.request("GET", &path, b"").await?;
             if response.status != 200 || response.index <= index || response.body.is_empty() {
-                bail!("woken with status {} and index {} (was {index})", response.status, response.index);
+                bail!(
+                    "woken with status {} and index {} (was {index})",
+                    response.status,
+                    response.index
+                );
             }
             Ok(Instant::now())
         });

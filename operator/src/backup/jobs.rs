@@ -30,7 +30,8 @@ pub(super) trait Work: NamespacedResource {
 
     fn status(&self) -> Option<&WorkStatus>;
 
-    /// Returns the task of the pod; `Ok(None)` if it is not known yet. Errors are messages for the status.
+    /// Returns the task of the pod; `Ok(None)` if it is not known yet. Errors are messages for the
+    /// status.
     fn task(
         &self,
         resources: &ResourceContext,
@@ -46,7 +47,14 @@ impl Work for ConsulBackup {
 
     async fn task(&self, _: &ResourceContext) -> kube::Result<Result<Option<Task>, String>> {
         let ConsulBackupSpec { cluster, store, resources, pod_template, keep } = self.spec.clone();
-        Ok(Ok(Some(Task { cluster, store, save: Some(keep), restore: None, resources, pod_template })))
+        Ok(Ok(Some(Task {
+            cluster,
+            store,
+            save: Some(keep),
+            restore: None,
+            resources,
+            pod_template,
+        })))
     }
 }
 
@@ -58,7 +66,10 @@ impl Work for ConsulRestore {
         self.status.as_ref()
     }
 
-    async fn task(&self, resource_context: &ResourceContext) -> kube::Result<Result<Option<Task>, String>> {
+    async fn task(
+        &self,
+        resource_context: &ResourceContext,
+    ) -> kube::Result<Result<Option<Task>, String>> {
         let spec = self.spec.clone();
         let (store, file) = match (&spec.backup, spec.store, spec.file) {
             (Some(name), ..) => {
@@ -79,7 +90,14 @@ impl Work for ConsulRestore {
         // The safety snapshot is kept without deleting older ones.
         let save = spec.save_before.then_some(0);
         let (resources, pod_template) = (spec.resources, spec.pod_template);
-        Ok(Ok(Some(Task { cluster: spec.cluster, store, save, restore: Some(file), resources, pod_template })))
+        Ok(Ok(Some(Task {
+            cluster: spec.cluster,
+            store,
+            save,
+            restore: Some(file),
+            resources,
+            pod_template,
+        })))
     }
 }
 
@@ -87,10 +105,14 @@ impl Work for ConsulRestore {
 pub(super) async fn run<K: Work>(resources: Arc<ResourceContext>) {
     let ours = watcher::Config::default().labels("app.kubernetes.io/name=concord-backup");
     let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
-    run_controller(controller.owns(resources.watched::<Pod>(), ours), reconcile::<K>, resources).await;
+    run_controller(controller.owns(resources.watched::<Pod>(), ours), reconcile::<K>, resources)
+        .await;
 }
 
-async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
+async fn reconcile<K: Work>(
+    object: Arc<K>,
+    resources: Arc<ResourceContext>,
+) -> kube::Result<Requeue> {
     let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
     let status = object.status().cloned().unwrap_or_default();
     if object.meta().deletion_timestamp.is_some() || is_over(&status) {
@@ -98,7 +120,9 @@ async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> 
     }
     let pods: Api<Pod> = resources.api_in_namespace_of(&object);
     let kind = K::kind(&()).to_lowercase();
-    let name = |attempt: u32| format!("{}-{}-{attempt}", object.name_any(), kind.trim_start_matches("consul"));
+    let name = |attempt: u32| {
+        format!("{}-{}-{attempt}", object.name_any(), kind.trim_start_matches("consul"))
+    };
     let found = pods.get_opt(&name(attempt(&status))).await?;
     let mut state = found.as_ref().map_or(PodState::Missing, pod_state);
     if let (PodState::Busy(text), Some(pod)) = (&mut state, &found) {
@@ -117,8 +141,11 @@ async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> 
                     if !is_final(&error) {
                         return Err(error);
                     }
-                    step =
-                        Step::Refused(format!("Kubernetes refuses Pod {}: {}", name(attempt), error_message(&error)));
+                    step = Step::Refused(format!(
+                        "Kubernetes refuses Pod {}: {}",
+                        name(attempt),
+                        error_message(&error)
+                    ));
                 }
             }
             Ok(None) => return Ok(Requeue::requeue(REQUEUE_WAITING)),
@@ -132,7 +159,9 @@ async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> 
     }
     match &step {
         Step::Succeed(_) => {
-            resources.event(&object, EventType::Normal, "Succeeded", &format!("{} is done", new.file)).await;
+            resources
+                .event(&object, EventType::Normal, "Succeeded", &format!("{} is done", new.file))
+                .await;
             // The pod of a failed attempt is kept, so that its log can be read.
             if let Some(pod) = found {
                 let _gone_already = pods.delete(&pod.name_any(), &DeleteParams::default()).await;
@@ -141,7 +170,11 @@ async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> 
         Step::Fail(text) => resources.event(&object, EventType::Warning, "Failed", text).await,
         Step::Refused(text) | Step::Wait(text) => {
             if !text.is_empty() && new != status {
-                let reason = new.conditions.first().map(|condition| condition.reason.clone()).unwrap_or_default();
+                let reason = new
+                    .conditions
+                    .first()
+                    .map(|condition| condition.reason.clone())
+                    .unwrap_or_default();
                 resources.event(&object, EventType::Warning, &reason, text).await;
             }
             return Ok(Requeue::requeue(REQUEUE_WAITING));

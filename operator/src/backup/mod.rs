@@ -1,8 +1,8 @@
 //! Backups of whole datacenters: `ConsulBackup`, `ConsulBackupSchedule` and `ConsulRestore`.
 //!
-//! A pod runs the agent's program with access to the volume or the bucket. The operator starts the pod, reads its
-//! termination message, and starts another pod after a failure. A backup therefore continues while the operator is
-//! down.
+//! A pod runs the agent's program with access to the volume or the bucket. The operator starts the
+//! pod, reads its termination message, and starts another pod after a failure. A backup therefore
+//! continues while the operator is down.
 
 mod jobs;
 pub mod pod;

@@ -1,5 +1,5 @@
-//! Pods that save and restore snapshots: they run the agent's program and mount the volume or use the bucket's
-//! credentials.
+//! Pods that save and restore snapshots: they run the agent's program and mount the volume or use
+//! the bucket's credentials.
 
 use operator_api::backup::{Bucket, Store, Volume};
 use operator_api::names::{MANAGER, USER};
@@ -60,9 +60,16 @@ pub fn pod(task: &Task, name: &str, namespace: &str, image: &str, owner: &Value)
     };
     let mut containers = Vec::new();
     if let Some(keep) = task.save {
-        let words =
-            ["agent".to_owned(), "-interval=0".into(), format!("-retain={keep}"), format!("-receipt={LAST_WORDS}")];
-        containers.push(container(SAVE, words.into_iter().chain(location_flags(&task.store, false)).collect()));
+        let words = [
+            "agent".to_owned(),
+            "-interval=0".into(),
+            format!("-retain={keep}"),
+            format!("-receipt={LAST_WORDS}"),
+        ];
+        containers.push(container(
+            SAVE,
+            words.into_iter().chain(location_flags(&task.store, false)).collect(),
+        ));
     }
     if let Some(file) = &task.restore {
         let mut words = vec!["restore".to_owned()];
@@ -117,7 +124,8 @@ fn dir(volume: &Volume) -> String {
     if volume.folder.is_empty() { DIR.to_owned() } else { format!("{DIR}/{}", volume.folder) }
 }
 
-/// Returns the flags for the location of the snapshots. For a restore from a volume, the file name already contains it.
+/// Returns the flags for the location of the snapshots. For a restore from a volume, the file name
+/// already contains it.
 fn location_flags(store: &Store, is_restore: bool) -> Vec<String> {
     let mut flags = Vec::new();
     if let Some(volume) = store.volume.as_ref().filter(|_| !is_restore) {
@@ -141,12 +149,21 @@ fn environment(task: &Task, namespace: &str) -> Vec<Value> {
         let reference = json!({"name": from, "key": key, "optional": is_optional});
         json!({"name": name, "valueFrom": {"secretKeyRef": reference}})
     };
-    let mut all = vec![json!({"name": "CONSUL_HTTP_ADDR", "value": task.cluster.address_for_pods(namespace)})];
-    all.extend(task.cluster.token_source().map(|(key, is_optional)| secret("CONSUL_HTTP_TOKEN", &key, is_optional)));
-    if let Some(credentials) = task.store.s3.as_ref().and_then(|bucket| bucket.credentials.as_ref()) {
-        for (key, is_optional) in
-            [("AWS_ACCESS_KEY_ID", false), ("AWS_SECRET_ACCESS_KEY", false), ("AWS_SESSION_TOKEN", true)]
-        {
+    let mut all = vec![
+        json!({"name": "CONSUL_HTTP_ADDR", "value": task.cluster.address_for_pods(namespace)}),
+    ];
+    all.extend(
+        task.cluster
+            .token_source()
+            .map(|(key, is_optional)| secret("CONSUL_HTTP_TOKEN", &key, is_optional)),
+    );
+    if let Some(credentials) = task.store.s3.as_ref().and_then(|bucket| bucket.credentials.as_ref())
+    {
+        for (key, is_optional) in [
+            ("AWS_ACCESS_KEY_ID", false),
+            ("AWS_SECRET_ACCESS_KEY", false),
+            ("AWS_SESSION_TOKEN", true),
+        ] {
             let source = SecretKey { name: credentials.clone(), key: key.to_owned() };
             all.push(secret(key, &source, is_optional));
         }
@@ -163,7 +180,9 @@ fn mounts(store: &Store) -> Value {
 
 fn volumes(store: &Store) -> Value {
     match &store.volume {
-        Some(volume) => json!([{"name": "store", "persistentVolumeClaim": {"claimName": volume.claim}}]),
+        Some(volume) => {
+            json!([{"name": "store", "persistentVolumeClaim": {"claimName": volume.claim}}])
+        }
         None => json!([{"name": "store", "emptyDir": {}}]),
     }
 }
@@ -178,21 +197,39 @@ mod tests {
         let cluster = ClusterRef { name: Some("consul".to_owned()), ..ClusterRef::default() };
         let store = serde_json::from_value(store).expect("a store");
         let restore = restore.map(str::to_owned);
-        Task { cluster, store, save, restore, resources: Resources::default(), pod_template: PodTemplate::default() }
+        Task {
+            cluster,
+            store,
+            save,
+            restore,
+            resources: Resources::default(),
+            pod_template: PodTemplate::default(),
+        }
     }
 
     fn built(task: &Task) -> Value {
         let owner = json!({"apiVersion": "concord.dev/v1alpha1", "kind": "ConsulBackup", "name": "b", "uid": "u"});
         let pod = pod(task, "b-1", "prod", "concord:1", &owner);
         let typed: Pod = serde_json::from_value(pod.clone()).expect("it is a pod");
-        assert_eq!(serde_json::to_value(typed).expect("JSON")["spec"]["containers"], pod["spec"]["containers"]);
+        assert_eq!(
+            serde_json::to_value(typed).expect("JSON")["spec"]["containers"],
+            pod["spec"]["containers"]
+        );
         pod
     }
 
     #[test]
     fn a_backup_to_a_volume() {
-        let pod = built(&task(json!({"volume": {"claim": "disk", "folder": "nightly"}}), Some(7), None));
-        let command = ["/bin/consul", "snapshot", "agent", "-interval=0", "-retain=7", "-receipt=/dev/termination-log"];
+        let pod =
+            built(&task(json!({"volume": {"claim": "disk", "folder": "nightly"}}), Some(7), None));
+        let command = [
+            "/bin/consul",
+            "snapshot",
+            "agent",
+            "-interval=0",
+            "-retain=7",
+            "-receipt=/dev/termination-log",
+        ];
         let mut command = command.map(str::to_owned).to_vec();
         command.push("-local-path=/backups/nightly".to_owned());
         assert_eq!(pod["spec"]["containers"][0]["command"], json!(command));
@@ -208,25 +245,35 @@ mod tests {
         let mut task = task(json!({"s3": {"bucket": "b"}}), Some(1), None);
         let change = json!({"spec": {"serviceAccountName": "backup", "tolerations": [{"operator": "Exists"}]}});
         task.pod_template = serde_json::from_value(change).expect("a template");
-        task.resources = serde_json::from_value(json!({"limits": {"memory": "1Gi"}})).expect("resources");
+        task.resources =
+            serde_json::from_value(json!({"limits": {"memory": "1Gi"}})).expect("resources");
         let pod = built(&task);
         assert_eq!(pod["spec"]["serviceAccountName"], "backup");
-        assert_eq!(pod["spec"]["containers"][0]["resources"]["limits"], json!({"cpu": "1", "memory": "1Gi"}));
+        assert_eq!(
+            pod["spec"]["containers"][0]["resources"]["limits"],
+            json!({"cpu": "1", "memory": "1Gi"})
+        );
         assert!(!pod.to_string().contains("AWS_ACCESS_KEY_ID"), "{pod}");
     }
 
     #[test]
     fn a_restore_from_a_bucket_saves_first() {
-        let store =
-            json!({"s3": {"bucket": "b", "endpoint": "https://s3.test", "credentials": "keys", "encrypt": true}});
+        let store = json!({"s3": {"bucket": "b", "endpoint": "https://s3.test", "credentials": "keys", "encrypt": true}});
         let pod = built(&task(store, Some(0), Some("consul-1.snap")));
         let (first, then) = (&pod["spec"]["initContainers"][0], &pod["spec"]["containers"][0]);
         assert_eq!((&first["name"], &then["name"]), (&json!(SAVE), &json!(RESTORE)));
         let words = then["command"].as_array().expect("words");
         assert_eq!(words.last(), Some(&json!("consul-1.snap")));
         assert!(words.contains(&json!("-aws-s3-endpoint=https://s3.test")));
-        assert!(!words.contains(&json!("-aws-s3-server-side-encryption")), "the flag is not known there");
-        assert!(first["command"].as_array().is_some_and(|it| it.contains(&json!("-aws-s3-server-side-encryption"))));
+        assert!(
+            !words.contains(&json!("-aws-s3-server-side-encryption")),
+            "the flag is not known there"
+        );
+        assert!(
+            first["command"]
+                .as_array()
+                .is_some_and(|it| it.contains(&json!("-aws-s3-server-side-encryption")))
+        );
         assert!(!pod.to_string().contains("AKIA"), "keys come from the Secret alone");
     }
 }

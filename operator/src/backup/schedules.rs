@@ -1,5 +1,5 @@
-//! Controller of schedules. It creates a ConsulBackup when one is due and the previous one has ended, and deletes
-//! ConsulBackups whose snapshots no longer exist.
+//! Controller of schedules. It creates a ConsulBackup when one is due and the previous one has
+//! ended, and deletes ConsulBackups whose snapshots no longer exist.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,9 @@ use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
-use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulBackupSpec, ScheduleStatus, WorkStatus};
+use operator_api::backup::{
+    ConsulBackup, ConsulBackupSchedule, ConsulBackupSpec, ScheduleStatus, WorkStatus,
+};
 use operator_api::backup_schedule::{due, surplus, times};
 
 use super::work::is_over;
@@ -32,13 +34,19 @@ const NEVER: &str = "spec.schedule never matches any time";
 
 /// Runs the controller until the program is stopped.
 pub(super) async fn run(resources: Arc<ResourceContext>) {
-    let controller = Controller::new(resources.watched::<ConsulBackupSchedule>(), watcher::Config::default())
-        .owns(resources.watched::<ConsulBackup>(), watcher::Config::default());
+    let controller =
+        Controller::new(resources.watched::<ConsulBackupSchedule>(), watcher::Config::default())
+            .owns(resources.watched::<ConsulBackup>(), watcher::Config::default());
     run_controller(controller, reconcile, resources).await;
 }
 
-async fn reconcile(schedule: Arc<ConsulBackupSchedule>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
-    let Some(schedule) = resources.fresh(&*schedule).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile(
+    schedule: Arc<ConsulBackupSchedule>,
+    resources: Arc<ResourceContext>,
+) -> kube::Result<Requeue> {
+    let Some(schedule) = resources.fresh(&*schedule).await? else {
+        return Ok(Requeue::await_change());
+    };
     if schedule.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
@@ -53,13 +61,16 @@ async fn reconcile(schedule: Arc<ConsulBackupSchedule>, resources: Arc<ResourceC
         Ok(times) => {
             let created = schedule.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
             let passed = old.skipped_time.as_ref().or(old.last_time.as_ref());
-            let (slot, next) = due(&times, passed.and_then(|time| time.parse().ok()).unwrap_or(created), now);
+            let (slot, next) =
+                due(&times, passed.and_then(|time| time.parse().ok()).unwrap_or(created), now);
             new.next_time = next.map(|time| time.to_string());
             let backups = backups(&resources, &schedule).await?;
             let is_busy = last_status(&backups, &old).is_some_and(|status| !is_over(&status));
             match slot {
                 None if next.is_none() => ConditionUpdate::no("InvalidSchedule", NEVER),
-                Some(slot) if is_busy => skip(&resources, &schedule, slot, &backups, &mut new).await,
+                Some(slot) if is_busy => {
+                    skip(&resources, &schedule, slot, &backups, &mut new).await
+                }
                 Some(slot) => make(&resources, &schedule, slot, &mut new).await?,
                 None => tidy(&resources, &schedule, &backups, &old).await?,
             }
@@ -67,7 +78,8 @@ async fn reconcile(schedule: Arc<ConsulBackupSchedule>, resources: Arc<ResourceC
         Err(error) => ConditionUpdate::no("InvalidSchedule", error),
     };
     let generation = schedule.metadata.generation.unwrap_or_default();
-    new.conditions = vec![condition("Ready", &verdict, &old.conditions, generation, &now.to_string())];
+    new.conditions =
+        vec![condition("Ready", &verdict, &old.conditions, generation, &now.to_string())];
     if new != old {
         resources.write_status(&schedule, &new).await?;
     }
@@ -133,7 +145,10 @@ fn waiting(status: &ScheduleStatus, last: &WorkStatus) -> ConditionUpdate {
     let reason = reason.map(|condition| format!(" ({})", condition.message)).unwrap_or_default();
     match &status.skipped_time {
         Some(time) => {
-            let text = format!("skipped the backup at {time}: {} is still running{reason}", status.last_backup);
+            let text = format!(
+                "skipped the backup at {time}: {} is still running{reason}",
+                status.last_backup
+            );
             ConditionUpdate::no("BackupSkipped", text)
         }
         None => ConditionUpdate::yes("Scheduled", format!("{} is being made", status.last_backup)),
@@ -141,7 +156,10 @@ fn waiting(status: &ScheduleStatus, last: &WorkStatus) -> ConditionUpdate {
 }
 
 /// Returns the backups that the schedule created.
-async fn backups(resources: &ResourceContext, schedule: &ConsulBackupSchedule) -> kube::Result<Vec<ConsulBackup>> {
+async fn backups(
+    resources: &ResourceContext,
+    schedule: &ConsulBackupSchedule,
+) -> kube::Result<Vec<ConsulBackup>> {
     let api: Api<ConsulBackup> = resources.api_in_namespace_of(schedule);
     let query = ListParams::default().labels(&format!("{SCHEDULE}={}", schedule.name_any()));
     Ok(api.list(&query).await?.items)

@@ -79,7 +79,13 @@ pub fn is_over(status: &WorkStatus) -> bool {
 }
 
 /// Returns the status after a step. `file` is the name of the snapshot to restore.
-pub fn after(status: &WorkStatus, step: &Step, file: Option<&str>, generation: i64, now: &str) -> WorkStatus {
+pub fn after(
+    status: &WorkStatus,
+    step: &Step,
+    file: Option<&str>,
+    generation: i64,
+    now: &str,
+) -> WorkStatus {
     let mut new = status.clone();
     if new.started_at.is_empty() {
         now.clone_into(&mut new.started_at);
@@ -146,11 +152,17 @@ pub fn pod_state(pod: &k8s_openapi::api::core::v1::Pod) -> PodState {
             PodState::Succeeded(serde_json::from_str(&words).ok())
         }
         Some("Failed") => {
-            let states = [SAVE, RESTORE].into_iter().filter_map(ended).filter(|state| state.exit_code != 0);
-            let words: Vec<String> = states.map(|state| state.message.unwrap_or_default().trim().to_owned()).collect();
+            let states =
+                [SAVE, RESTORE].into_iter().filter_map(ended).filter(|state| state.exit_code != 0);
+            let words: Vec<String> =
+                states.map(|state| state.message.unwrap_or_default().trim().to_owned()).collect();
             let reason = status.message.or(status.reason).unwrap_or_default();
             let text = [words.join("; "), reason].join(" ").trim().to_owned();
-            PodState::Failed(if text.is_empty() { "the pod failed without a message".to_owned() } else { text })
+            PodState::Failed(if text.is_empty() {
+                "the pod failed without a message".to_owned()
+            } else {
+                text
+            })
         }
         _ => PodState::Busy(String::new()),
     }
@@ -166,14 +178,17 @@ mod tests {
         prop_oneof![
             Just(PodState::Missing),
             Just(PodState::Busy(String::new())),
-            Just(PodState::Succeeded(Some(Receipt { name: "a.snap".to_owned(), ..Receipt::default() }))),
+            Just(PodState::Succeeded(Some(Receipt {
+                name: "a.snap".to_owned(),
+                ..Receipt::default()
+            }))),
             Just(PodState::Failed("no".to_owned())),
         ]
     }
 
     proptest! {
-        /// Checks that the number of attempts is limited, that each attempt starts once, and that a finished task stays
-        /// finished, for any sequence of pod states.
+        /// Checks that the number of attempts is limited, that each attempt starts once, and that a
+        /// finished task stays finished, for any sequence of pod states.
         #[test]
         fn attempts_are_bounded(states in proptest::collection::vec(any_state(), 1..20), most in 1_u32..4) {
             let mut status = WorkStatus::default();
@@ -198,24 +213,37 @@ mod tests {
     #[test]
     fn the_termination_message_becomes_the_status() {
         let pod = |phase: &str, code: i32, message: &str| {
-            serde_json::from_value(serde_json::json!({"status": {"phase": phase, "containerStatuses": [{
-                "name": "save", "image": "", "imageID": "", "ready": false, "restartCount": 0,
-                "state": {"terminated": {"exitCode": code, "message": message}},
-            }]}}))
+            serde_json::from_value(
+                serde_json::json!({"status": {"phase": phase, "containerStatuses": [{
+                    "name": "save", "image": "", "imageID": "", "ready": false, "restartCount": 0,
+                    "state": {"terminated": {"exitCode": code, "message": message}},
+                }]}}),
+            )
             .expect("a pod")
         };
-        let words = r#"{"Name": "consul-1.snap", "Index": 7, "Size": 9, "Sum": "ab", "Removed": []}"#;
+        let words =
+            r#"{"Name": "consul-1.snap", "Index": 7, "Size": 9, "Sum": "ab", "Removed": []}"#;
         let state = pod_state(&pod("Succeeded", 0, words));
-        let status = after(&WorkStatus::default(), &next(&WorkStatus::default(), &state, 3), None, 1, "now");
-        assert_eq!((&*status.phase, &*status.file, status.index), ("Succeeded", "consul-1.snap", Some(7)));
-        assert_eq!(pod_state(&pod("Failed", 1, "403: no\n")), PodState::Failed("403: no".to_owned()));
+        let status =
+            after(&WorkStatus::default(), &next(&WorkStatus::default(), &state, 3), None, 1, "now");
+        assert_eq!(
+            (&*status.phase, &*status.file, status.index),
+            ("Succeeded", "consul-1.snap", Some(7))
+        );
+        assert_eq!(
+            pod_state(&pod("Failed", 1, "403: no\n")),
+            PodState::Failed("403: no".to_owned())
+        );
     }
 
     #[test]
     fn a_refused_pod_does_not_count_as_an_attempt() {
         let refused = Step::Refused("exceeded quota".to_owned());
         let status = after(&WorkStatus::default(), &refused, None, 1, "now");
-        assert_eq!((&*status.phase, status.attempts, &*status.conditions[0].reason), ("Running", 0, "Refused"));
+        assert_eq!(
+            (&*status.phase, status.attempts, &*status.conditions[0].reason),
+            ("Running", 0, "Refused")
+        );
         assert_eq!(next(&status, &PodState::Missing, 1), Step::Start(1));
     }
 

@@ -61,18 +61,24 @@ pub async fn act(
         }
         Action::Leave { pod } => {
             leave(observed, pod, token);
-            (Reason::ServerLeaves, format!("{pod} leaves, because the number of servers was reduced"))
+            (
+                Reason::ServerLeaves,
+                format!("{pod} leaves, because the number of servers was reduced"),
+            )
         }
         Action::RemovePeer { id } => {
             let consul = consul.get().await?;
             consul.raft_remove_peer(&client::PeerToRemove::Id(id.clone()), "").await?;
             (
                 Reason::PeerRemoved,
-                format!("removed the server {id}, which no longer exists, from the Raft configuration"),
+                format!(
+                    "removed the server {id}, which no longer exists, from the Raft configuration"
+                ),
             )
         }
         Action::DeleteVolume { claim, pod } => {
-            let claims: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &names.namespace);
+            let claims: Api<PersistentVolumeClaim> =
+                Api::namespaced(kube.clone(), &names.namespace);
             deleted(claims.delete(claim, &DeleteParams::default()).await)?;
             if let Some(pod) = pod {
                 delete_pod(kube, names, pod).await?;
@@ -83,10 +89,11 @@ pub async fn act(
     Ok(Some(message))
 }
 
-/// Starts the departure of a server. The request only returns when the server has left, so this function does not wait
-/// for it: the next reconciliation sees the result.
+/// Starts the departure of a server. The request only returns when the server has left, so this
+/// function does not wait for it: the next reconciliation sees the result.
 fn leave(observed: &Observed, pod: &str, token: &Token) {
-    let address = observed.pods.iter().find(|one| one.name == pod).and_then(|one| one.address.clone());
+    let address =
+        observed.pods.iter().find(|one| one.name == pod).and_then(|one| one.address.clone());
     if let Some(client) = address.and_then(|address| client_of(&address, token).ok()) {
         tokio::spawn(async move {
             if let Err(error) = client.leave().await {

@@ -1,6 +1,8 @@
 //! Server-side apply of a cluster's objects. Objects that belong to others are never changed.
 
-use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::api::{
+    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams,
+};
 use kube::{Client, ResourceExt};
 use operator_api::names::MANAGER;
 use serde_json::Value;
@@ -98,7 +100,8 @@ async fn apply_object(
         Ok(changed) => return Ok(changed),
         Err(error) => error,
     };
-    // If the API server refuses the new pod template, the current one is kept and the other fields are still applied.
+    // If the API server refuses the new pod template, the current one is kept and the other fields
+    // are still applied.
     if let Some(live) = &live
         && let Some(template) = live.data.pointer("/spec/template")
     {
@@ -121,7 +124,8 @@ async fn write(
     if live.is_some_and(|live| applied.is_current(object, live)) {
         return Ok(false);
     }
-    let returned = api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?;
+    let returned =
+        api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?;
     applied.note(object, &returned);
     Ok(live.is_none_or(|live| live.metadata.generation != returned.metadata.generation))
 }

@@ -27,12 +27,15 @@ pub struct ServerReport {
 
 /// Returns the status of the servers from the first address that responds.
 ///
-/// Returns `None` when no server responds in time or none knows a leader. Every server forwards the request to the
-/// leader, so a response proves that there is one.
+/// Returns `None` when no server responds in time or none knows a leader. Every server forwards the
+/// request to the leader, so a response proves that there is one.
 pub async fn servers(addresses: &[String], token: &Token) -> Option<ServerReport> {
-    let mut responses: FuturesUnordered<_> = addresses.iter().map(|address| fetch_report(address, token)).collect();
+    let mut responses: FuturesUnordered<_> =
+        addresses.iter().map(|address| fetch_report(address, token)).collect();
     while let Some(response) = responses.next().await {
-        if let Some(response) = response.filter(|report| report.raft.servers.iter().any(|it| it.leader)) {
+        if let Some(response) =
+            response.filter(|report| report.raft.servers.iter().any(|it| it.leader))
+        {
             return Some(response);
         }
     }
@@ -43,14 +46,20 @@ async fn fetch_report(address: &str, token: &Token) -> Option<ServerReport> {
     let client = client_of(address, token).ok()?.with_timeout(RESPONSE_MAX);
     let raft = client.raft_configuration(&client::QueryOptions::default()).await.ok()?;
     // Status 429 means that a server is unhealthy; the body is still valid.
-    let reply = client.send(client::Method::Get, "/v1/operator/autopilot/health", bytes::Bytes::new()).await.ok();
-    let health = reply.and_then(|reply| serde_json::from_slice::<AutopilotHealth>(&reply.body).ok());
+    let reply = client
+        .send(client::Method::Get, "/v1/operator/autopilot/health", bytes::Bytes::new())
+        .await
+        .ok();
+    let health =
+        reply.and_then(|reply| serde_json::from_slice::<AutopilotHealth>(&reply.body).ok());
     let members = client.members(true).await.unwrap_or_default();
     let failure_tolerance = health.map(|health| health.failure_tolerance);
-    let is_ours =
-        |it: &&AgentMember| raft.servers.iter().any(|server| it.tags.get("id").is_some_and(|id| *id == *server.id));
-    let repair =
-        |it: &AgentMember| Some(format!("{} found damaged Raft files at {}", it.name, it.tags.get("repaired")?));
+    let is_ours = |it: &&AgentMember| {
+        raft.servers.iter().any(|server| it.tags.get("id").is_some_and(|id| *id == *server.id))
+    };
+    let repair = |it: &AgentMember| {
+        Some(format!("{} found damaged Raft files at {}", it.name, it.tags.get("repaired")?))
+    };
     let repairs = members.iter().filter(is_ours).filter_map(repair).collect();
     Some(ServerReport { raft, failure_tolerance, repairs, datacenters: datacenters(&members) })
 }

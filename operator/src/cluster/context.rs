@@ -64,7 +64,8 @@ impl Context {
         metrics: Arc<Metrics>,
         has_monitors: bool,
     ) -> Self {
-        let reporter = Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
+        let reporter =
+            Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
         Self {
             recorder: Recorder::new(client.clone(), reporter),
             client,
@@ -99,8 +100,14 @@ impl Context {
         publish(&self.recorder, cluster, reason, note).await;
     }
 
-    /// Returns the reasons why pods of a cluster are missing. The result is cached for [`DIAGNOSIS_INTERVAL`].
-    pub async fn diagnose(&self, cluster: &ConsulCluster, observed: &Observed, size: i32) -> kube::Result<Vec<String>> {
+    /// Returns the reasons why pods of a cluster are missing. The result is cached for
+    /// [`DIAGNOSIS_INTERVAL`].
+    pub async fn diagnose(
+        &self,
+        cluster: &ConsulCluster,
+        observed: &Observed,
+        size: i32,
+    ) -> kube::Result<Vec<String>> {
         if self.is_due("diagnosis", cluster, DIAGNOSIS_INTERVAL) {
             let found = explain_cluster(&self.client, &Names::of(cluster), observed, size).await?;
             self.remember("diagnosis", cluster, found);
@@ -125,11 +132,23 @@ impl Context {
     /// Returns the stored messages of a cluster.
     pub fn stored_messages(&self, what: &str, cluster: &ConsulCluster) -> Vec<String> {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        self.messages.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned().unwrap_or_default()
+        self.messages
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&key)
+            .cloned()
+            .unwrap_or_default()
     }
 
-    /// Reports whether a condition of a cluster has lasted for `span`. Each call passes its current state.
-    pub fn has_lasted(&self, what: &str, cluster: &ConsulCluster, holds: bool, span: Duration) -> bool {
+    /// Reports whether a condition of a cluster has lasted for `span`. Each call passes its current
+    /// state.
+    pub fn has_lasted(
+        &self,
+        what: &str,
+        cluster: &ConsulCluster,
+        holds: bool,
+        span: Duration,
+    ) -> bool {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
         let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
         if !holds {
@@ -189,9 +208,10 @@ impl ReconcileError {
             Self::Secret(SecretError::Kube { name, source }) => {
                 format!("Kubernetes refuses Secret {name}: {}", error_message(source))
             }
-            _ => self
-                .kube()
-                .map_or_else(|| self.to_string(), |error| format!("Kubernetes refuses: {}", error_message(error))),
+            _ => self.kube().map_or_else(
+                || self.to_string(),
+                |error| format!("Kubernetes refuses: {}", error_message(error)),
+            ),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Controller for clusters: the watches that trigger a reconciliation. `reconcile` contains the steps.
+//! Controller for clusters: the watches that trigger a reconciliation. `reconcile` contains the
+//! steps.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,17 +24,18 @@ use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;
 use crate::resources::context::run_controller;
 
-/// Runs the controller until the program is stopped. Reconciliations in progress are completed first.
+/// Runs the controller until the program is stopped. Reconciliations in progress are completed
+/// first.
 pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
     let namespace = scope.namespace.as_deref();
-    let ours = watcher::Config::default().labels(&format!("app.kubernetes.io/managed-by={MANAGER}"));
-    let pods =
-        ours.clone().labels(&format!("app.kubernetes.io/managed-by={MANAGER},app.kubernetes.io/component=server"));
-    let controller = Controller::new(api::<ConsulCluster>(&client, namespace), watcher::Config::default()).watches(
-        api::<Pod>(&client, namespace),
-        pods,
-        |pod| cluster_of(&pod),
-    );
+    let ours =
+        watcher::Config::default().labels(&format!("app.kubernetes.io/managed-by={MANAGER}"));
+    let pods = ours.clone().labels(&format!(
+        "app.kubernetes.io/managed-by={MANAGER},app.kubernetes.io/component=server"
+    ));
+    let controller =
+        Controller::new(api::<ConsulCluster>(&client, namespace), watcher::Config::default())
+            .watches(api::<Pod>(&client, namespace), pods, |pod| cluster_of(&pod));
     // Dynamic types, because the watcher is compiled again for each Rust type.
     let controller = owned_kinds().into_iter().fold(controller, |controller, kind| {
         let api: Api<DynamicObject> = match namespace {
@@ -43,7 +45,13 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
         controller.owns_with(api, kind, ours.clone())
     });
     let clusters = controller.store();
-    let context = Context::new(client.clone(), scope.clone(), clusters.clone(), metrics, has_monitors(&client).await);
+    let context = Context::new(
+        client.clone(),
+        scope.clone(),
+        clusters.clone(),
+        metrics,
+        has_monitors(&client).await,
+    );
     tokio::select! {
         () = run_controller(controller, run_once, Arc::new(context)) => {}
         () = dns::clean(&client, &clusters, &scope) => {}
@@ -74,11 +82,13 @@ where
     }
 }
 
-/// Reports whether the Prometheus operator is installed. Checked once at startup; restart the operator after installing
-/// it.
+/// Reports whether the Prometheus operator is installed. Checked once at startup; restart the
+/// operator after installing it.
 async fn has_monitors(client: &Client) -> bool {
-    let resources = client.list_api_group_resources(crate::cluster::build::monitors::API_VERSION).await;
-    resources.is_ok_and(|list| list.resources.iter().any(|resource| resource.kind == "ServiceMonitor"))
+    let resources =
+        client.list_api_group_resources(crate::cluster::build::monitors::API_VERSION).await;
+    resources
+        .is_ok_and(|list| list.resources.iter().any(|resource| resource.kind == "ServiceMonitor"))
 }
 
 /// Returns the cluster of a server pod.
@@ -87,10 +97,16 @@ fn cluster_of(pod: &Pod) -> Option<ObjectRef<ConsulCluster>> {
     Some(ObjectRef::new(name).within(&pod.namespace()?))
 }
 
-async fn run_once(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> Result<Requeue, ReconcileError> {
+async fn run_once(
+    cluster: Arc<ConsulCluster>,
+    context: Arc<Context>,
+) -> Result<Requeue, ReconcileError> {
     let start = Instant::now();
     let result = match cluster.metadata.deletion_timestamp {
-        Some(_) => release(&context, &cluster).await.map(|()| Requeue::await_change()).map_err(ReconcileError::from),
+        Some(_) => release(&context, &cluster)
+            .await
+            .map(|()| Requeue::await_change())
+            .map_err(ReconcileError::from),
         None => Box::pin(reconcile(&context, &cluster)).await.map(Requeue::requeue),
     };
     context.metrics.record_reconciliation(result.is_ok(), start.elapsed());

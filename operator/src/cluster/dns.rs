@@ -1,4 +1,5 @@
-//! Updates of the clusters' server blocks in CoreDNS's configuration, for `spec.dns.coreDNS.mode: Patch`.
+//! Updates of the clusters' server blocks in CoreDNS's configuration, for
+//! `spec.dns.coreDNS.mode: Patch`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,7 +19,8 @@ use crate::process::scope::Scope;
 
 /// Key of CoreDNS's configuration in its ConfigMap.
 const COREFILE: &str = "Corefile";
-/// Key of the server blocks in a ConfigMap for custom configuration, such as `coredns-custom` in AKS and k3s.
+/// Key of the server blocks in a ConfigMap for custom configuration, such as `coredns-custom` in
+/// AKS and k3s.
 const ADDITION: &str = "concord.server";
 /// Number of retries after concurrent changes.
 const CONFLICTS_MAX: usize = 5;
@@ -26,15 +28,17 @@ const CONFLICTS_MAX: usize = 5;
 const POLL: Duration = Duration::from_secs(1);
 /// Interval for removing blocks of deleted clusters.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(60);
-/// Time after a deletion at which blocks are removed again: a reconciliation in progress can add one after the first
-/// time.
+/// Time after a deletion at which blocks are removed again: a reconciliation in progress can add
+/// one after the first time.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reason why CoreDNS's configuration was not changed.
 #[derive(Debug, Error)]
 pub enum DnsError {
     /// The ConfigMap does not exist or does not belong to CoreDNS.
-    #[error("ConfigMap {namespace}/{name} has no {COREFILE}; set spec.dns.coreDNS, or its mode to Manual")]
+    #[error(
+        "ConfigMap {namespace}/{name} has no {COREFILE}; set spec.dns.coreDNS, or its mode to Manual"
+    )]
     NoCorefile {
         /// Namespace of the ConfigMap.
         namespace: String,
@@ -53,14 +57,19 @@ pub enum DnsError {
 }
 
 /// Adds or updates the block of a cluster. Returns whether something changed.
-pub async fn insert(client: &Client, cluster: &ConsulCluster, address: &str) -> Result<bool, DnsError> {
+pub async fn insert(
+    client: &Client,
+    cluster: &ConsulCluster,
+    address: &str,
+) -> Result<bool, DnsError> {
     let name = display_name(cluster);
-    let block = |corefile: &str| coredns::with_block(corefile, &name, &cluster.spec.domain, address);
+    let block =
+        |corefile: &str| coredns::with_block(corefile, &name, &cluster.spec.domain, address);
     edit(client, &cluster.spec.dns.core_dns, block).await
 }
 
-/// Removes the blocks of clusters that were deleted, disabled them or may not have them. Runs until it is dropped. The deletion of a
-/// cluster does not wait for it.
+/// Removes the blocks of clusters that were deleted, disabled them or may not have them. Runs until
+/// it is dropped. The deletion of a cluster does not wait for it.
 pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Scope) {
     if clusters.wait_until_ready().await.is_err() {
         // The controller has stopped.
@@ -70,7 +79,9 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Sco
     let (mut known, mut due) = (BTreeSet::new(), Instant::now());
     loop {
         let state = clusters.state();
-        let trusted = state.iter().filter(|cluster| scope.trust.includes(&cluster.namespace().unwrap_or_default()));
+        let trusted = state
+            .iter()
+            .filter(|cluster| scope.trust.includes(&cluster.namespace().unwrap_or_default()));
         for target in trusted.map(|cluster| &cluster.spec.dns.core_dns) {
             if !targets.iter().any(|known| is_same_map(known, target)) {
                 targets.push(target.clone());
@@ -84,7 +95,9 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Sco
             for target in &targets {
                 if let Err(error) = remove_stale(client, target, clusters, scope).await {
                     let (namespace, name) = (&target.namespace, &target.config_map);
-                    tracing::debug!("cannot search for old blocks in ConfigMap {namespace}/{name}: {error}");
+                    tracing::debug!(
+                        "cannot search for old blocks in ConfigMap {namespace}/{name}: {error}"
+                    );
                 }
             }
         } else {
@@ -107,7 +120,12 @@ fn desired(clusters: &Store<ConsulCluster>, trust: &Trust) -> BTreeSet<String> {
             && dns.core_dns.mode == CoreDnsMode::Patch
             && cluster.metadata.deletion_timestamp.is_none()
     };
-    clusters.state().iter().filter(|cluster| has_block(cluster)).map(|cluster| display_name(cluster)).collect()
+    clusters
+        .state()
+        .iter()
+        .filter(|cluster| has_block(cluster))
+        .map(|cluster| display_name(cluster))
+        .collect()
 }
 
 async fn remove_stale(
@@ -116,16 +134,22 @@ async fn remove_stale(
     clusters: &Store<ConsulCluster>,
     scope: &Scope,
 ) -> Result<(), DnsError> {
-    let is_ours = |name: &str| scope.namespace.as_deref().is_none_or(|own| name.split('/').next() == Some(own));
+    let is_ours = |name: &str| {
+        scope.namespace.as_deref().is_none_or(|own| name.split('/').next() == Some(own))
+    };
     let change = |corefile: &str| {
         // Computed after the text was read, because a cluster is known before its block is written.
         let desired = desired(clusters, &scope.trust);
         let names = coredns::blocks(corefile);
         let stale = names.iter().filter(|name| is_ours(name) && !desired.contains(*name));
-        stale.into_iter().try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))
+        stale
+            .into_iter()
+            .try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))
     };
     match edit(client, target, change).await {
-        Ok(true) => tracing::info!("removed blocks of deleted clusters from CoreDNS's configuration"),
+        Ok(true) => {
+            tracing::info!("removed blocks of deleted clusters from CoreDNS's configuration")
+        }
         Ok(false) | Err(DnsError::NoCorefile { .. }) => {}
         Err(error) => return Err(error),
     }
@@ -141,7 +165,10 @@ async fn edit(
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &target.namespace);
     let is_addition = target.config_map.contains("custom");
     for _ in 0..CONFLICTS_MAX {
-        let missing = || DnsError::NoCorefile { namespace: target.namespace.clone(), name: target.config_map.clone() };
+        let missing = || DnsError::NoCorefile {
+            namespace: target.namespace.clone(),
+            name: target.config_map.clone(),
+        };
         let found = api.get_opt(&target.config_map).await?;
         let is_new = found.is_none();
         let mut map = found.or_else(|| is_addition.then(ConfigMap::default)).ok_or_else(missing)?;

@@ -54,12 +54,19 @@ pub struct Observed {
 impl Observed {
     /// Returns the name of the leader's pod.
     pub fn leader(&self) -> Option<&str> {
-        self.raft.as_ref()?.servers.iter().find(|server| server.leader).map(|server| server.node.as_str())
+        self.raft
+            .as_ref()?
+            .servers
+            .iter()
+            .find(|server| server.leader)
+            .map(|server| server.node.as_str())
     }
 
     /// Returns the number of voting servers.
     pub fn voters(&self) -> usize {
-        self.raft.as_ref().map_or(0, |raft| raft.servers.iter().filter(|server| server.voter).count())
+        self.raft
+            .as_ref()
+            .map_or(0, |raft| raft.servers.iter().filter(|server| server.voter).count())
     }
 
     /// Returns the number of server pods that are ready and not being deleted.
@@ -140,7 +147,12 @@ impl KnownIds {
 }
 
 /// Fetches the state of a cluster. `token` is its management token.
-pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token) -> kube::Result<Observed> {
+pub async fn fetch(
+    client: &Client,
+    ids: &KnownIds,
+    names: &Names,
+    token: &Token,
+) -> kube::Result<Observed> {
     let namespace = &names.namespace;
     let statefulsets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);
     let daemonsets: Api<DaemonSet> = Api::namespaced(client.clone(), namespace);
@@ -148,7 +160,8 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let namespaces: Api<Namespace> = Api::all(client.clone());
-    let (server_name, client_name, dns_name) = (names.server(), names.client(), names.dns_service());
+    let (server_name, client_name, dns_name) =
+        (names.server(), names.client(), names.dns_service());
     let mesh_name = names.mesh();
     let server_query = ListParams::default().labels(&names.server_query());
     let (statefulset, daemonset, mesh, dns, found, claims, home) = tokio::try_join!(
@@ -183,12 +196,18 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
         mesh: mesh.as_ref().map(clients).unwrap_or_default(),
         pods,
         claims: volumes,
-        dns_address: dns.and_then(|service| service.spec?.cluster_ip).filter(|address| !address.is_empty()),
+        dns_address: dns
+            .and_then(|service| service.spec?.cluster_ip)
+            .filter(|address| !address.is_empty()),
         failure_tolerance: report.as_ref().and_then(|report| report.failure_tolerance),
         datacenters: report.as_ref().map(|report| report.datacenters.clone()).unwrap_or_default(),
         repairs: report.as_ref().map(|report| report.repairs.clone()).unwrap_or_default(),
         raft: report.map(|report| report.raft),
-        namespace_created: home.metadata.creation_timestamp.map(|time| time.0.to_string()).unwrap_or_default(),
+        namespace_created: home
+            .metadata
+            .creation_timestamp
+            .map(|time| time.0.to_string())
+            .unwrap_or_default(),
     })
 }
 
@@ -261,7 +280,8 @@ fn server_pod(pod: &Pod) -> ServerPod {
 async fn claim(client: &Client, claim: &PersistentVolumeClaim, pods: &[ServerPod]) -> Claim {
     let name = claim.name_any();
     let phase = claim.status.as_ref().and_then(|status| status.phase.clone());
-    let unschedulable = pods.iter().any(|pod| pod.unschedulable_since.is_some() && name.ends_with(&pod.name));
+    let unschedulable =
+        pods.iter().any(|pod| pod.unschedulable_since.is_some() && name.ends_with(&pod.name));
     let lost = match claim.annotations().get(SELECTED_NODE) {
         _ if phase.as_deref() == Some("Lost") => true,
         Some(node) if unschedulable => is_gone(client, node).await,

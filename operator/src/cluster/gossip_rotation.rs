@@ -29,7 +29,9 @@ pub async fn advance(
     let names = &Names::of(cluster);
     let now = Timestamp::now().as_second();
     let is_free = decided.action == Action::None && decided.plan_state.operation.is_none();
-    let Some(keys) = stored.secret_values.gossip.as_ref().filter(|_| !cluster.spec.federation.follows()) else {
+    let Some(keys) =
+        stored.secret_values.gossip.as_ref().filter(|_| !cluster.spec.federation.follows())
+    else {
         return Ok(());
     };
     let is_changing = !keys.others().is_empty();
@@ -44,21 +46,25 @@ pub async fn advance(
             return Ok(());
         }
     };
-    let pools = if is_changing { client.keyring(0, false).await.unwrap_or_default() } else { Vec::new() };
+    let pools =
+        if is_changing { client.keyring(0, false).await.unwrap_or_default() } else { Vec::new() };
     let step = match next_key(keys, stored.new_key.as_deref(), &pools, &time_text(now)) {
         KeyStep::Done => return Ok(()),
         KeyStep::Wait => "AwaitServers",
         KeyStep::Write(mut written) => {
             if !is_changing {
                 written.by = request.map(|request| request.id.clone()).unwrap_or_default();
-                context.publish(cluster, Reason::GossipKeyRotation, "started to rotate the gossip key").await;
+                context
+                    .publish(cluster, Reason::GossipKeyRotation, "started to rotate the gossip key")
+                    .await;
             }
             Store::new(&context.client, names).write_gossip(&written).await?;
             "WriteSecret"
         }
         KeyStep::Change(change, key) => {
             if let Err(error) = client.change_keyring(change, &key, 0).await {
-                // Also logged when only one member did not respond; the next reconciliation retries.
+                // Also logged when only one member did not respond; the next reconciliation
+                // retries.
                 tracing::info!("the gossip key rotation waits for members: {error}");
             }
             match change {
@@ -69,7 +75,12 @@ pub async fn advance(
         }
     };
     if is_free {
-        decided.operate("RotateGossipKey", step, cluster.status.as_ref().and_then(|old| old.operation.as_ref()), now);
+        decided.operate(
+            "RotateGossipKey",
+            step,
+            cluster.status.as_ref().and_then(|old| old.operation.as_ref()),
+            now,
+        );
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Check whether client agents can store data on their nodes. Many namespaces do not allow `hostPath` volumes, which
-//! only the API server knows, so the check submits pods as a dry run.
+//! Check whether client agents can store data on their nodes. Many namespaces do not allow
+//! `hostPath` volumes, which only the API server knows, so the check submits pods as a dry run.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, PostParams};
@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::kubernetes::api_error::{error_message, is_final};
 
-/// Returns the reason why pods cannot have `hostPath` volumes. Returns `None` if they can, or if pods are refused for
-/// another reason.
+/// Returns the reason why pods cannot have `hostPath` volumes. Returns `None` if they can, or if
+/// pods are refused for another reason.
 ///
-/// `on_node` is the template of the client agents with their data on the node, `in_pod` the one with the data in the
-/// pod.
+/// `on_node` is the template of the client agents with their data on the node, `in_pod` the one
+/// with the data in the pod.
 ///
 /// # Errors
 /// Fails when the API server does not respond.
@@ -26,7 +26,11 @@ pub async fn refusal(
 }
 
 /// Returns the reason why the API server refuses a pod, without creating it.
-async fn dry_run(client: &kube::Client, namespace: &str, template: &Value) -> kube::Result<Option<String>> {
+async fn dry_run(
+    client: &kube::Client,
+    namespace: &str,
+    template: &Value,
+) -> kube::Result<Option<String>> {
     let mut pod = template.clone();
     pod["apiVersion"] = "v1".into();
     pod["kind"] = "Pod".into();

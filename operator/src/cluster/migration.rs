@@ -8,7 +8,11 @@ use crate::connect::LazyClient;
 
 /// Returns the progress, after making the switch if it is requested and possible.
 pub async fn advance(migration: &Migration, consul: &LazyClient<'_>) -> MigrationProgress {
-    let unknown = |message| MigrationProgress { phase: "Unknown".to_owned(), message, ..MigrationProgress::default() };
+    let unknown = |message| MigrationProgress {
+        phase: "Unknown".to_owned(),
+        message,
+        ..MigrationProgress::default()
+    };
     let consul = match consul.get().await {
         Ok(consul) => consul,
         Err(error) => return unknown(error.to_string()),

@@ -1,4 +1,5 @@
-//! Data directory of a client agent on its node. It outlives the cluster, so a later cluster of the same name finds it.
+//! Data directory of a client agent on its node. It outlives the cluster, so a later cluster of the
+//! same name finds it.
 
 use std::io::{Error, ErrorKind};
 use std::path::Path;
@@ -6,9 +7,9 @@ use std::path::Path;
 /// File with the creation time of the cluster that the data belongs to.
 const MARK: &str = ".cluster-created";
 
-/// Deletes the data if it belongs to a cluster that was created before `valid_since`, and marks the directory with
-/// `created`, the creation time of the current cluster. Both are times in Kubernetes' format, which sort as text. Data
-/// without a mark is kept.
+/// Deletes the data if it belongs to a cluster that was created before `valid_since`, and marks the
+/// directory with `created`, the creation time of the current cluster. Both are times in
+/// Kubernetes' format, which sort as text. Data without a mark is kept.
 ///
 /// # Errors
 /// Fails when the directory cannot be read or written.
@@ -47,7 +48,8 @@ mod tests {
         let service = dir.path().join("services/web");
         std::fs::create_dir(dir.path().join("services")).expect("created");
         std::fs::write(&service, "{}").expect("written");
-        let start = |created, valid_since| take_over(dir.path(), created, valid_since).expect("taken over");
+        let start =
+            |created, valid_since| take_over(dir.path(), created, valid_since).expect("taken over");
         // Data without a mark, followed by another pod of the same cluster.
         start(FIRST, FIRST);
         start(FIRST, FIRST);

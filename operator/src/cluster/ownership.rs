@@ -1,5 +1,6 @@
-//! Cleanup of deleted clusters through owner references: Kubernetes deletes the objects, and no deletion waits for the
-//! operator. With `deletionPolicy: Delete`, volumes and Secrets are owned by the cluster; otherwise they have no owner.
+//! Cleanup of deleted clusters through owner references: Kubernetes deletes the objects, and no
+//! deletion waits for the operator. With `deletionPolicy: Delete`, volumes and Secrets are owned by
+//! the cluster; otherwise they have no owner.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::api::{Api, Patch, PatchParams};
@@ -19,8 +20,11 @@ const FINALIZER: &str = "concord.dev/clean-up";
 
 /// Removes the finalizer that earlier versions added.
 pub async fn release(context: &Context, cluster: &ConsulCluster) -> kube::Result<()> {
-    let api: Api<ConsulCluster> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
-    match finalizers::edit(&api, cluster, |all| all.retain(|finalizer| finalizer != FINALIZER)).await {
+    let api: Api<ConsulCluster> =
+        Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
+    match finalizers::edit(&api, cluster, |all| all.retain(|finalizer| finalizer != FINALIZER))
+        .await
+    {
         // The next reconciliation handles the new version.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         other => other,
@@ -28,14 +32,27 @@ pub async fn release(context: &Context, cluster: &ConsulCluster) -> kube::Result
 }
 
 /// Adds or removes the cluster as the owner of volumes and Secrets, according to `deletionPolicy`.
-pub async fn own_data(context: &Context, cluster: &ConsulCluster, observed: &Observed) -> kube::Result<()> {
+pub async fn own_data(
+    context: &Context,
+    cluster: &ConsulCluster,
+    observed: &Observed,
+) -> kube::Result<()> {
     let (names, uid) = (Names::of(cluster), cluster.uid().unwrap_or_default());
     let is_owner = cluster.spec.deletion_policy == DeletionPolicy::Delete;
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(context.client.clone(), &names.namespace);
-    for claim in observed.claims.iter().filter(|claim| !claim.terminating && claim.owners.contains(&uid) != is_owner) {
+    let claims: Api<PersistentVolumeClaim> =
+        Api::namespaced(context.client.clone(), &names.namespace);
+    for claim in observed
+        .claims
+        .iter()
+        .filter(|claim| !claim.terminating && claim.owners.contains(&uid) != is_owner)
+    {
         own(&claims, &claim.name, cluster, is_owner).await?;
     }
-    if context.is_due(if is_owner { "owned Secrets" } else { "free Secrets" }, cluster, OWNERSHIP_INTERVAL) {
+    if context.is_due(
+        if is_owner { "owned Secrets" } else { "free Secrets" },
+        cluster,
+        OWNERSHIP_INTERVAL,
+    ) {
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &names.namespace);
         for name in secrets::names(&names) {
             own(&secrets, &name, cluster, is_owner).await?;
@@ -45,7 +62,12 @@ pub async fn own_data(context: &Context, cluster: &ConsulCluster, observed: &Obs
 }
 
 /// Adds the cluster to the owners of an object or removes it, if necessary.
-async fn own<K>(api: &Api<K>, name: &str, cluster: &ConsulCluster, is_owner: bool) -> kube::Result<()>
+async fn own<K>(
+    api: &Api<K>,
+    name: &str,
+    cluster: &ConsulCluster,
+    is_owner: bool,
+) -> kube::Result<()>
 where
     K: Resource + Clone + std::fmt::Debug + DeserializeOwned,
 {

@@ -1,4 +1,5 @@
-//! Reconciliation of one cluster: validate, ensure secrets, fetch, build, apply, plan, write the status, act.
+//! Reconciliation of one cluster: validate, ensure secrets, fetch, build, apply, plan, write the
+//! status, act.
 
 use std::time::Duration;
 
@@ -45,7 +46,10 @@ const CLIENT_DATA_INTERVAL: Duration = Duration::from_secs(60);
 const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Reconciles the cluster once and returns the requeue delay.
-pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Duration, ReconcileError> {
+pub async fn reconcile(
+    context: &Context,
+    cluster: &ConsulCluster,
+) -> Result<Duration, ReconcileError> {
     let names = Names::of(cluster);
     let now = Timestamp::now().as_second();
     let plan_state = PlanState::of(cluster);
@@ -62,13 +66,14 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
             None
         }
     };
-    let stored = match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
-        Err(error) if error.needs_user_action() => {
-            outcome.problems.push(error.to_string());
-            StoredSecrets::default()
-        }
-        other => other?,
-    };
+    let stored =
+        match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
+            Err(error) if error.needs_user_action() => {
+                outcome.problems.push(error.to_string());
+                StoredSecrets::default()
+            }
+            other => other?,
+        };
     outcome.certificates_expire = stored.expires;
     let token = &stored.secret_values.management;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
@@ -78,18 +83,34 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
         release(context, cluster).await?;
         own_data(context, cluster, &observed).await?;
         outcome.storage = grow_volumes(context, cluster, &names, &observed).await?;
-        Box::pin(ensure_objects(context, cluster, &plan_state, &stored.secret_values, &mut observed, &mut outcome))
-            .await?;
+        Box::pin(ensure_objects(
+            context,
+            cluster,
+            &plan_state,
+            &stored.secret_values,
+            &mut observed,
+            &mut outcome,
+        ))
+        .await?;
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
         if !cluster.spec.hibernate {
             outcome.acl = ensure_acl(context, cluster, &consul, &observed, &stored).await;
             if let Some(wanted) = &cluster.spec.migration {
-                outcome.migration = Some(Box::pin(super::migration::advance(wanted, &consul)).await);
+                outcome.migration =
+                    Some(Box::pin(super::migration::advance(wanted, &consul)).await);
             }
-            decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &plan_state, now);
+            decided =
+                plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &plan_state, now);
             finish_rotation(&stored, request.as_ref(), &mut decided, now);
-            Box::pin(gossip_rotation::advance(context, cluster, &consul, &stored, request.as_ref(), &mut decided))
-                .await?;
+            Box::pin(gossip_rotation::advance(
+                context,
+                cluster,
+                &consul,
+                &stored,
+                request.as_ref(),
+                &mut decided,
+            ))
+            .await?;
             remove_departed(context, cluster, &consul, &observed).await;
             report_repairs(context, cluster, &observed).await;
         }
@@ -97,7 +118,8 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
     }
     outcome.refused.extend(context.stored_messages("action", cluster));
     outcome.missing = missing_pods(context, cluster, &observed, &plan_state).await?;
-    // The status is written before the action is executed, so that another operator knows what was in progress.
+    // The status is written before the action is executed, so that another operator knows what was
+    // in progress.
     let new = status(cluster, &context.defaults, &observed, &outcome, &decided, now);
     if !report(context, cluster, &new).await? {
         return Ok(REQUEUE_WORKING);
@@ -136,7 +158,8 @@ async fn ensure_objects(
     outcome.client_data = client_data(context, &input).await;
     input.allows_host_path = !matches!(outcome.client_data, Some(Err(_)));
     let owner = cluster.uid().unwrap_or_default();
-    let report = apply(&context.client, &context.applied, &names.namespace, &owner, &build(&input)).await?;
+    let report =
+        apply(&context.client, &context.applied, &names.namespace, &owner, &build(&input)).await?;
     observed.servers.current &= !report.has_new_template;
     outcome.problems.extend(report.foreign);
     outcome.refused = report.refused;
@@ -146,7 +169,8 @@ async fn ensure_objects(
     Ok(())
 }
 
-/// Returns whether client agents can store data on their nodes, or why not; `None` if this is not configured.
+/// Returns whether client agents can store data on their nodes, or why not; `None` if this is not
+/// configured.
 async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), String>> {
     const KEY: &str = "client data";
     let (cluster, spec) = (input.cluster, input.spec());
@@ -155,11 +179,17 @@ async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), 
     }
     if spec.client.data == ClientData::Auto && context.is_due(KEY, cluster, CLIENT_DATA_INTERVAL) {
         let settings = client_settings(&input.names, spec);
-        let template = |allows_host_path| pods::client(&Input { allows_host_path, ..input.clone() }, &settings);
+        let template = |allows_host_path| {
+            pods::client(&Input { allows_host_path, ..input.clone() }, &settings)
+        };
         let namespace = &input.names.namespace;
-        match host_path::refusal(&context.client, namespace, &template(true), &template(false)).await {
+        match host_path::refusal(&context.client, namespace, &template(true), &template(false))
+            .await
+        {
             Ok(reason) => context.remember(KEY, cluster, reason.into_iter().collect()),
-            Err(error) => tracing::info!("cannot determine whether {namespace} allows hostPath volumes: {error}"),
+            Err(error) => tracing::info!(
+                "cannot determine whether {namespace} allows hostPath volumes: {error}"
+            ),
         }
     }
     Some(match context.stored_messages(KEY, cluster).first() {
@@ -180,9 +210,14 @@ async fn report_repairs(context: &Context, cluster: &ConsulCluster, observed: &O
     }
 }
 
-/// Removes the client agents of deleted nodes from the cluster. Each must be found twice, because its pod may be
-/// restarting.
-async fn remove_departed(context: &Context, cluster: &ConsulCluster, consul: &LazyClient<'_>, observed: &Observed) {
+/// Removes the client agents of deleted nodes from the cluster. Each must be found twice, because
+/// its pod may be restarting.
+async fn remove_departed(
+    context: &Context,
+    cluster: &ConsulCluster,
+    consul: &LazyClient<'_>,
+    observed: &Observed,
+) {
     const KEY: &str = "departed agents";
     if observed.raft.is_none() || !context.is_due(KEY, cluster, DEPARTED_INTERVAL) {
         return;
@@ -191,7 +226,9 @@ async fn remove_departed(context: &Context, cluster: &ConsulCluster, consul: &La
     let Ok(consul) = consul.get().await else { return };
     let found = match find_departed(&context.client, &names, consul).await {
         Ok(found) => found,
-        Err(error) => return tracing::debug!("cannot search for client agents of removed nodes: {error}"),
+        Err(error) => {
+            return tracing::debug!("cannot search for client agents of removed nodes: {error}");
+        }
     };
     let before = context.stored_messages(KEY, cluster);
     for node in found.iter().filter(|node| before.contains(node)) {
@@ -206,8 +243,8 @@ async fn remove_departed(context: &Context, cluster: &ConsulCluster, consul: &La
     context.remember(KEY, cluster, found);
 }
 
-/// Executes the planned action. A failure is reported in the status, and the next reconciliation plans the action
-/// again.
+/// Executes the planned action. A failure is reported in the status, and the next reconciliation
+/// plans the action again.
 async fn execute(
     context: &Context,
     cluster: &ConsulCluster,
@@ -245,7 +282,8 @@ async fn missing_pods(
     let (spec, clients) = (&cluster.spec, &observed.clients);
     let size = plan_state.size_or(spec.server.replicas);
     let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
-    let has_clients = !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
+    let has_clients =
+        !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
     let has_mesh = !spec.mesh.enabled || observed.mesh.ready >= observed.mesh.desired.max(1);
     if spec.hibernate || (has_servers && has_clients && has_mesh) {
         return Ok(Vec::new());
@@ -268,7 +306,9 @@ async fn ensure_secrets(
     request: Option<&Request>,
     now: i64,
 ) -> Result<StoredSecrets, SecretError> {
-    let store = Store::new(&context.client, names).with_copies(&context.copies, cluster.uid()).with_owner_of(cluster);
+    let store = Store::new(&context.client, names)
+        .with_copies(&context.copies, cluster.uid())
+        .with_owner_of(cluster);
     if cluster.spec.federation.follows() {
         take_over(&context.client, &store, cluster).await?;
     }
@@ -287,9 +327,12 @@ async fn update_status(
     let token = management_token(&context.client, names).await?;
     let observed = Box::pin(fetch(&context.client, &context.ids, names, &token)).await?;
     let missing = missing_pods(context, cluster, &observed, &plan_state).await?;
-    let (plan, outcome) =
-        (Plan { plan_state, ..Plan::default() }, Outcome { not_permitted, missing, ..Outcome::default() });
-    report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now)).await?;
+    let (plan, outcome) = (
+        Plan { plan_state, ..Plan::default() },
+        Outcome { not_permitted, missing, ..Outcome::default() },
+    );
+    report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now))
+        .await?;
     Ok(REQUEUE_READY)
 }
 
@@ -306,7 +349,8 @@ async fn grow_volumes(
     Ok(grow(&context.client, names, observed, &storage.size).await?)
 }
 
-/// Updates CoreDNS's server block according to the spec. Returns `None` if it is not managed or has no address yet.
+/// Updates CoreDNS's server block according to the spec. Returns `None` if it is not managed or has
+/// no address yet.
 async fn ensure_core_dns(
     context: &Context,
     cluster: &ConsulCluster,
@@ -319,7 +363,13 @@ async fn ensure_core_dns(
     match dns::insert(&context.client, cluster, address).await {
         Ok(changed) => {
             if changed {
-                context.publish(cluster, Reason::CoreDNSPatched, "CoreDNS sends the domain to the cluster").await;
+                context
+                    .publish(
+                        cluster,
+                        Reason::CoreDNSPatched,
+                        "CoreDNS sends the domain to the cluster",
+                    )
+                    .await;
             }
             Some(Ok(()))
         }
@@ -354,13 +404,19 @@ async fn ensure_acl(
         return Some(acl::arrived(client).await);
     }
     // The anonymous token of a Consul that is in use gets no further permissions.
-    let anonymous = if cluster.spec.migration.is_some() { Anonymous::None } else { cluster.spec.acl.anonymous };
+    let anonymous =
+        if cluster.spec.migration.is_some() { Anonymous::None } else { cluster.spec.acl.anonymous };
     let result = acl::ensure(client, &stored.secret_values.agent, anonymous).await;
     Some(result.map_err(|error| error.to_string()))
 }
 
 /// Completes a request to rotate keys or certificates once all agents use the new ones.
-fn finish_rotation(stored: &StoredSecrets, request: Option<&Request>, decided: &mut Plan, now: i64) {
+fn finish_rotation(
+    stored: &StoredSecrets,
+    request: Option<&Request>,
+    decided: &mut Plan,
+    now: i64,
+) {
     if let Some(request) = request.filter(|_| stored.is_fulfilled && decided.finished.is_none()) {
         let message = "all agents use the new keys or certificates".to_owned();
         let (id, finished_at) = (request.id.clone(), time_text(now));
@@ -368,14 +424,19 @@ fn finish_rotation(stored: &StoredSecrets, request: Option<&Request>, decided: &
     }
 }
 
-/// Writes the status if it changed, and publishes events for important changes. Returns false if the cluster changed in
-/// the meantime; then no action is allowed before the next reconciliation.
-async fn report(context: &Context, cluster: &ConsulCluster, new: &ConsulClusterStatus) -> kube::Result<bool> {
+/// Writes the status if it changed, and publishes events for important changes. Returns false if
+/// the cluster changed in the meantime; then no action is allowed before the next reconciliation.
+async fn report(
+    context: &Context,
+    cluster: &ConsulCluster,
+    new: &ConsulClusterStatus,
+) -> kube::Result<bool> {
     let old = cluster.status.clone().unwrap_or_default();
     if old == *new {
         return Ok(true);
     }
-    let api: Api<ConsulCluster> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
+    let api: Api<ConsulCluster> =
+        Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
     let object = json!({
         "apiVersion": ConsulCluster::api_version(&()),
         "kind": ConsulCluster::kind(&()),
@@ -384,7 +445,9 @@ async fn report(context: &Context, cluster: &ConsulCluster, new: &ConsulClusterS
     });
     let params = PatchParams::apply(MANAGER).force();
     match api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await {
-        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => return Ok(false),
+        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {
+            return Ok(false);
+        }
         other => other.map(|_| ())?,
     }
     if let Some(ended) = old.operation.as_ref().filter(|_| new.operation.is_none()) {
@@ -414,19 +477,27 @@ fn changes(old: &ConsulClusterStatus, new: &ConsulClusterStatus) -> Vec<(Reason,
         messages.push((Reason::LeaderLost, "no server knows a leader".to_owned()));
     }
     if old.replicas != 0 && old.replicas != new.replicas {
-        messages.push((Reason::Resized, format!("from {} to {} servers", old.replicas, new.replicas)));
+        messages
+            .push((Reason::Resized, format!("from {} to {} servers", old.replicas, new.replicas)));
     }
     for (type_, reason) in [("Stalled", Reason::Stalled), ("QuorumLost", Reason::QuorumLost)] {
-        if let Some(message) = message(new, type_).filter(|text| message(old, type_).as_ref() != Some(text)) {
+        if let Some(message) =
+            message(new, type_).filter(|text| message(old, type_).as_ref() != Some(text))
+        {
             messages.push((reason, message));
         }
     }
     if old.recovery.is_none() && new.recovery.is_some() {
         messages.push((Reason::QuorumRecovery, "continuing with the remaining servers".to_owned()));
     }
-    if let Some(ended) = new.last_request.as_ref().filter(|ended| old.last_request.as_ref() != Some(ended)) {
+    if let Some(ended) =
+        new.last_request.as_ref().filter(|ended| old.last_request.as_ref() != Some(ended))
+    {
         let verb = if ended.succeeded { "done" } else { "not done" };
-        messages.push((Reason::RequestEnded, format!("the request {} was {verb}: {}", ended.id, ended.message)));
+        messages.push((
+            Reason::RequestEnded,
+            format!("the request {} was {verb}: {}", ended.id, ended.message),
+        ));
     }
     messages
 }

@@ -1,5 +1,5 @@
-//! Removal of client agents whose Kubernetes node no longer exists. An agent stays in the catalog while its pod is
-//! replaced, so only the operator knows which failed agents will not come back.
+//! Removal of client agents whose Kubernetes node no longer exists. An agent stays in the catalog
+//! while its pod is replaced, so only the operator knows which failed agents will not come back.
 
 use std::collections::BTreeSet;
 
@@ -13,22 +13,31 @@ use operator_api::names::{CLUSTER_META, Names};
 ///
 /// # Errors
 /// Returns a message when the servers or the API server refuse the request.
-pub async fn find_departed(kube: &kube::Client, names: &Names, consul: &Client) -> Result<Vec<String>, String> {
+pub async fn find_departed(
+    kube: &kube::Client,
+    names: &Names,
+    consul: &Client,
+) -> Result<Vec<String>, String> {
     let members = consul.members(false).await.map_err(|error| error.to_string())?;
     let has_failed = |status: i32| status == MemberStatus::Failed.number();
-    let failed: Vec<&str> = members.iter().filter(|it| has_failed(it.status)).map(|it| &*it.name).collect();
+    let failed: Vec<&str> =
+        members.iter().filter(|it| has_failed(it.status)).map(|it| &*it.name).collect();
     if failed.is_empty() {
         return Ok(Vec::new());
     }
-    let nodes = consul.nodes(&QueryOptions::default()).await.map_err(|error| error.to_string())?.rows;
+    let nodes =
+        consul.nodes(&QueryOptions::default()).await.map_err(|error| error.to_string())?.rows;
     let mark = names.mark();
-    let is_ours = |node: &&model::Node| node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark));
+    let is_ours = |node: &&model::Node| {
+        node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark))
+    };
     let ours: BTreeSet<&str> = nodes.iter().filter(is_ours).map(|node| &*node.node).collect();
     // Pods are listed after the members, so that an agent that has just started already has a pod.
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
     let query = ListParams::default().labels(&names.client_query());
     let pods = pods.list(&query).await.map_err(|error| error.to_string())?.items;
-    let with_pod: BTreeSet<&str> = pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).collect();
+    let with_pod: BTreeSet<&str> =
+        pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).collect();
     Ok(departed(&failed, &ours, &with_pod))
 }
 

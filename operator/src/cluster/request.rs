@@ -1,7 +1,9 @@
-//! One-time operations on a cluster. A `ConsulOperation`, the kubectl plug-in or `kubectl annotate` writes a request to
-//! an annotation. The cluster's reconciliation executes it, and the status contains the result.
+//! One-time operations on a cluster. A `ConsulOperation`, the kubectl plug-in or `kubectl annotate`
+//! writes a request to an annotation. The cluster's reconciliation executes it, and the status
+//! contains the result.
 //!
-//! This way, only one controller acts on a cluster, and another operator can complete a request that was started.
+//! This way, only one controller acts on a cluster, and another operator can complete a request
+//! that was started.
 
 use kube::ResourceExt;
 use operator_api::ConsulCluster;
@@ -38,8 +40,8 @@ pub enum Act {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pod: Option<String>,
     },
-    /// Continue with the remaining servers after a permanent loss of the majority. Data that only the lost servers had
-    /// is lost.
+    /// Continue with the remaining servers after a permanent loss of the majority. Data that only
+    /// the lost servers had is lost.
     RecoverQuorum {
         /// Name of the cluster, as a confirmation.
         confirm: String,
@@ -84,7 +86,8 @@ impl Request {
     /// Fails when the request is invalid; the message is for its author.
     pub fn of(cluster: &ConsulCluster) -> Result<Option<Self>, RequestError> {
         let Some(text) = cluster.annotations().get(ANNOTATION) else { return Ok(None) };
-        let request: Self = serde_json::from_str(text).map_err(|error| RequestError::Malformed(error.to_string()))?;
+        let request: Self = serde_json::from_str(text)
+            .map_err(|error| RequestError::Malformed(error.to_string()))?;
         if request.id.is_empty() || request.id.len() > ID_LENGTH_MAX {
             return Err(RequestError::Id);
         }
@@ -115,7 +118,8 @@ mod tests {
         let mut cluster = cluster(patch["metadata"]["annotations"][ANNOTATION].as_str().unwrap());
         assert_eq!(Request::of(&cluster), Ok(Some(request)));
         let last_request = Some(RequestResult { id: "7".to_owned(), ..RequestResult::default() });
-        cluster.status = Some(ConsulClusterStatus { last_request, ..ConsulClusterStatus::default() });
+        cluster.status =
+            Some(ConsulClusterStatus { last_request, ..ConsulClusterStatus::default() });
         assert_eq!(Request::of(&cluster), Ok(None));
     }
 

@@ -3,7 +3,9 @@
 use operator_access::mesh;
 use operator_api::names::{Names, PORT_HTTP};
 use operator_api::status::Endpoints;
-use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus, TlsMode};
+use operator_api::{
+    Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus, TlsMode,
+};
 
 use super::build::{Defaults, image, version};
 use super::fetch::Observed;
@@ -24,7 +26,8 @@ pub struct Outcome {
     pub core_dns: Option<Result<(), String>>,
     /// Status of policies and tokens; `None` without ACLs.
     pub acl: Option<Result<(), String>>,
-    /// Result of checking that client agents can store data on their nodes; `None` if this is not configured.
+    /// Result of checking that client agents can store data on their nodes; `None` if this is not
+    /// configured.
     pub client_data: Option<Result<(), String>>,
     /// Reason why volumes cannot grow, if any.
     pub storage: Option<String>,
@@ -47,8 +50,10 @@ pub fn status(
 ) -> ConsulClusterStatus {
     let spec = &cluster.spec;
     let names = Names::of(cluster);
-    let (plan_state, inputs) =
-        (&plan.plan_state, StatusInputs { cluster, observed, outcome, plan_state: &plan.plan_state });
+    let (plan_state, inputs) = (
+        &plan.plan_state,
+        StatusInputs { cluster, observed, outcome, plan_state: &plan.plan_state },
+    );
     let conditions = inputs.conditions(&time_text(now));
     let manual = spec.dns.service.enabled && spec.dns.core_dns.mode == CoreDnsMode::Manual;
     let address = |service: String| format!("{service}.{}.svc:{PORT_HTTP}", names.namespace);
@@ -76,7 +81,12 @@ pub fn status(
         version: version(cluster, defaults),
         image: image(cluster, defaults),
         servers: servers(observed),
-        datacenters: observed.datacenters.iter().filter(|one| one.name != spec.datacenter).cloned().collect(),
+        datacenters: observed
+            .datacenters
+            .iter()
+            .filter(|one| one.name != spec.datacenter)
+            .cloned()
+            .collect(),
         endpoints: Endpoints {
             http: address(names.http_service()),
             agent: spec.client.enabled.then(|| address(names.agent_service())),
@@ -92,8 +102,8 @@ pub fn status(
     }
 }
 
-/// Returns the status after a reconciliation that failed before it observed or decided anything. It keeps the previous
-/// information.
+/// Returns the status after a reconciliation that failed before it observed or decided anything. It
+/// keeps the previous information.
 pub fn failed(cluster: &ConsulCluster, message: &str, now: &str) -> ConsulClusterStatus {
     let old = cluster.status.clone().unwrap_or_default();
     let mut new = ConsulClusterStatus {
@@ -161,7 +171,9 @@ impl StatusInputs<'_> {
             ("Degraded", self.degraded()),
             ("QuorumLost", self.quorum_lost()),
         ];
-        let optional = |verdict: &Option<Result<(), String>>, good: (&'static str, &str), bad: &'static str| {
+        let optional = |verdict: &Option<Result<(), String>>,
+                        good: (&'static str, &str),
+                        bad: &'static str| {
             verdict.as_ref().map(|verdict| match verdict {
                 Ok(()) => (true, good.0, good.1.to_owned()),
                 Err(message) => (false, bad, message.clone()),
@@ -173,15 +185,23 @@ impl StatusInputs<'_> {
         let acl = optional(&self.outcome.acl, working, "TokensMissing");
         verdicts.extend(dns.map(|verdict| ("DNSReady", verdict)));
         verdicts.extend(acl.map(|verdict| ("ACLReady", verdict)));
-        let on_node = ("OnNode", "services stay registered when the pod of a client agent is replaced");
+        let on_node =
+            ("OnNode", "services stay registered when the pod of a client agent is replaced");
         let client_data = optional(&self.outcome.client_data, on_node, "HostPathRefused");
         verdicts.extend(client_data.map(|verdict| ("ClientDataKept", verdict)));
         if let Some(time) = self.outcome.certificates_expire {
-            verdicts.push(("TLSReady", (true, "Certificates", format!("good until {}", time_text(time)))));
+            verdicts.push((
+                "TLSReady",
+                (true, "Certificates", format!("good until {}", time_text(time))),
+            ));
         } else if spec.tls.mode != TlsMode::None {
             verdicts.push((
                 "TLSReady",
-                (true, "ForeignCertificates", "created and renewed by cert-manager or manually".to_owned()),
+                (
+                    true,
+                    "ForeignCertificates",
+                    "created and renewed by cert-manager or manually".to_owned(),
+                ),
             ));
         }
         if let Some(since) = &self.outcome.gossip_since {
@@ -200,14 +220,26 @@ impl StatusInputs<'_> {
         }
         for (type_, is_so, message) in [
             ("Paused", spec.paused, "spec.paused is set: nothing is changed"),
-            ("Hibernated", spec.hibernate, "spec.hibernate is set: the agents are stopped and the data is kept"),
+            (
+                "Hibernated",
+                spec.hibernate,
+                "spec.hibernate is set: the agents are stopped and the data is kept",
+            ),
         ] {
             if is_so {
                 verdicts.push((type_, (true, "Requested", message.to_owned())));
             }
         }
-        let old = self.cluster.status.as_ref().map(|status| status.conditions.clone()).unwrap_or_default();
-        verdicts.into_iter().map(|(type_, verdict)| condition(self.cluster, type_, verdict, &old, now)).collect()
+        let old = self
+            .cluster
+            .status
+            .as_ref()
+            .map(|status| status.conditions.clone())
+            .unwrap_or_default();
+        verdicts
+            .into_iter()
+            .map(|(type_, verdict)| condition(self.cluster, type_, verdict, &old, now))
+            .collect()
     }
 
     /// Returns whether intentions can be bypassed; `None` unless the cluster has the mesh.
@@ -215,9 +247,12 @@ impl StatusInputs<'_> {
         if self.outcome.not_permitted.is_some() || !mesh::reserves(self.cluster) {
             return None;
         }
-        let (reasons, messages): (Vec<_>, Vec<_>) = mesh::gaps(&self.cluster.spec).into_iter().unzip();
+        let (reasons, messages): (Vec<_>, Vec<_>) =
+            mesh::gaps(&self.cluster.spec).into_iter().unzip();
         Some(match reasons.first() {
-            Some(reason) => (false, *reason, format!("the mesh is not secure: {}", messages.join("; "))),
+            Some(reason) => {
+                (false, *reason, format!("the mesh is not secure: {}", messages.join("; ")))
+            }
             None => (true, "Enforced", "callers need a certificate and an intention".to_owned()),
         })
     }
@@ -230,30 +265,42 @@ impl StatusInputs<'_> {
     }
 
     fn degraded(&self) -> ConditionUpdate {
-        let desired = u64::try_from((self.cluster.spec.server.replicas - 1) / 2).unwrap_or_default();
+        let desired =
+            u64::try_from((self.cluster.spec.server.replicas - 1) / 2).unwrap_or_default();
         match self.observed.failure_tolerance {
-            Some(left) if left < desired => {
-                (true, "LessTolerance", format!("failure tolerance: {left} (with all servers healthy: {desired})"))
-            }
+            Some(left) if left < desired => (
+                true,
+                "LessTolerance",
+                format!("failure tolerance: {left} (with all servers healthy: {desired})"),
+            ),
             Some(left) => (false, "AsPlanned", format!("failure tolerance: {left}")),
             None => (!self.cluster.spec.hibernate, "NoLeader", "no server leads".to_owned()),
         }
     }
 
-    /// Returns whether the primary datacenter responds. Otherwise this one continues with its replicated data.
+    /// Returns whether the primary datacenter responds. Otherwise this one continues with its
+    /// replicated data.
     fn reaches(&self, primary: &str) -> ConditionUpdate {
         match self.observed.datacenters.iter().find(|one| one.name == primary) {
             Some(one) if one.alive > 0 => {
                 (true, "ServersAnswer", format!("{} servers of {primary} respond", one.alive))
             }
-            Some(_) => (false, "NoServerAnswers", format!("no server of {primary} responds; using replicated data")),
+            Some(_) => (
+                false,
+                "NoServerAnswers",
+                format!("no server of {primary} responds; using replicated data"),
+            ),
             None => (false, "NeverJoined", format!("no server of {primary} is known")),
         }
     }
 
     fn quorum_lost(&self) -> ConditionUpdate {
         if !is_lost(self.observed, &self.plan_state.voters, self.plan_state.size) {
-            return (false, "MajorityKnown", "a majority of the servers is available or may recover".to_owned());
+            return (
+                false,
+                "MajorityKnown",
+                "a majority of the servers is available or may recover".to_owned(),
+            );
         }
         let name = self.cluster.metadata.name.clone().unwrap_or_default();
         let message = format!(
@@ -300,14 +347,28 @@ impl StatusInputs<'_> {
         }
         let cause = outcome.missing.first().map(|text| format!("; {text}")).unwrap_or_default();
         let Some(leader) = observed.leader() else {
-            return (false, "NoLeader", format!("no leader; {well}/{replicas} servers ready{cause}"));
+            return (
+                false,
+                "NoLeader",
+                format!("no leader; {well}/{replicas} servers ready{cause}"),
+            );
         };
-        if voters < usize::try_from(replicas).unwrap_or_default() || !as_many(well) || self.plan_state.size != replicas
+        if voters < usize::try_from(replicas).unwrap_or_default()
+            || !as_many(well)
+            || self.plan_state.size != replicas
         {
-            return (false, "ServersNotReady", format!("{well}/{replicas} servers ready, {voters} voters{cause}"));
+            return (
+                false,
+                "ServersNotReady",
+                format!("{well}/{replicas} servers ready, {voters} voters{cause}"),
+            );
         }
         if !observed.servers.current || observed.servers.updated != replicas {
-            return (false, "ServersOutdated", format!("{}/{replicas} servers updated", observed.servers.updated));
+            return (
+                false,
+                "ServersOutdated",
+                format!("{}/{replicas} servers updated", observed.servers.updated),
+            );
         }
         let clients = &observed.clients;
         if spec.client.enabled
@@ -324,32 +385,44 @@ impl StatusInputs<'_> {
             );
         }
         let mesh = &observed.mesh;
-        if spec.mesh.enabled && !(mesh.exists && mesh.current && mesh.desired > 0 && mesh.ready == mesh.desired) {
-            return (false, "MeshNotReady", format!("{}/{} node proxies ready{cause}", mesh.ready, mesh.desired));
+        if spec.mesh.enabled
+            && !(mesh.exists && mesh.current && mesh.desired > 0 && mesh.ready == mesh.desired)
+        {
+            return (
+                false,
+                "MeshNotReady",
+                format!("{}/{} node proxies ready{cause}", mesh.ready, mesh.desired),
+            );
         }
         if spec.dns.service.enabled && observed.dns_address.is_none() {
             return (false, "NoDNSAddress", "the DNS Service has no address yet".to_owned());
         }
-        for (verdict, reason) in [(&outcome.core_dns, "DNSNotReady"), (&outcome.acl, "ACLNotReady")] {
+        for (verdict, reason) in [(&outcome.core_dns, "DNSNotReady"), (&outcome.acl, "ACLNotReady")]
+        {
             if let Some(Err(message)) = verdict {
                 return (false, reason, message.clone());
             }
         }
         let is_open = self.mesh_secure().is_some_and(|(is_secure, ..)| !is_secure);
-        let warning = if is_open { "; the mesh is not secure, see the condition MeshSecure" } else { "" };
+        let warning =
+            if is_open { "; the mesh is not secure, see the condition MeshSecure" } else { "" };
         (true, "ClusterHealthy", format!("leader {leader}, {voters}/{replicas} voters{warning}"))
     }
 
     fn phase(&self, conditions: &[Condition]) -> &'static str {
-        let is = |type_: &str| conditions.iter().any(|one| one.type_ == type_ && one.status == "True");
-        let operation = self.plan_state.operation.as_ref().map(|operation| operation.type_.as_str());
+        let is =
+            |type_: &str| conditions.iter().any(|one| one.type_ == type_ && one.status == "True");
+        let operation =
+            self.plan_state.operation.as_ref().map(|operation| operation.type_.as_str());
         if self.cluster.metadata.deletion_timestamp.is_some() {
             return "Deleting";
         }
         match operation {
             _ if is("Paused") => "Paused",
             _ if is("Hibernated") => "Hibernated",
-            _ if !self.outcome.problems.is_empty() || self.outcome.not_permitted.is_some() => "Failed",
+            _ if !self.outcome.problems.is_empty() || self.outcome.not_permitted.is_some() => {
+                "Failed"
+            }
             _ if !self.outcome.refused.is_empty() && !self.plan_state.bootstrapped => "Failed",
             Some("RecoverQuorum") => "Recovering",
             _ if is("QuorumLost") => "QuorumLost",
@@ -379,6 +452,7 @@ fn condition(
         reason: reason.to_owned(),
         message,
         observed_generation: cluster.metadata.generation.unwrap_or_default(),
-        last_transition_time: since.map_or_else(|| now.to_owned(), |condition| condition.last_transition_time.clone()),
+        last_transition_time: since
+            .map_or_else(|| now.to_owned(), |condition| condition.last_transition_time.clone()),
     }
 }

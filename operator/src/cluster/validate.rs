@@ -1,5 +1,5 @@
-//! Validation that CEL cannot express. The operator also repeats the CEL rules, because older API servers may ignore
-//! them.
+//! Validation that CEL cannot express. The operator also repeats the CEL rules, because older API
+//! servers may ignore them.
 
 use kube::ResourceExt;
 use operator_api::names::Names;
@@ -19,9 +19,13 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
         problems.push(format!("spec.server.replicas is not between 1 and {SERVERS_MAX}"));
     }
     if spec.server.replicas % 2 == 0 && !spec.server.allow_even_replicas {
-        problems.push("spec.server.replicas is even, and spec.server.allowEvenReplicas is not set".to_owned());
+        problems.push(
+            "spec.server.replicas is even, and spec.server.allowEvenReplicas is not set".to_owned(),
+        );
     }
-    for (field, config) in [("server", &spec.server.extra_config), ("client", &spec.client.extra_config)] {
+    for (field, config) in
+        [("server", &spec.server.extra_config), ("client", &spec.client.extra_config)]
+    {
         for key in config.reserved() {
             problems.push(format!("spec.{field}.extraConfig.{key} is set by the operator itself"));
         }

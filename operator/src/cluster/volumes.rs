@@ -1,5 +1,5 @@
-//! Resizing of volumes. A StatefulSet cannot resize its volume claims, so each claim is resized individually, and the
-//! StatefulSet is recreated with the new size while its pods keep running.
+//! Resizing of volumes. A StatefulSet cannot resize its volume claims, so each claim is resized
+//! individually, and the StatefulSet is recreated with the new size while its pods keep running.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -15,13 +15,22 @@ use crate::cluster::fetch::Observed;
 ///
 /// # Errors
 /// Fails when the API server cannot be reached.
-pub async fn grow(client: &Client, names: &Names, observed: &Observed, size: &str) -> kube::Result<Option<String>> {
+pub async fn grow(
+    client: &Client,
+    names: &Names,
+    observed: &Observed,
+    size: &str,
+) -> kube::Result<Option<String>> {
     let is_smaller = |other: &str| quantity(other) < quantity(size);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &names.namespace);
     let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
-    for claim in observed.claims.iter().filter(|claim| is_smaller(&claim.size) && !claim.terminating) {
+    for claim in
+        observed.claims.iter().filter(|claim| is_smaller(&claim.size) && !claim.terminating)
+    {
         match claims.patch(&claim.name, &PatchParams::default(), &Patch::Merge(&patch)).await {
-            Err(kube::Error::Api(status)) if [403, 422].contains(&status.code) => return Ok(Some(status.message)),
+            Err(kube::Error::Api(status)) if [403, 422].contains(&status.code) => {
+                return Ok(Some(status.message));
+            }
             other => other.map(drop)?,
         }
     }

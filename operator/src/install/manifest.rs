@@ -50,7 +50,8 @@ impl Objects {
     /// Adds the webhook that adds Envoy to pods, and its Service.
     fn add_webhook(&mut self) {
         let mut sidecar = sidecar_webhook();
-        sidecar["clientConfig"] = json!({"service": {"name": webhook::NAME, "namespace": NAMESPACE, "path": "/pods"}});
+        sidecar["clientConfig"] =
+            json!({"service": {"name": webhook::NAME, "namespace": NAMESPACE, "path": "/pods"}});
         let (api, kind) = ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration");
         self.add(api, kind, None, webhook::NAME, json!({"webhooks": [sidecar]}));
         let ports = json!([{"name": "webhook", "port": 443, "targetPort": "webhook"}]);
@@ -71,14 +72,19 @@ impl Objects {
     }
 }
 
-/// Returns all objects of `operator.yaml` in the order to apply them. With `only`, the operator watches one namespace
-/// and has no permissions outside it, except on CoreDNS's ConfigMap. `trusted` lists the trusted namespaces.
+/// Returns all objects of `operator.yaml` in the order to apply them. With `only`, the operator
+/// watches one namespace and has no permissions outside it, except on CoreDNS's ConfigMap.
+/// `trusted` lists the trusted namespaces.
 ///
 /// The definitions come first, so that they are served when the last object is applied.
 ///
 /// # Errors
 /// Fails when a definition cannot be serialized as JSON, which is a bug in this crate.
-pub fn objects(image: &str, only: Option<&str>, trusted: &str) -> Result<Vec<Value>, serde_json::Error> {
+pub fn objects(
+    image: &str,
+    only: Option<&str>,
+    trusted: &str,
+) -> Result<Vec<Value>, serde_json::Error> {
     let labels = json!({"app.kubernetes.io/name": MANAGER});
     let definitions = crds::all().iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
     let mut objects = Objects { labels: labels.clone(), all: definitions };
@@ -87,7 +93,12 @@ pub fn objects(image: &str, only: Option<&str>, trusted: &str) -> Result<Vec<Val
     match only {
         Some(namespace) => objects.grant(Some(namespace), MANAGER, &rules()),
         None => {
-            let all = [rules(), cluster_rules()].iter().filter_map(Value::as_array).flatten().cloned().collect();
+            let all = [rules(), cluster_rules()]
+                .iter()
+                .filter_map(Value::as_array)
+                .flatten()
+                .cloned()
+                .collect();
             objects.grant(None, MANAGER, &Value::Array(all));
         }
     }
@@ -103,8 +114,11 @@ pub fn objects(image: &str, only: Option<&str>, trusted: &str) -> Result<Vec<Val
 }
 
 fn deployment_spec(image: &str, only: Option<&str>, trusted: &str, labels: &Value) -> Value {
-    let mut command =
-        vec!["/bin/consul-operator".to_owned(), "run".to_owned(), format!("--trusted-namespaces={trusted}")];
+    let mut command = vec![
+        "/bin/consul-operator".to_owned(),
+        "run".to_owned(),
+        format!("--trusted-namespaces={trusted}"),
+    ];
     command.extend(only.map(|namespace| format!("--namespace={namespace}")));
     let container = json!({
         "name": "operator",

@@ -1,5 +1,5 @@
-//! Removal of the operator's finalizers when it is uninstalled. Without the operator, nothing deletes the resources'
-//! data in Consul, so their deletion must not wait for it.
+//! Removal of the operator's finalizers when it is uninstalled. Without the operator, nothing
+//! deletes the resources' data in Consul, so their deletion must not wait for it.
 
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
@@ -11,10 +11,12 @@ use crate::kubernetes::finalizers;
 /// Prefix of every finalizer that the operator sets.
 const PREFIX: &str = "concord.dev/";
 
-/// Removes the finalizers of all resources, in one namespace or in all. Returns the number of changed resources.
+/// Removes the finalizers of all resources, in one namespace or in all. Returns the number of
+/// changed resources.
 ///
 /// # Errors
-/// Fails when the API server refuses a request or a resource changes at the same time; then call it again.
+/// Fails when the API server refuses a request or a resource changes at the same time; then call it
+/// again.
 pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Result<usize> {
     let mut released = 0;
     for names in crds::all().into_iter().map(|definition| definition.spec.names) {
@@ -29,9 +31,19 @@ pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Resu
             Err(kube::Error::Api(status)) if status.is_not_found() => continue,
             other => other?.items,
         };
-        for object in objects.iter().filter(|object| object.finalizers().iter().any(|it| it.starts_with(PREFIX))) {
-            let api = Api::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), &kind);
-            finalizers::edit(&api, object, |all| all.retain(|finalizer| !finalizer.starts_with(PREFIX))).await?;
+        for object in objects
+            .iter()
+            .filter(|object| object.finalizers().iter().any(|it| it.starts_with(PREFIX)))
+        {
+            let api = Api::namespaced_with(
+                client.clone(),
+                &object.namespace().unwrap_or_default(),
+                &kind,
+            );
+            finalizers::edit(&api, object, |all| {
+                all.retain(|finalizer| !finalizer.starts_with(PREFIX))
+            })
+            .await?;
             released += 1;
         }
     }

@@ -10,8 +10,8 @@ pub fn error_message(error: &Error) -> String {
     }
 }
 
-/// Reports whether the API server refuses a request because of its content, so that a user must change something.
-/// Conflicts, timeouts and overload are temporary.
+/// Reports whether the API server refuses a request because of its content, so that a user must
+/// change something. Conflicts, timeouts and overload are temporary.
 pub fn is_final(error: &Error) -> bool {
     matches!(error, Error::Api(status) if (400..500).contains(&status.code) && ![408, 409, 429].contains(&status.code))
 }
@@ -23,11 +23,19 @@ mod tests {
 
     #[test]
     fn server_messages_are_shown_and_only_refusals_are_final() {
-        let error = |code: u16| Error::Api(Status::failure("quota exceeded", "Forbidden").with_code(code).boxed());
+        let error = |code: u16| {
+            Error::Api(Status::failure("quota exceeded", "Forbidden").with_code(code).boxed())
+        };
         assert_eq!(error_message(&error(403)), "quota exceeded");
-        for (code, expected) in
-            [(400, true), (403, true), (404, true), (422, true), (409, false), (429, false), (500, false)]
-        {
+        for (code, expected) in [
+            (400, true),
+            (403, true),
+            (404, true),
+            (422, true),
+            (409, false),
+            (429, false),
+            (500, false),
+        ] {
             assert_eq!(is_final(&error(code)), expected, "{code}");
         }
     }

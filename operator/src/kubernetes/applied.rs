@@ -1,8 +1,9 @@
 //! Decides whether an object must be applied again, from what the API server returned for it.
 //!
-//! The API server does not store what it is sent: it normalizes quantities (`1000m` becomes `1`), adds defaults and
-//! drops fields. So the object that was sent is never compared with the stored one. An object is applied again when
-//! another one is wanted, or when the stored one differs from what the API server returned after the last apply.
+//! The API server does not store what it is sent: it normalizes quantities (`1000m` becomes `1`),
+//! adds defaults and drops fields. So the object that was sent is never compared with the stored
+//! one. An object is applied again when another one is wanted, or when the stored one differs from
+//! what the API server returned after the last apply.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +13,8 @@ use serde_json::Value;
 
 use crate::kubernetes::hash::hash;
 
-/// Maximum number of remembered objects. When it is reached, the cache is cleared and each object is applied once more.
+/// Maximum number of remembered objects. When it is reached, the cache is cleared and each object
+/// is applied once more.
 const OBJECTS_MAX: usize = 100_000;
 
 /// Hashes of the object that was sent and of the one that the API server returned, by UID.
@@ -64,6 +66,9 @@ mod tests {
         applied.note(&desired, &live("1", "7", 0));
         assert!(applied.is_current(&desired, &live("1", "9", 3)), "a status is no change");
         assert!(!applied.is_current(&desired, &live("2", "9", 3)), "somebody changed it");
-        assert!(!applied.is_current(&json!({"spec": {"cpu": "2"}}), &live("1", "9", 3)), "something else is wanted");
+        assert!(
+            !applied.is_current(&json!({"spec": {"cpu": "2"}}), &live("1", "9", 3)),
+            "something else is wanted"
+        );
     }
 }

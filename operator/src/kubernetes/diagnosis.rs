@@ -1,4 +1,5 @@
-//! Explains why pods are missing or do not work, from the pods themselves and from the events about them.
+//! Explains why pods are missing or do not work, from the pods themselves and from the events about
+//! them.
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
 use k8s_openapi::jiff::Timestamp;
@@ -20,7 +21,8 @@ const PROBLEMS_MAX: usize = 5;
 /// Maximum number of events that are read for one object.
 const EVENTS_MAX: u32 = 100;
 
-/// Returns the reason why a pod does not work: `name: Reason: text`. `None` if it works or has only just started.
+/// Returns the reason why a pod does not work: `name: Reason: text`. `None` if it works or has only
+/// just started.
 pub async fn explain(client: &Client, pod: &Pod) -> Option<String> {
     if is_ready(pod) {
         return None;
@@ -31,14 +33,15 @@ pub async fn explain(client: &Client, pod: &Pod) -> Option<String> {
     let mut of_claims = Vec::new();
     if scheduling(pod).is_some() {
         for claim in claims(pod) {
-            of_claims.extend(self::events(client, &namespace, "PersistentVolumeClaim", &claim).await);
+            of_claims
+                .extend(self::events(client, &namespace, "PersistentVolumeClaim", &claim).await);
         }
     }
     problem(pod, &events, &of_claims, now).map(|problem| format!("{}: {problem}", pod.name_any()))
 }
 
-/// Returns the reasons why servers or client agents of a cluster are missing or do not work. `size` is the number of
-/// servers.
+/// Returns the reasons why servers or client agents of a cluster are missing or do not work. `size`
+/// is the number of servers.
 ///
 /// # Errors
 /// Fails when the API server refuses the list of pods.
@@ -57,35 +60,46 @@ pub async fn explain_cluster(
         }
     }
     let count = |component: &str| {
-        let is_part = |pod: &&Pod| pod.labels().get("app.kubernetes.io/component").is_some_and(|it| it == component);
+        let is_part = |pod: &&Pod| {
+            pod.labels().get("app.kubernetes.io/component").is_some_and(|it| it == component)
+        };
         i32::try_from(pods.iter().filter(is_part).count()).unwrap_or(i32::MAX)
     };
     if observed.servers.exists && count("server") < size {
-        found.extend(explain_workload(client, &names.namespace, "StatefulSet", &names.server()).await);
+        found.extend(
+            explain_workload(client, &names.namespace, "StatefulSet", &names.server()).await,
+        );
     }
     let clients = &observed.clients;
     if clients.exists && count("client") < clients.desired {
-        found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
+        found
+            .extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
     }
     if observed.mesh.exists && count("mesh") < observed.mesh.desired {
         found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.mesh()).await);
     }
     if clients.exists && clients.current && clients.desired == 0 {
-        let text =
-            "client agents cannot be scheduled on any node; check spec.client.nodeSelector and spec.client.tolerations";
+        let text = "client agents cannot be scheduled on any node; check spec.client.nodeSelector and spec.client.tolerations";
         found.push(format!("{}: {text}", names.client()));
     }
     Ok(found)
 }
 
-/// Returns the reason why a StatefulSet or DaemonSet has too few pods, from the latest event of its controller.
-pub async fn explain_workload(client: &Client, namespace: &str, kind: &str, name: &str) -> Option<String> {
+/// Returns the reason why a StatefulSet or DaemonSet has too few pods, from the latest event of its
+/// controller.
+pub async fn explain_workload(
+    client: &Client,
+    namespace: &str,
+    kind: &str,
+    name: &str,
+) -> Option<String> {
     let events = events(client, namespace, kind, name).await;
     let newest = events.iter().find(|event| event.type_.as_deref() == Some("Warning"))?;
     Some(format!("{name}: {}", describe(newest.reason.as_deref(), newest.message.as_deref())))
 }
 
-/// Returns the events about an object, newest first. Without permission to read events, the list is empty.
+/// Returns the events about an object, newest first. Without permission to read events, the list is
+/// empty.
 async fn events(client: &Client, namespace: &str, kind: &str, name: &str) -> Vec<Event> {
     let api: Api<Event> = Api::namespaced(client.clone(), namespace);
     let query = format!("involvedObject.kind={kind},involvedObject.name={name}");
@@ -106,7 +120,8 @@ fn time(event: &Event) -> Option<Timestamp> {
         .or_else(|| event.metadata.creation_timestamp.as_ref().map(|time| time.0))
 }
 
-/// Returns the problem of a pod. `events` are about the pod and `of_claims` about its volume claims, newest first.
+/// Returns the problem of a pod. `events` are about the pod and `of_claims` about its volume
+/// claims, newest first.
 fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option<String> {
     let status = pod.status.as_ref();
     let phase = status.and_then(|status| status.phase.as_deref()).unwrap_or_default();
@@ -117,13 +132,18 @@ fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option
         return (late > BEGINNING_SECONDS).then(|| describe(Some("Terminating"), Some(text)));
     }
     if phase == "Failed" {
-        return status.map(|status| describe(status.reason.as_deref().or(Some("Failed")), status.message.as_deref()));
+        return status.map(|status| {
+            describe(status.reason.as_deref().or(Some("Failed")), status.message.as_deref())
+        });
     }
     if let Some((since, reason, message)) = scheduling(pod) {
         if now - since < BEGINNING_SECONDS {
             return None;
         }
-        let of_claim = of_claims.iter().find(|event| is_about_binding(event)).and_then(|event| event.message.clone());
+        let of_claim = of_claims
+            .iter()
+            .find(|event| is_about_binding(event))
+            .and_then(|event| event.message.clone());
         let text = [message, of_claim].into_iter().flatten().collect::<Vec<_>>().join("; ");
         return Some(describe(Some(&reason), Some(&text)));
     }
@@ -134,12 +154,15 @@ fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option
         return None;
     }
     let warning = events.iter().find(|event| event.type_.as_deref() == Some("Warning"));
-    let is_running = containers(pod).any(|it| it.state.as_ref().is_some_and(|state| state.running.is_some()));
+    let is_running =
+        containers(pod).any(|it| it.state.as_ref().is_some_and(|state| state.running.is_some()));
     let timeout = if is_running { NOT_READY_SECONDS } else { BEGINNING_SECONDS };
     match warning {
         _ if now - created(pod) < timeout => None,
         Some(event) => Some(describe(event.reason.as_deref(), event.message.as_deref())),
-        None if is_running => Some(describe(Some("NotReady"), Some("it is running but not ready; check its log"))),
+        None if is_running => {
+            Some(describe(Some("NotReady"), Some("it is running but not ready; check its log")))
+        }
         None if now - created(pod) < NOT_READY_SECONDS => None,
         None => silence(pod),
     }
@@ -153,23 +176,37 @@ fn silence(pod: &Pod) -> Option<String> {
         Some(node) => ("NotStarted", format!("the kubelet of node {node} does not respond")),
         None => {
             let scheduler = spec.scheduler_name.as_deref().unwrap_or("default-scheduler");
-            ("NotScheduled", format!("the scheduler {scheduler:?} does not respond; check whether it is running"))
+            (
+                "NotScheduled",
+                format!(
+                    "the scheduler {scheduler:?} does not respond; check whether it is running"
+                ),
+            )
         }
     };
     Some(describe(Some(reason), Some(&text)))
 }
 
-/// Returns whether an event explains why a volume claim has no volume. Some of these events are not warnings.
+/// Returns whether an event explains why a volume claim has no volume. Some of these events are not
+/// warnings.
 fn is_about_binding(event: &Event) -> bool {
     matches!(event.reason.as_deref(), Some("ProvisioningFailed" | "FailedBinding"))
 }
 
 fn of_container(container: &ContainerStatus) -> Option<String> {
     let state = container.state.clone().unwrap_or_default();
-    let last = container.last_state.clone().unwrap_or_default().terminated.filter(|last| last.exit_code != 0);
+    let last = container
+        .last_state
+        .clone()
+        .unwrap_or_default()
+        .terminated
+        .filter(|last| last.exit_code != 0);
     let ended = last.map(|last| {
-        let reason =
-            last.reason.filter(|reason| reason != "Error").map(|reason| format!("{reason}, ")).unwrap_or_default();
+        let reason = last
+            .reason
+            .filter(|reason| reason != "Error")
+            .map(|reason| format!("{reason}, "))
+            .unwrap_or_default();
         let words = last.message.map(|text| format!(": {}", tail(&text))).unwrap_or_default();
         format!("{reason}exit status {}{words}", last.exit_code)
     });
@@ -183,26 +220,32 @@ fn of_container(container: &ContainerStatus) -> Option<String> {
     }
     // Between two crashes, the container runs for a moment.
     let is_back = state.running.is_some() && !container.ready;
-    ended.filter(|_| is_back && container.restart_count > 1).map(|ended| describe(Some("Crashing"), Some(&ended)))
+    ended
+        .filter(|_| is_back && container.restart_count > 1)
+        .map(|ended| describe(Some("Crashing"), Some(&ended)))
 }
 
 /// Returns the time since which a pod is unschedulable, with the scheduler's reason and message.
 fn scheduling(pod: &Pod) -> Option<(i64, String, Option<String>)> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    let found = conditions.iter().find(|item| item.type_ == "PodScheduled" && item.status == "False")?;
+    let found =
+        conditions.iter().find(|item| item.type_ == "PodScheduled" && item.status == "False")?;
     let since = found.last_transition_time.as_ref().map_or(0, |time| time.0.as_second());
     Some((since, found.reason.clone().unwrap_or_default(), found.message.clone()))
 }
 
 fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let status = pod.status.as_ref();
-    let first = status.and_then(|status| status.init_container_statuses.as_ref()).into_iter().flatten();
+    let first =
+        status.and_then(|status| status.init_container_statuses.as_ref()).into_iter().flatten();
     first.chain(status.and_then(|status| status.container_statuses.as_ref()).into_iter().flatten())
 }
 
 fn claims(pod: &Pod) -> Vec<String> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone())).collect()
+    volumes
+        .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
+        .collect()
 }
 
 fn created(pod: &Pod) -> i64 {
@@ -217,7 +260,11 @@ fn is_ready(pod: &Pod) -> bool {
 fn describe(reason: Option<&str>, text: Option<&str>) -> String {
     let text = text.unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
     let text: String = text.chars().take(TEXT_MAX).collect();
-    [reason.unwrap_or_default(), &text].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
+    [reason.unwrap_or_default(), &text]
+        .into_iter()
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join(": ")
 }
 
 /// Returns the end of a log, which contains the error.
@@ -272,16 +319,23 @@ mod tests {
             container(&json!({"waiting": {"reason": reason, "message": message}}), &json!({}))
         };
         let crashed = |state: Value, words: &str| {
-            container(&state, &json!({"terminated": {"exitCode": 1, "reason": "Error", "message": words}}))
+            container(
+                &state,
+                &json!({"terminated": {"exitCode": 1, "reason": "Error", "message": words}}),
+            )
         };
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
-        let crash_loop = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}});
+        let crash_loop =
+            json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}});
         let cases = [
             (
                 waiting("ImagePullBackOff", "Back-off pulling image \"concord:9.9.9\""),
                 "ImagePullBackOff: Back-off pulling image \"concord:9.9.9\"",
             ),
-            (waiting("InvalidImageName", "couldn't parse image"), "InvalidImageName: couldn't parse image"),
+            (
+                waiting("InvalidImageName", "couldn't parse image"),
+                "InvalidImageName: couldn't parse image",
+            ),
             (
                 waiting("CreateContainerConfigError", "secret \"s3\" not found"),
                 "CreateContainerConfigError: secret \"s3\" not found",
@@ -293,7 +347,10 @@ mod tests {
             (container(&crash_loop, &killed), "CrashLoopBackOff: OOMKilled, exit status 137"),
             (crashed(json!({"running": {}}), "no"), "Crashing: exit status 1: no"),
             (unscheduled(20, "0/3 nodes are available"), "Unschedulable: 0/3 nodes are available"),
-            (json!({"phase": "Failed", "reason": "Evicted", "message": "low on memory"}), "Evicted: low on memory"),
+            (
+                json!({"phase": "Failed", "reason": "Evicted", "message": "low on memory"}),
+                "Evicted: low on memory",
+            ),
         ];
         for (status, expected) in cases {
             assert_eq!(problem(&pod(20, &status), &[], &[], NOW).as_deref(), Some(expected));
@@ -311,19 +368,24 @@ mod tests {
         assert_eq!(problem(&pod(2, &creating), &[mount], &[], NOW), None, "it has only just begun");
         let claim = event("Normal", "FailedBinding", "no storage class is set");
         let found = problem(&pod(20, &unscheduled(20, "unbound claims")), &[], &[claim], NOW);
-        assert_eq!(found.as_deref(), Some("Unschedulable: unbound claims; no storage class is set"));
+        assert_eq!(
+            found.as_deref(),
+            Some("Unschedulable: unbound claims; no storage class is set")
+        );
     }
 
     #[test]
     fn a_silent_scheduler_or_kubelet_is_reported() {
         let mut silent = pod(60, &json!({"phase": "Pending"}));
         let text = |pod: &Pod| problem(pod, &[], &[], NOW).unwrap_or_default();
-        silent.spec = serde_json::from_value(json!({"containers": [], "schedulerName": "other"})).expect("a spec");
+        silent.spec = serde_json::from_value(json!({"containers": [], "schedulerName": "other"}))
+            .expect("a spec");
         assert_eq!(
             text(&silent),
             "NotScheduled: the scheduler \"other\" does not respond; check whether it is running"
         );
-        silent.spec = serde_json::from_value(json!({"containers": [], "nodeName": "n1"})).expect("a spec");
+        silent.spec =
+            serde_json::from_value(json!({"containers": [], "nodeName": "n1"})).expect("a spec");
         assert_eq!(text(&silent), "NotStarted: the kubelet of node n1 does not respond");
     }
 
@@ -331,14 +393,23 @@ mod tests {
     fn pods_that_begin_or_work_have_no_problem() {
         let running = container(&json!({"running": {}}), &json!({}));
         assert_eq!(problem(&pod(30, &running), &[], &[], NOW), None);
-        assert!(problem(&pod(50, &running), &[], &[], NOW).is_some_and(|text| text.starts_with("NotReady")));
+        assert!(
+            problem(&pod(50, &running), &[], &[], NOW)
+                .is_some_and(|text| text.starts_with("NotReady"))
+        );
         assert_eq!(problem(&pod(3, &unscheduled(3, "unbound claims")), &[], &[], NOW), None);
-        let ready = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
-        assert_eq!(problem(&pod(99, &ready), &[event("Warning", "Unhealthy", "once")], &[], NOW), None);
+        let ready =
+            json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
+        assert_eq!(
+            problem(&pod(99, &ready), &[event("Warning", "Unhealthy", "once")], &[], NOW),
+            None
+        );
         let mut leaving = pod(99, &ready);
         leaving.metadata.deletion_timestamp = pod(5, &ready).metadata.creation_timestamp;
         assert_eq!(problem(&leaving, &[], &[], NOW), None);
         leaving.metadata.deletion_timestamp = pod(60, &ready).metadata.creation_timestamp;
-        assert!(problem(&leaving, &[], &[], NOW).is_some_and(|text| text.starts_with("Terminating")));
+        assert!(
+            problem(&leaving, &[], &[], NOW).is_some_and(|text| text.starts_with("Terminating"))
+        );
     }
 }

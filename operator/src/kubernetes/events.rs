@@ -1,4 +1,5 @@
-//! Kubernetes events of the operator. This table and `docs/troubleshooting-kubernetes.md` list all reasons.
+//! Kubernetes events of the operator. This table and `docs/troubleshooting-kubernetes.md` list all
+//! reasons.
 
 use kube::Resource;
 use kube::runtime::events::{Event, EventType, Recorder};
@@ -77,7 +78,11 @@ pub async fn publish(recorder: &Recorder, cluster: &ConsulCluster, reason: Reaso
     tracing::info!(cluster = display_name(cluster), ?reason, "{note}");
     let kind = REASONS.iter().find(|(one, _)| *one == reason).map(|(_, kind)| kind);
     let event = Event {
-        type_: if kind == Some(&EventType::Warning) { EventType::Warning } else { EventType::Normal },
+        type_: if kind == Some(&EventType::Warning) {
+            EventType::Warning
+        } else {
+            EventType::Normal
+        },
         reason: format!("{reason:?}"),
         note: Some(note.chars().take(NOTE_LENGTH_MAX).collect()),
         action: "Reconcile".to_owned(),

@@ -7,12 +7,16 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-/// Changes the finalizers of an object, based on the version that was read. Does nothing if the object no longer
-/// exists.
+/// Changes the finalizers of an object, based on the version that was read. Does nothing if the
+/// object no longer exists.
 ///
 /// # Errors
 /// Returns the API server's error; status 409 if the object has changed since it was read.
-pub async fn edit<K>(api: &Api<K>, object: &K, change: impl FnOnce(&mut Vec<String>)) -> kube::Result<()>
+pub async fn edit<K>(
+    api: &Api<K>,
+    object: &K,
+    change: impl FnOnce(&mut Vec<String>),
+) -> kube::Result<()>
 where
     K: Resource + Clone + Debug + DeserializeOwned,
 {

@@ -1,8 +1,8 @@
-//! Leader election with a Lease: only its holder reconciles, the other replicas wait. A holder that cannot renew the
-//! Lease in time exits, so that two operators are never active at the same time.
+//! Leader election with a Lease: only its holder reconciles, the other replicas wait. A holder that
+//! cannot renew the Lease in time exits, so that two operators are never active at the same time.
 //!
-//! Clocks of different machines are never compared: a holder is considered dead when its Lease has not changed for
-//! [`DURATION`] of local time.
+//! Clocks of different machines are never compared: a holder is considered dead when its Lease has
+//! not changed for [`DURATION`] of local time.
 
 use std::time::{Duration, Instant};
 
@@ -86,7 +86,9 @@ impl Election {
         let mut renewed = Instant::now();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            match tokio::time::timeout(GIVE_UP.saturating_sub(renewed.elapsed()), self.try_take()).await {
+            match tokio::time::timeout(GIVE_UP.saturating_sub(renewed.elapsed()), self.try_take())
+                .await
+            {
                 Ok(Ok(true)) => renewed = Instant::now(),
                 Ok(Ok(false)) => bail!("another replica has taken the Lease {NAME}"),
                 Ok(Err(error)) => tracing::warn!("cannot renew the Lease {NAME}: {error:#}"),
@@ -134,7 +136,8 @@ impl Election {
             return Ok(false);
         }
         lease.spec = Some(self.spec(old.as_ref()));
-        // Contains the resource version: if two replicas acquire the Lease at the same time, one fails.
+        // Contains the resource version: if two replicas acquire the Lease at the same time, one
+        // fails.
         written(self.api.replace(NAME, &PostParams::default(), &lease).await)
     }
 
@@ -145,7 +148,9 @@ impl Election {
         LeaseSpec {
             holder_identity: Some(self.me.clone()),
             lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
-            acquire_time: old.filter(|_| is_same).map_or(now.clone(), |old| old.acquire_time.clone()),
+            acquire_time: old
+                .filter(|_| is_same)
+                .map_or(now.clone(), |old| old.acquire_time.clone()),
             renew_time: now,
             lease_transitions: Some(if is_same { transitions } else { transitions + 1 }),
             ..LeaseSpec::default()

@@ -1,7 +1,7 @@
 //! Omits the resources that the operator cannot parse from lists and watches.
 //!
-//! The API server accepts values that the Rust types reject, such as deeply nested JSON. A list is parsed as a whole, so
-//! one such resource would stop the controller of its kind in all namespaces.
+//! The API server accepts values that the Rust types reject, such as deeply nested JSON. A list is
+//! parsed as a whole, so one such resource would stop the controller of its kind in all namespaces.
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
@@ -15,8 +15,8 @@ use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 use operator_api::catalog_sync::ConsulCatalogSync;
 use operator_api::operation::ConsulOperation;
 use operator_api::{
-    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulCluster,
-    ConsulConfigEntry, ConsulIntention, ConsulKV,
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
+    ConsulCluster, ConsulConfigEntry, ConsulIntention, ConsulKV,
 };
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -31,7 +31,9 @@ struct Parsers {
 }
 
 fn entry<K: kube::Resource<DynamicType = ()> + DeserializeOwned>() -> (String, Parsers) {
-    let item = |json: &[u8]| serde_json::from_slice::<[[K; 1]; 1]>(&[b"[[", json, b"]]"].concat()).map(drop);
+    let item = |json: &[u8]| {
+        serde_json::from_slice::<[[K; 1]; 1]>(&[b"[[", json, b"]]"].concat()).map(drop)
+    };
     let event = |line: &[u8]| serde_json::from_slice::<WatchEvent<K>>(line).map(drop);
     (K::plural(&()).into_owned(), Parsers { item, event })
 }
@@ -59,16 +61,21 @@ fn parsers_of(path: &str) -> Option<Parsers> {
     all.into_iter().find(|(name, _)| name == plural).map(|(_, parsers)| parsers)
 }
 
-/// Returns a client whose lists and watches contain only resources that can be parsed. The log names the others.
+/// Returns a client whose lists and watches contain only resources that can be parsed. The log
+/// names the others.
 #[must_use]
 pub fn client(inner: Client) -> Client {
     let namespace = inner.default_namespace().to_owned();
     Client::new(tower::service_fn(move |request| send(inner.clone(), request)), namespace)
 }
 
-async fn send(client: Client, request: Request<Body>) -> kube::Result<Response<UnsyncBoxBody<Bytes, kube::Error>>> {
+async fn send(
+    client: Client,
+    request: Request<Body>,
+) -> kube::Result<Response<UnsyncBoxBody<Bytes, kube::Error>>> {
     let parsers = parsers_of(request.uri().path()).filter(|_| request.method() == Method::GET);
-    let is_watch = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
+    let is_watch =
+        request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
     let (mut head, body) = client.send(request).await?.into_parts();
     let Some(parsers) = parsers.filter(|_| head.status.is_success()) else {
         return Ok(Response::from_parts(head, body.boxed_unsync()));
@@ -92,16 +99,18 @@ async fn send(client: Client, request: Request<Body>) -> kube::Result<Response<U
 
 /// Removes the complete lines of a watch from a buffer, and returns the readable ones.
 fn readable_events(pending: &mut BytesMut, parsers: Parsers) -> Bytes {
-    let complete = pending.split_to(pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+    let complete = pending
+        .split_to(pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
     let lines = complete.split_inclusive(|byte| *byte == b'\n');
     lines.filter(|line| is_readable(line, parsers.event)).collect::<Vec<_>>().concat().into()
 }
 
-/// Returns a list with its readable items; `None` if it is no list. The items are only skipped over here, which has no
-/// limit of depth.
+/// Returns a list with its readable items; `None` if it is no list. The items are only skipped over
+/// here, which has no limit of depth.
 fn readable_items(list: &[u8], parsers: Parsers) -> Option<Vec<u8>> {
     const START: &[u8] = b"\"items\":[";
-    let (head, mut rest) = list.split_at(list.windows(START.len()).position(|it| it == START)? + START.len());
+    let (head, mut rest) =
+        list.split_at(list.windows(START.len()).position(|it| it == START)? + START.len());
     let mut items = Vec::new();
     while !rest.starts_with(b"]") {
         let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
@@ -130,8 +139,11 @@ fn is_readable(json: &[u8], parse: fn(&[u8]) -> serde_json::Result<()>) -> bool 
     }
     let Err(error) = parse(json) else { return true };
     let mut named: Named = serde_json::from_slice(json).unwrap_or_default();
-    let Named { kind, metadata: Name { namespace, name }, .. } = named.object.take().map_or(named, |object| *object);
-    tracing::warn!("ignoring the {kind} {namespace}/{name}, which cannot be read: {error}; correct or delete it");
+    let Named { kind, metadata: Name { namespace, name }, .. } =
+        named.object.take().map_or(named, |object| *object);
+    tracing::warn!(
+        "ignoring the {kind} {namespace}/{name}, which cannot be read: {error}; correct or delete it"
+    );
     false
 }
 
@@ -142,8 +154,12 @@ mod tests {
     #[test]
     fn each_resource_has_parsers() {
         for definition in operator_api::crds::all() {
-            let path = format!("/apis/concord.dev/v1alpha1/namespaces/a/{}", definition.spec.names.plural);
-            assert!(parsers_of(&path).is_some() && parsers_of(&format!("{path}/name")).is_none(), "{path}");
+            let path =
+                format!("/apis/concord.dev/v1alpha1/namespaces/a/{}", definition.spec.names.plural);
+            assert!(
+                parsers_of(&path).is_some() && parsers_of(&format!("{path}/name")).is_none(),
+                "{path}"
+            );
         }
     }
 
@@ -152,11 +168,18 @@ mod tests {
         let (_, parsers) = entry::<ConsulCluster>();
         let cluster = |depth: usize| {
             let value = format!("{}1{}", r#"{"a":"#.repeat(depth), "}".repeat(depth));
-            format!(r#"{{"metadata":{{"name":"c"}},"spec":{{"server":{{"extraConfig":{value}}}}}}}"#)
+            format!(
+                r#"{{"metadata":{{"name":"c"}},"spec":{{"server":{{"extraConfig":{value}}}}}}}"#
+            )
         };
         let (good, bad) = (cluster(1), cluster(200));
-        let list = |items: &[&str]| format!(r#"{{"items":[{}],"metadata":{{}}}}"#, items.join(",")).into_bytes();
-        assert_eq!(readable_items(&list(&[&bad, &good, &bad, &good]), parsers), Some(list(&[&good, &good])));
+        let list = |items: &[&str]| {
+            format!(r#"{{"items":[{}],"metadata":{{}}}}"#, items.join(",")).into_bytes()
+        };
+        assert_eq!(
+            readable_items(&list(&[&bad, &good, &bad, &good]), parsers),
+            Some(list(&[&good, &good]))
+        );
         assert_eq!(readable_items(&list(&[]), parsers), Some(list(&[])));
 
         let event = |object: &str| format!("{{\"type\":\"ADDED\",\"object\":{object}}}\n");

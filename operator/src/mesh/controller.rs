@@ -1,5 +1,5 @@
-//! Registers the pods of the service mesh in the catalog of each cluster with `spec.mesh.enabled`. The node proxies read them
-//! there.
+//! Registers the pods of the service mesh in the catalog of each cluster with `spec.mesh.enabled`.
+//! The node proxies read them there.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -119,21 +119,35 @@ impl Context {
 fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a Pod> + use<'a> {
     let (namespace, labels) = (names.namespace.clone(), names.component_selector("mesh"));
     pods.iter().map(|pod| &**pod).filter(move |pod| {
-        let has = |(key, value): (&String, &serde_json::Value)| pod.labels().get(key).is_some_and(|it| value == it);
-        pod.namespace().as_ref() == Some(&namespace) && labels.as_object().into_iter().flatten().all(has)
+        let has = |(key, value): (&String, &serde_json::Value)| {
+            pod.labels().get(key).is_some_and(|it| value == it)
+        };
+        pod.namespace().as_ref() == Some(&namespace)
+            && labels.as_object().into_iter().flatten().all(has)
     })
 }
 
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let (watches, woken) = Watches::new(Arc::clone(&resources));
-    let woken = futures::stream::unfold(woken, |mut woken| async { woken.recv().await.map(|word| (word, woken)) });
-    let controller = Controller::new(resources.watched::<ConsulCluster>(), watcher::Config::default())
-        .with_config(Config::default().debounce(DEBOUNCE))
-        .reconcile_all_on(woken);
+    let woken = futures::stream::unfold(woken, |mut woken| async {
+        woken.recv().await.map(|word| (word, woken))
+    });
+    let controller =
+        Controller::new(resources.watched::<ConsulCluster>(), watcher::Config::default())
+            .with_config(Config::default().debounce(DEBOUNCE))
+            .reconcile_all_on(woken);
     let clusters = controller.store();
     let (lists, issuers, clean) = (Mutex::default(), IssuerCache::default(), Mutex::default());
-    let context = Context { resources, watches, clusters, lists, issuers, warnings: PodWarnings::default(), clean };
+    let context = Context {
+        resources,
+        watches,
+        clusters,
+        lists,
+        issuers,
+        warnings: PodWarnings::default(),
+        clean,
+    };
     let context = Arc::new(context);
     tokio::select! {
         () = run_controller(controller, reconcile, Arc::clone(&context)) => {}
@@ -147,12 +161,18 @@ async fn report_outside_callers(context: &Context) {
         tokio::time::sleep(OUTSIDE_INTERVAL).await;
         let pods = context.pods();
         for cluster in context.clusters.state() {
-            let proxies =
-                proxies(&Names::of(&cluster), &pods).filter_map(|proxy| proxy.status.as_ref()?.pod_ip.clone());
+            let proxies = proxies(&Names::of(&cluster), &pods)
+                .filter_map(|proxy| proxy.status.as_ref()?.pod_ip.clone());
             // The status names pods of all namespaces, so only the cluster with the mesh gets it.
-            let proxies: Option<Vec<String>> = context.has_mesh(&cluster).then(|| proxies.collect());
-            if let Err(error) =
-                outside_callers::report(&context.resources.client, &cluster, proxies.as_deref(), &pods).await
+            let proxies: Option<Vec<String>> =
+                context.has_mesh(&cluster).then(|| proxies.collect());
+            if let Err(error) = outside_callers::report(
+                &context.resources.client,
+                &cluster,
+                proxies.as_deref(),
+                &pods,
+            )
+            .await
             {
                 tracing::warn!("cannot report the callers from outside of the mesh: {error}");
             }
@@ -164,7 +184,10 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     let uid = cluster.uid().unwrap_or_default();
     let is_clean = || context.clean.lock().unwrap_or_else(PoisonError::into_inner).contains(&uid);
     let is_enabled = context.has_mesh(&cluster);
-    if cluster.spec.hibernate || cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
+    if cluster.spec.hibernate
+        || cluster.spec.paused
+        || cluster.metadata.deletion_timestamp.is_some()
+    {
         return Ok(Requeue::await_change());
     }
     // The status of a cluster explains why it does not get the mesh. Its catalog stays as it is.
@@ -180,7 +203,10 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     if !is_enabled {
         return Ok(Requeue::requeue(REQUEUE_SETTLED));
     }
-    let is_ready = cluster.status.as_ref().is_some_and(|status| crate::cluster::status::is_true(status, "Ready"));
+    let is_ready = cluster
+        .status
+        .as_ref()
+        .is_some_and(|status| crate::cluster::status::is_true(status, "Ready"));
     // Without these keys, no proxy becomes ready.
     let is_lasting = matches!(error, MeshError::Access(AccessError::Keys(_)));
     if (is_ready || is_lasting) && !matches!(error, MeshError::Pod(_)) {
@@ -190,14 +216,21 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     Ok(Requeue::requeue(REQUEUE_FAILED))
 }
 
-/// Registers and deregisters pods, so that the catalog has exactly those of the mesh. With ACLs, the proxy of a node can get the
-/// certificate of a service before the first pod of this service is registered there, and until the last one is deregistered.
-async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: bool) -> Result<(), MeshError> {
+/// Registers and deregisters pods, so that the catalog has exactly those of the mesh. With ACLs,
+/// the proxy of a node can get the certificate of a service before the first pod of this service is
+/// registered there, and until the last one is deregistered.
+async fn synchronize(
+    context: &Context,
+    cluster: &ConsulCluster,
+    is_enabled: bool,
+) -> Result<(), MeshError> {
     let kube = &context.resources.client;
     let names = Names::of(cluster);
-    let consul =
-        connect(kube, &names).await?.with_response_limit(response_limit(&context.resources.trust, &names.namespace));
-    let mut desired = if is_enabled { desired(context, cluster).await? } else { Desired::default() };
+    let consul = connect(kube, &names)
+        .await?
+        .with_response_limit(response_limit(&context.resources.trust, &names.namespace));
+    let mut desired =
+        if is_enabled { desired(context, cluster).await? } else { Desired::default() };
     if !cluster.spec.mesh.cni.enabled {
         // The node proxies remove their network plugin.
         desired.instances.remove(mesh_pod::NAMESPACES);
@@ -215,16 +248,23 @@ async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: boo
     let extended = if has_logins { access.ensure(&before, &context.issuers).await } else { Ok(()) };
     if extended.is_err() {
         // New pods would have no certificate. The others stay current.
-        desired.instances.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
+        desired
+            .instances
+            .retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
     }
     let refused = change_instances(&consul, NODE, &desired.instances, &registered).await?;
-    let mut failures: Vec<_> =
-        refused.into_iter().map(|(id, error)| (id, format!("cannot register the pod: {error}"))).collect();
+    let mut failures: Vec<_> = refused
+        .into_iter()
+        .map(|(id, error)| (id, format!("cannot register the pod: {error}")))
+        .collect();
     if cluster.spec.acl.enabled {
         failures.extend(synchronize_tokens(kube, &consul, cluster, &desired).await?);
     }
     if is_enabled {
-        context.warnings.publish(&context.resources, &desired.pods, &desired.identities, &failures).await;
+        context
+            .warnings
+            .publish(&context.resources, &desired.pods, &desired.identities, &failures)
+            .await;
     }
     extended?;
     if has_logins && before != after {
@@ -245,18 +285,18 @@ async fn synchronize_tokens(
     let spec = &cluster.spec;
     let primary_datacenter = spec.federation.primary_datacenter.as_deref().unwrap_or_default();
     let servers = AclServers { consul, datacenter: &spec.datacenter, primary_datacenter };
-    tokens::synchronize(kube, &servers, &desired.pods, &desired.identities.services).await.map_err(MeshError::Tokens)
+    tokens::synchronize(kube, &servers, &desired.pods, &desired.identities.services)
+        .await
+        .map_err(MeshError::Tokens)
 }
 
 /// Returns all pods in the mesh with their instances.
 async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, MeshError> {
     let services = context.watches.full_list().await.ok_or(MeshError::NoFullList)?;
     let lists = Arc::clone(
-        context
-            .lists
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert_with(|| Arc::new(start_lists(&context.resources, &context.watches.waker()))),
+        context.lists.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| {
+            Arc::new(start_lists(&context.resources, &context.watches.waker()))
+        }),
     );
     let ready = async {
         lists.pods.wait_until_ready().await.ok()?;
@@ -267,7 +307,9 @@ async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, 
     };
     tokio::time::timeout(LISTS_MAX, ready).await.ok().flatten().ok_or(MeshError::NoFullList)?;
     let namespaces: BTreeSet<String> = match &lists.namespaces {
-        Some(namespaces) => namespaces.state().iter().map(|namespace| namespace.name_any()).collect(),
+        Some(namespaces) => {
+            namespaces.state().iter().map(|namespace| namespace.name_any()).collect()
+        }
         None => context.resources.namespace.iter().cloned().collect(),
     };
     let mut pods = lists.pods.state();
@@ -276,20 +318,30 @@ async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, 
         let own = pods.iter_mut().filter(|pod| pod.metadata.namespace == namespace.metadata.name);
         own.for_each(|pod| annotations::inherit(pod, &namespace));
     }
-    let identities = services::assign(&context.resources.client, cluster, &pods, &namespaces).await?;
-    let instances = instances(&pods, &identities.services, &services, &namespaces, context.resources.trust.own());
+    let identities =
+        services::assign(&context.resources.client, cluster, &pods, &namespaces).await?;
+    let instances = instances(
+        &pods,
+        &identities.services,
+        &services,
+        &namespaces,
+        context.resources.trust.own(),
+    );
     Ok(Desired { pods, identities, instances })
 }
 
 fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     let (pods, writer) = reflector::store();
-    let events = watcher(resources.watched::<Pod>(), watcher::Config::default()).default_backoff().modify(shrink);
+    let events = watcher(resources.watched::<Pod>(), watcher::Config::default())
+        .default_backoff()
+        .modify(shrink);
     let mut tasks = vec![notify(events.reflect(writer).map_ok(drop), wake)];
     let namespaces = resources.namespace.is_none().then(|| {
         let (namespaces, writer) = reflector::store();
         let labeled = watcher::Config::default().labels(&format!("{}={}", LABEL.0, LABEL.1));
-        let events =
-            watcher(Api::<Namespace>::all(resources.client.clone()), labeled).default_backoff().reflect(writer);
+        let events = watcher(Api::<Namespace>::all(resources.client.clone()), labeled)
+            .default_backoff()
+            .reflect(writer);
         tasks.push(notify(events.map_ok(drop), wake));
         namespaces
     });

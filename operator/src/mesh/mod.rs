@@ -1,4 +1,5 @@
-//! Service mesh on Kubernetes: the pods in the catalog, the access of node proxies, and the webhook for Envoy.
+//! Service mesh on Kubernetes: the pods in the catalog, the access of node proxies, and the webhook
+//! for Envoy.
 
 pub mod controller;
 pub mod node_access;

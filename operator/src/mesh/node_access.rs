@@ -1,4 +1,5 @@
-//! Access of the node proxies to Consul: keeps the objects of `kubernetes_catalog::node_access` in a cluster with ACLs.
+//! Access of the node proxies to Consul: keeps the objects of `kubernetes_catalog::node_access` in
+//! a cluster with ACLs.
 
 use std::time::{Duration, Instant};
 
@@ -7,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
 use kubernetes_catalog::node_access::{
-    AclChange, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes, desired, present_policies,
-    present_rules,
+    AclChange, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes, desired,
+    present_policies, present_rules,
 };
 use model::Json;
 use operator_api::ConsulCluster;
@@ -28,7 +29,9 @@ pub enum AccessError {
     #[error("Kubernetes API: {0}")]
     Kube(#[from] kube::Error),
     /// The API server does not publish the keys with which it signs the tokens of ServiceAccounts.
-    #[error("cannot read the keys for tokens of ServiceAccounts from the Kubernetes API (/openid/v1/jwks): {0}")]
+    #[error(
+        "cannot read the keys for tokens of ServiceAccounts from the Kubernetes API (/openid/v1/jwks): {0}"
+    )]
     Keys(String),
     /// The tokens are still needed.
     #[error("node proxies are still running")]
@@ -52,7 +55,9 @@ pub struct IssuerCache(Mutex<Option<(Instant, Issuer)>>);
 impl IssuerCache {
     async fn get(&self, kube: &Client) -> Result<Issuer, AccessError> {
         let mut cached = self.0.lock().await;
-        if let Some((_, issuer)) = cached.as_ref().filter(|(read, _)| read.elapsed() < KEYS_INTERVAL) {
+        if let Some((_, issuer)) =
+            cached.as_ref().filter(|(read, _)| read.elapsed() < KEYS_INTERVAL)
+        {
             return Ok(issuer.clone());
         }
         let issuer = read_issuer(kube).await?;
@@ -86,14 +91,23 @@ pub struct NodeAccess<'a> {
 }
 
 impl NodeAccess<'_> {
-    /// Lets the proxy of each node get certificates for the services of this node, and for no others.
+    /// Lets the proxy of each node get certificates for the services of this node, and for no
+    /// others.
     ///
     /// # Errors
     /// Fails when a server or the API server refuses a request.
-    pub async fn ensure(&self, services: &NodeServices, issuers: &IssuerCache) -> Result<(), AccessError> {
+    pub async fn ensure(
+        &self,
+        services: &NodeServices,
+        issuers: &IssuerCache,
+    ) -> Result<(), AccessError> {
         let issuer = issuers.get(self.kube).await?;
         let names = Names::of(self.cluster);
-        let account = ProxyAccount { name: names.mesh(), audience: names.mesh_audience(), namespace: names.namespace };
+        let account = ProxyAccount {
+            name: names.mesh(),
+            audience: names.mesh_audience(),
+            namespace: names.namespace,
+        };
         let method = auth_method(&account, &issuer.name, &issuer.keys);
         match acl::read(self.consul, &["auth-method", METHOD]).await? {
             Some(old) if old["Config"] == method["Config"] => {}
@@ -102,14 +116,18 @@ impl NodeAccess<'_> {
         }
         let (policies, rules) = desired(&account, &self.cluster.spec.datacenter, services);
         self.ensure_policies(&policies).await?;
-        let present = self.consul.acl_read(&["binding-rules"], &[("authmethod", METHOD)], &consistent("")).await?;
+        let present = self
+            .consul
+            .acl_read(&["binding-rules"], &[("authmethod", METHOD)], &consistent(""))
+            .await?;
         self.apply("binding-rule", changes(&rules, &present_rules(&present)), "").await
     }
 
     /// Deletes the auth method, with the tokens that it has created, and the policies.
     ///
     /// # Errors
-    /// Fails when a server refuses a request, and while node proxies still run: they need their tokens until the end.
+    /// Fails when a server refuses a request, and while node proxies still run: they need their
+    /// tokens until the end.
     pub async fn remove(&self) -> Result<(), AccessError> {
         if !self.proxies().await?.is_empty() {
             return Err(AccessError::InUse);
@@ -127,10 +145,15 @@ impl NodeAccess<'_> {
         Ok(pods.list(&ListParams::default().labels(&names.mesh_query())).await?.items)
     }
 
-    /// Policies belong to the primary datacenter. It is only asked if something must change, because it can be unreachable.
+    /// Policies belong to the primary datacenter. It is only asked if something must change,
+    /// because it can be unreachable.
     async fn ensure_policies(&self, desired: &AclObjects) -> Result<(), AccessError> {
         let federation = &self.cluster.spec.federation;
-        let primary = federation.primary_datacenter.as_deref().filter(|_| federation.follows()).unwrap_or_default();
+        let primary = federation
+            .primary_datacenter
+            .as_deref()
+            .filter(|_| federation.follows())
+            .unwrap_or_default();
         let mut found = changes(desired, &self.policies("").await?);
         if !found.is_empty() && !primary.is_empty() {
             found = changes(desired, &self.policies(primary).await?);
@@ -143,11 +166,20 @@ impl NodeAccess<'_> {
         Ok(present_policies(&list, &self.cluster.spec.datacenter))
     }
 
-    async fn apply(&self, kind: &str, changes: Vec<AclChange>, datacenter: &str) -> Result<(), AccessError> {
+    async fn apply(
+        &self,
+        kind: &str,
+        changes: Vec<AclChange>,
+        datacenter: &str,
+    ) -> Result<(), AccessError> {
         for change in changes {
             match change {
-                AclChange::Create(object) => drop(self.consul.acl_put(&[kind], &object, datacenter).await?),
-                AclChange::Update(id, object) => drop(self.consul.acl_put(&[kind, &id], &object, datacenter).await?),
+                AclChange::Create(object) => {
+                    drop(self.consul.acl_put(&[kind], &object, datacenter).await?)
+                }
+                AclChange::Update(id, object) => {
+                    drop(self.consul.acl_put(&[kind, &id], &object, datacenter).await?)
+                }
                 AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await?,
             }
         }

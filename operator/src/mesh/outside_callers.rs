@@ -17,8 +17,8 @@ const METRICS_MAX: Duration = Duration::from_secs(5);
 /// Callers in the status.
 const CALLERS_MAX: usize = 20;
 
-/// Updates the status of a cluster. `proxies` are the addresses of its node proxies if it has the mesh, `pods` are all
-/// known pods.
+/// Updates the status of a cluster. `proxies` are the addresses of its node proxies if it has the
+/// mesh, `pods` are all known pods.
 ///
 /// # Errors
 /// Fails when the API server refuses the status.
@@ -31,12 +31,19 @@ pub async fn report(
     let status = if let Some(proxies) = proxies {
         let mut traffic = MeshTraffic::default();
         for address in proxies {
-            let url = format!("http://{}/metrics", model::host_and_port(address, mesh_pod::METRICS_PORT));
-            match tokio::time::timeout(METRICS_MAX, text(&url, "", Credential::None, Sent::Nothing)).await {
+            let url =
+                format!("http://{}/metrics", model::host_and_port(address, mesh_pod::METRICS_PORT));
+            match tokio::time::timeout(METRICS_MAX, text(&url, "", Credential::None, Sent::Nothing))
+                .await
+            {
                 Ok(Ok(metrics)) => traffic.add_metrics(&metrics),
                 // It may be starting or ending.
-                Ok(Err(error)) => tracing::debug!("cannot read the metrics of a node proxy: {error}"),
-                Err(_) => tracing::debug!("cannot read the metrics of a node proxy: {url} timed out"),
+                Ok(Err(error)) => {
+                    tracing::debug!("cannot read the metrics of a node proxy: {error}")
+                }
+                Err(_) => {
+                    tracing::debug!("cannot read the metrics of a node proxy: {url} timed out")
+                }
             }
         }
         Some(summarize(&traffic, pods))
@@ -52,7 +59,8 @@ pub async fn report(
         "metadata": {"name": cluster.name_any()},
         "status": {"mesh": status},
     });
-    let api: Api<ConsulCluster> = Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
+    let api: Api<ConsulCluster> =
+        Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
     // With its own field manager, it does not affect the rest of the status.
     let params = PatchParams::apply(&format!("{MANAGER}-mesh")).force();
     api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await.map(drop)
@@ -81,15 +89,15 @@ mod tests {
 
     #[test]
     fn callers_are_named_by_their_pods_and_the_busiest_come_first() {
-        let pod =
-            json!({"metadata": {"name": "prometheus-0", "namespace": "monitoring"}, "status": {"podIP": "10.0.0.1"}});
+        let pod = json!({"metadata": {"name": "prometheus-0", "namespace": "monitoring"}, "status": {"podIP": "10.0.0.1"}});
         let pod = Arc::new(serde_json::from_value(pod).expect("a Pod"));
         let mut traffic = MeshTraffic::default();
         for (address, count) in [("10.0.0.1", 2), ("192.0.2.1", 9)] {
             traffic.outside.insert((address.to_owned(), "api".to_owned()), count);
         }
         let status = summarize(&traffic, &[pod]);
-        let callers: Vec<_> = status.outside_callers.iter().map(|it| (it.source.as_str(), it.connections)).collect();
+        let callers: Vec<_> =
+            status.outside_callers.iter().map(|it| (it.source.as_str(), it.connections)).collect();
         assert_eq!(
             (status.outside_callers_count, callers),
             (2, vec![("192.0.2.1", 9), ("monitoring/prometheus-0", 2)])

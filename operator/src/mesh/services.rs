@@ -1,4 +1,5 @@
-//! Services of the pods in the mesh: the stored owners of their names, and warnings for single pods.
+//! Services of the pods in the mesh: the stored owners of their names, and warnings for single
+//! pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::resources::ResourceContext;
 /// Maximum number of events in one reconciliation, so that they do not delay registrations.
 const EVENTS_MAX: usize = 20;
 
-/// Returns the services of the pods. New owners of names are stored first, so that a name keeps its owner while it has no pods.
+/// Returns the services of the pods. New owners of names are stored first, so that a name keeps its
+/// owner while it has no pods.
 ///
 /// # Errors
 /// Fails when the ConfigMap with the owners cannot be read or written.
@@ -58,7 +60,8 @@ pub async fn assign(
 pub struct PodWarnings(Mutex<BTreeSet<(String, String)>>);
 
 impl PodWarnings {
-    /// Publishes each warning once, as an event of its pod. `failures` are messages by the ID of a pod's instance.
+    /// Publishes each warning once, as an event of its pod. `failures` are messages by the ID of a
+    /// pod's instance.
     pub async fn publish(
         &self,
         resources: &ResourceContext,
@@ -66,11 +69,14 @@ impl PodWarnings {
         identities: &Identities,
         failures: &[(String, String)],
     ) {
-        let failures: BTreeMap<&String, &String> = failures.iter().map(|(id, message)| (id, message)).collect();
+        let failures: BTreeMap<&String, &String> =
+            failures.iter().map(|(id, message)| (id, message)).collect();
         let mut published = self.0.lock().await;
         let (before, mut budget) = (std::mem::take(&mut *published), EVENTS_MAX);
         for pod in pods {
-            let Some(uid) = pod.uid().filter(|uid| identities.services.contains_key(uid)) else { continue };
+            let Some(uid) = pod.uid().filter(|uid| identities.services.contains_key(uid)) else {
+                continue;
+            };
             let failure = failures.get(&uid).or_else(|| failures.get(&proxy_id(&uid)));
             let warnings = [
                 ("ServiceNameRefused", identities.refusals.get(&uid).cloned()),

@@ -1,5 +1,5 @@
-//! Webhook that adds Envoy to pods. The leader keeps its CA, in a Secret and in the webhook's configuration. All replicas read
-//! the Secret and serve, each with its own certificate.
+//! Webhook that adds Envoy to pods. The leader keeps its CA, in a Secret and in the webhook's
+//! configuration. All replicas read the Secret and serve, each with its own certificate.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Time in seconds until every replica has read a changed CA.
 const SPREAD_SECONDS: i64 = 600;
 
-/// Serves the webhook until the program ends. `namespace` is that of the operator; without one, nothing is served.
+/// Serves the webhook until the program ends. `namespace` is that of the operator; without one,
+/// nothing is served.
 ///
 /// # Errors
 /// Fails when the port is in use.
@@ -53,7 +54,9 @@ pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> R
         }
         sleep(RETRY).await;
     };
-    let socket = TcpListener::bind(&model::listen_candidates((Ipv4Addr::UNSPECIFIED, PORT).into())[..]).await;
+    let socket =
+        TcpListener::bind(&model::listen_candidates((Ipv4Addr::UNSPECIFIED, PORT).into())[..])
+            .await;
     let socket = socket.with_context(|| format!("cannot listen on port {PORT} for the webhook"))?;
     let (sender, tls) = watch::channel(first);
     let renewing = async {
@@ -92,9 +95,13 @@ impl Certificate {
     }
 
     async fn try_renew(&mut self) -> Result<Option<Arc<rustls::ServerConfig>>> {
-        let Some(authority) = read_authority(&self.client, &self.namespace).await? else { return Ok(None) };
-        let subject = Subject { name: format!("{NAME}.{}.svc", self.namespace), others: Vec::new() };
-        let leaf = Leaf::next(self.leaf.as_ref(), &authority, &subject, CERTIFICATE_LIFE, None, now())?;
+        let Some(authority) = read_authority(&self.client, &self.namespace).await? else {
+            return Ok(None);
+        };
+        let subject =
+            Subject { name: format!("{NAME}.{}.svc", self.namespace), others: Vec::new() };
+        let leaf =
+            Leaf::next(self.leaf.as_ref(), &authority, &subject, CERTIFICATE_LIFE, None, now())?;
         let Some(leaf) = leaf else { return Ok(None) };
         let config = sidecar_injector::certificate(&leaf.pair.certificate, &leaf.pair.key);
         self.leaf = Some(leaf);
@@ -127,7 +134,9 @@ pub async fn maintain_ca(client: &Client, namespace: Option<String>) {
     loop {
         if let Err(error) = ensure_authority(client, &namespace).await {
             // Helm creates the configuration after the operator.
-            tracing::warn!("cannot configure the webhook that adds Envoy to pods, will retry: {error:#}");
+            tracing::warn!(
+                "cannot configure the webhook that adds Envoy to pods, will retry: {error:#}"
+            );
             sleep(retry).await;
             retry = (retry * 2).min(REFRESH);
         } else {

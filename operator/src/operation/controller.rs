@@ -1,4 +1,5 @@
-//! Controller of operations. It observes the cluster, records the next step in the status, and executes it.
+//! Controller of operations. It observes the cluster, records the next step in the status, and
+//! executes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +33,18 @@ const STEPS_MAX: usize = 50;
 
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
-    let controller = Controller::new(resources.watched::<ConsulOperation>(), watcher::Config::default());
+    let controller =
+        Controller::new(resources.watched::<ConsulOperation>(), watcher::Config::default());
     run_controller(controller, reconcile, resources).await;
 }
 
-async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
-    let Some(operation) = resources.fresh(&*operation).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile(
+    operation: Arc<ConsulOperation>,
+    resources: Arc<ResourceContext>,
+) -> kube::Result<Requeue> {
+    let Some(operation) = resources.fresh(&*operation).await? else {
+        return Ok(Requeue::await_change());
+    };
     if operation.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
@@ -50,13 +57,16 @@ async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceConte
     if new.started_at.is_empty() {
         new.started_at = now.to_string();
     }
-    let started = new.started_at.parse().map_or(now.as_second(), |time: Timestamp| time.as_second());
+    let started =
+        new.started_at.parse().map_or(now.as_second(), |time: Timestamp| time.as_second());
     let namespace = operation.namespace().unwrap_or_default();
     let consul = access::connect(&operation.spec.cluster, &resources, &namespace).await;
     let seen = match &consul {
         Ok(consul) => {
             let seen = view(&resources, &operation, consul, now.as_second()).await;
-            seen.unwrap_or_else(|error| Err(format!("Kubernetes refuses: {}", error_message(&error))))
+            seen.unwrap_or_else(|error| {
+                Err(format!("Kubernetes refuses: {}", error_message(&error)))
+            })
         }
         Err(error) => Err(error.to_string()),
     };
@@ -70,20 +80,38 @@ async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceConte
             let spec = &operation.spec;
             let (leader_before, has_acted) = (&*new.leader_before, !new.steps.is_empty());
             let target = spec.target.as_deref();
-            next(&OperationRequest { action: spec.action, target, leader_before, started, has_acted }, view)
+            next(
+                &OperationRequest {
+                    action: spec.action,
+                    target,
+                    leader_before,
+                    started,
+                    has_acted,
+                },
+                view,
+            )
         }
-        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_))) => Next::Fail(text.clone()),
+        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_))) => {
+            Next::Fail(text.clone())
+        }
         Err(text) => Next::Wait(text.clone()),
     };
     if operation.spec.action != Action::Restart && now.as_second() - started > TRY_SECONDS_MAX {
-        let late = |text: &str| Next::Fail(format!("not completed within {TRY_SECONDS_MAX} s: {text}"));
+        let late =
+            |text: &str| Next::Fail(format!("not completed within {TRY_SECONDS_MAX} s: {text}"));
         step = match &step {
             Next::Wait(text) => late(text),
             Next::Act(next_step) => late(&describe(next_step)),
             Next::Done(_) | Next::Fail(_) => step.clone(),
         };
     }
-    note(&mut new, &status, &step, operation.metadata.generation.unwrap_or_default(), &now.to_string());
+    note(
+        &mut new,
+        &status,
+        &step,
+        operation.metadata.generation.unwrap_or_default(),
+        &now.to_string(),
+    );
     if new != status {
         resources.write_status(&operation, &new).await?;
     }
@@ -94,8 +122,12 @@ async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceConte
                 resources.event(&operation, EventType::Warning, "StepFailed", &text).await;
             }
         }
-        (Next::Done(text), _) => resources.event(&operation, EventType::Normal, "Succeeded", text).await,
-        (Next::Fail(text), _) => resources.event(&operation, EventType::Warning, "Failed", text).await,
+        (Next::Done(text), _) => {
+            resources.event(&operation, EventType::Normal, "Succeeded", text).await
+        }
+        (Next::Fail(text), _) => {
+            resources.event(&operation, EventType::Warning, "Failed", text).await
+        }
         _ => {}
     }
     Ok(Requeue::requeue(REQUEUE))
@@ -108,7 +140,8 @@ fn note(new: &mut OperationStatus, old: &OperationStatus, step: &Next, generatio
         Next::Act(action) => {
             let what = describe(action);
             // Retries are not listed again.
-            if new.steps.last().is_none_or(|last| last.what != what) && new.steps.len() < STEPS_MAX {
+            if new.steps.last().is_none_or(|last| last.what != what) && new.steps.len() < STEPS_MAX
+            {
                 new.steps.push(StepDone { time: now.to_owned(), what: what.clone() });
             }
             ("Running", ConditionUpdate::no("Working", what))
@@ -148,7 +181,9 @@ async fn act(
 ) -> Result<(), String> {
     let to_text = |error: client::Error| error.to_string();
     match step {
-        OperationStep::Transfer(id) => consul.raft_transfer_leader(id.as_deref()).await.map_err(to_text),
+        OperationStep::Transfer(id) => {
+            consul.raft_transfer_leader(id.as_deref()).await.map_err(to_text)
+        }
         OperationStep::RemovePeer(id) => {
             consul.raft_remove_peer(&PeerToRemove::Id(id.clone()), "").await.map_err(to_text)
         }
@@ -197,8 +232,11 @@ async fn view(
                 voter: it.voter,
             };
             view.servers = raft.servers.into_iter().map(server).collect();
-            let state = |status| MemberStatus::from_number(status).map_or("unknown", MemberStatus::as_str).to_owned();
-            view.members = members.into_iter().map(|member| (member.name, state(member.status))).collect();
+            let state = |status| {
+                MemberStatus::from_number(status).map_or("unknown", MemberStatus::as_str).to_owned()
+            };
+            view.members =
+                members.into_iter().map(|member| (member.name, state(member.status))).collect();
             Ok(Ok(view))
         }
         (Err(error), _) | (_, Err(error)) => Ok(Err(error.to_string())),
@@ -206,13 +244,15 @@ async fn view(
 }
 
 fn server_pod(pod: &Pod) -> ServerPod {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    let conditions =
+        pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let ready = conditions.iter().find(|item| item.type_ == "Ready" && item.status == "True");
     ServerPod {
         name: pod.name_any(),
         uid: pod.uid().unwrap_or_default(),
         created: pod.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
-        ready_since: ready.map(|item| item.last_transition_time.as_ref().map_or(0, |time| time.0.as_second())),
+        ready_since: ready
+            .map(|item| item.last_transition_time.as_ref().map_or(0, |time| time.0.as_second())),
         terminating: pod.metadata.deletion_timestamp.is_some(),
         problem: None,
     }
@@ -224,7 +264,9 @@ async fn expire(
     operation: &ConsulOperation,
     status: &OperationStatus,
 ) -> kube::Result<Requeue> {
-    let Some(seconds) = operation.spec.ttl_seconds_after_finished else { return Ok(Requeue::await_change()) };
+    let Some(seconds) = operation.spec.ttl_seconds_after_finished else {
+        return Ok(Requeue::await_change());
+    };
     let ended = status.finished_at.parse().unwrap_or_else(|_| Timestamp::now());
     let left = i64::from(seconds) - (Timestamp::now().as_second() - ended.as_second());
     if left > 0 {

@@ -2,8 +2,8 @@
 
 use operator_api::operation::Action;
 
-/// Time in seconds for which all servers must have been ready before the next one is restarted. In the meantime,
-/// clients notice the restarted server.
+/// Time in seconds for which all servers must have been ready before the next one is restarted. In
+/// the meantime, clients notice the restarted server.
 const SETTLED_SECONDS: i64 = 3;
 
 /// A server in the Raft configuration.
@@ -97,10 +97,14 @@ pub fn next(order: &OperationRequest<'_>, view: &View) -> Next {
     let leader = view.servers.iter().find(|server| server.leader);
     match (order.action, order.target, leader) {
         (Action::ForceLeave, Some(target), _) => force_leave(target, &view.members),
-        (Action::RemovePeer | Action::ForceLeave, None, _) => Next::Fail("spec.target is missing".to_owned()),
+        (Action::RemovePeer | Action::ForceLeave, None, _) => {
+            Next::Fail("spec.target is missing".to_owned())
+        }
         (_, _, None) => Next::Wait("no server leads".to_owned()),
         (Action::TransferLeader, target, Some(leader)) => transfer(order, view, leader, target),
-        (Action::RemovePeer, Some(target), Some(leader)) => remove_peer(order, view, leader, target),
+        (Action::RemovePeer, Some(target), Some(leader)) => {
+            remove_peer(order, view, leader, target)
+        }
         (Action::Restart, target, Some(leader)) => restart(order, view, leader, target),
     }
 }
@@ -109,11 +113,18 @@ fn force_leave(target: &str, members: &[(String, String)]) -> Next {
     match members.iter().find(|(name, _)| name == target).map(|(_, state)| state.as_str()) {
         None | Some("left") => Next::Done(format!("{target} has left")),
         Some("failed") => Next::Act(OperationStep::ForceLeave(target.to_owned())),
-        Some(state) => Next::Fail(format!("{target} is {state} and would rejoin immediately; stop it first")),
+        Some(state) => {
+            Next::Fail(format!("{target} is {state} and would rejoin immediately; stop it first"))
+        }
     }
 }
 
-fn transfer(order: &OperationRequest<'_>, view: &View, leader: &Server, target: Option<&str>) -> Next {
+fn transfer(
+    order: &OperationRequest<'_>,
+    view: &View,
+    leader: &Server,
+    target: Option<&str>,
+) -> Next {
     let done = || Next::Done(format!("{} leads", leader.node));
     let Some(target) = target else {
         if leader.node != order.leader_before {
@@ -136,16 +147,23 @@ fn transfer(order: &OperationRequest<'_>, view: &View, leader: &Server, target: 
 
 fn remove_peer(order: &OperationRequest<'_>, view: &View, leader: &Server, target: &str) -> Next {
     match view.servers.iter().find(|server| server.node == target || server.id == target) {
-        None if order.has_acted => Next::Done(format!("{target} was removed from the Raft configuration")),
-        None => Next::Fail(format!("there is no server {target}")),
-        Some(server) if server.id == leader.id => {
-            Next::Fail(format!("{target} is the leader; transfer leadership to another server first"))
+        None if order.has_acted => {
+            Next::Done(format!("{target} was removed from the Raft configuration"))
         }
+        None => Next::Fail(format!("there is no server {target}")),
+        Some(server) if server.id == leader.id => Next::Fail(format!(
+            "{target} is the leader; transfer leadership to another server first"
+        )),
         Some(server) => Next::Act(OperationStep::RemovePeer(server.id.clone())),
     }
 }
 
-fn restart(order: &OperationRequest<'_>, view: &View, leader: &Server, target: Option<&str>) -> Next {
+fn restart(
+    order: &OperationRequest<'_>,
+    view: &View,
+    leader: &Server,
+    target: Option<&str>,
+) -> Next {
     if let Some(target) = target.filter(|target| view.pods.iter().all(|pod| pod.name != *target)) {
         return if order.has_acted {
             Next::Wait(format!("{target} is restarting"))
@@ -155,8 +173,9 @@ fn restart(order: &OperationRequest<'_>, view: &View, leader: &Server, target: O
     }
     let is_requested = |pod: &&ServerPod| target.is_none_or(|target| pod.name == target);
     let is_old = |pod: &&ServerPod| pod.created < order.started;
-    let settled =
-        |pod: &&ServerPod| !pod.terminating && pod.ready_since.is_some_and(|since| view.now - since >= SETTLED_SECONDS);
+    let settled = |pod: &&ServerPod| {
+        !pod.terminating && pod.ready_since.is_some_and(|since| view.now - since >= SETTLED_SECONDS)
+    };
     let unready: Vec<&ServerPod> = view.pods.iter().filter(|pod| !settled(pod)).collect();
     let mut todo: Vec<&ServerPod> = view.pods.iter().filter(is_requested).filter(is_old).collect();
     if let [only] = unready[..]
@@ -169,11 +188,17 @@ fn restart(order: &OperationRequest<'_>, view: &View, leader: &Server, target: O
         return Next::Act(OperationStep::DeletePod(only.name.clone(), only.uid.clone()));
     }
     if let Some(unready) = unready.first() {
-        return Next::Wait(unready.problem.clone().unwrap_or_else(|| format!("{} is not ready yet", unready.name)));
+        return Next::Wait(
+            unready.problem.clone().unwrap_or_else(|| format!("{} is not ready yet", unready.name)),
+        );
     }
     let voters = view.servers.iter().filter(|server| server.voter).count();
     if view.pods.len() != view.replicas || voters != view.replicas {
-        return Next::Wait(format!("{} pods and {voters} voters of {} servers", view.pods.len(), view.replicas));
+        return Next::Wait(format!(
+            "{} pods and {voters} voters of {} servers",
+            view.pods.len(),
+            view.replicas
+        ));
     }
     todo.sort_by_key(|pod| (pod.name == leader.node, pod.name.clone()));
     match todo.first() {
@@ -189,7 +214,12 @@ mod tests {
     use super::*;
 
     fn server(number: usize, leader: usize) -> Server {
-        Server { id: format!("id{number}"), node: format!("s{number}"), leader: number == leader, voter: true }
+        Server {
+            id: format!("id{number}"),
+            node: format!("s{number}"),
+            leader: number == leader,
+            voter: true,
+        }
     }
 
     fn cluster(count: usize, leader: usize, now: i64) -> View {
@@ -217,12 +247,21 @@ mod tests {
     #[test]
     fn leadership_goes_to_another() {
         let view = cluster(3, 0, 100);
-        assert_eq!(next(&order(Action::TransferLeader, None), &view), Next::Act(OperationStep::Transfer(None)));
+        assert_eq!(
+            next(&order(Action::TransferLeader, None), &view),
+            Next::Act(OperationStep::Transfer(None))
+        );
         let to = order(Action::TransferLeader, Some("s2"));
         assert_eq!(next(&to, &view), Next::Act(OperationStep::Transfer(Some("id2".to_owned()))));
         assert!(matches!(next(&to, &cluster(3, 2, 100)), Next::Done(_)));
-        assert!(matches!(next(&order(Action::TransferLeader, None), &cluster(3, 1, 100)), Next::Done(_)));
-        assert!(matches!(next(&order(Action::TransferLeader, None), &cluster(1, 0, 100)), Next::Fail(_)));
+        assert!(matches!(
+            next(&order(Action::TransferLeader, None), &cluster(3, 1, 100)),
+            Next::Done(_)
+        ));
+        assert!(matches!(
+            next(&order(Action::TransferLeader, None), &cluster(1, 0, 100)),
+            Next::Fail(_)
+        ));
         assert!(matches!(next(&order(Action::TransferLeader, Some("x")), &view), Next::Fail(_)));
     }
 
@@ -242,7 +281,9 @@ mod tests {
     #[test]
     fn only_failed_members_are_forced_to_leave() {
         let mut view = cluster(1, 0, 100);
-        view.members = [("a", "alive"), ("f", "failed"), ("l", "left")].map(|(n, s)| (n.into(), s.into())).to_vec();
+        view.members = [("a", "alive"), ("f", "failed"), ("l", "left")]
+            .map(|(n, s)| (n.into(), s.into()))
+            .to_vec();
         assert!(matches!(next(&order(Action::ForceLeave, Some("a")), &view), Next::Fail(_)));
         assert_eq!(
             next(&order(Action::ForceLeave, Some("f")), &view),
@@ -252,8 +293,8 @@ mod tests {
     }
 
     proptest! {
-        /// Checks that a restart never stops a second server, that it replaces every server, and that the leader is
-        /// last.
+        /// Checks that a restart never stops a second server, that it replaces every server, and
+        /// that the leader is last.
         #[test]
         fn restarts_are_one_at_a_time(
             count in prop_oneof![Just(1_usize), Just(3), Just(5)],

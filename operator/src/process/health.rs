@@ -11,15 +11,20 @@ use crate::process::metrics::Metrics;
 
 /// Serves requests until the program ends.
 pub async fn serve(address: &str, metrics: Arc<Metrics>) -> Result<()> {
-    let parsed =
-        address.parse().with_context(|| format!("--health-addr: {address} is not an IP address with a port"))?;
-    let listener = TcpListener::bind(&model::listen_candidates(parsed)[..])
-        .await
-        .with_context(|| format!("cannot listen on {address} for health checks; choose another with --health-addr"))?;
+    let parsed = address
+        .parse()
+        .with_context(|| format!("--health-addr: {address} is not an IP address with a port"))?;
+    let listener =
+        TcpListener::bind(&model::listen_candidates(parsed)[..]).await.with_context(|| {
+            format!(
+                "cannot listen on {address} for health checks; choose another with --health-addr"
+            )
+        })?;
     let series = move || {
         let text = metrics.text();
         async move { ([("content-type", "text/plain; version=0.0.4")], text) }
     };
-    let router = Router::new().route("/healthz", get(|| async { "ok\n" })).route("/metrics", get(series));
+    let router =
+        Router::new().route("/healthz", get(|| async { "ok\n" })).route("/metrics", get(series));
     axum::serve(listener, router).await.context("the health check listener stopped")
 }

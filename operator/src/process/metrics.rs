@@ -10,10 +10,18 @@ const LABELS_MAX: usize = 64;
 
 /// Name, type and help text of each metric.
 const METRICS: &[(&str, &str, &str)] = &[
-    ("concord_operator_reconciliations_total", "counter", "Reconciliations of clusters, by result."),
+    (
+        "concord_operator_reconciliations_total",
+        "counter",
+        "Reconciliations of clusters, by result.",
+    ),
     ("concord_operator_reconciliation_seconds_total", "counter", "Time spent in reconciliations."),
     ("concord_operator_actions_total", "counter", "Disruptive actions, by kind."),
-    ("concord_operator_operation_seconds_total", "counter", "Duration of finished operations, by type."),
+    (
+        "concord_operator_operation_seconds_total",
+        "counter",
+        "Duration of finished operations, by type.",
+    ),
     ("concord_operator_operations_total", "counter", "Finished operations, by type."),
     ("concord_operator_is_leader", "gauge", "1 on the replica that is the leader."),
 ];
@@ -61,7 +69,8 @@ impl Metrics {
             // Writing to a string cannot fail.
             let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
             for ((_, label), value) in series.iter().filter(|((of, _), _)| of == name) {
-                let label = if label.is_empty() { String::new() } else { format!("{{kind=\"{label}\"}}") };
+                let label =
+                    if label.is_empty() { String::new() } else { format!("{{kind=\"{label}\"}}") };
                 let _ = writeln!(text, "{name}{label} {value}");
             }
         }

@@ -1,5 +1,5 @@
-//! Signal to stop the program. A single listener runs from the start, so that a signal is never lost, for example while
-//! the program acquires the Lease.
+//! Signal to stop the program. A single listener runs from the start, so that a signal is never
+//! lost, for example while the program acquires the Lease.
 
 use std::io;
 use std::sync::LazyLock;
@@ -14,7 +14,8 @@ static REQUESTED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender
 /// # Errors
 /// Fails when the signal handlers cannot be installed.
 pub fn listen() -> io::Result<()> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let (mut terminate, mut interrupt) =
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}

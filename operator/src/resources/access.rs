@@ -74,12 +74,22 @@ pub async fn connect(
 }
 
 /// Returns the address of a ready server.
-async fn server_address(kube: &kube::Client, namespace: &str, name: &str) -> Result<String, AccessError> {
+async fn server_address(
+    kube: &kube::Client,
+    namespace: &str,
+    name: &str,
+) -> Result<String, AccessError> {
     let clusters: Api<ConsulCluster> = Api::namespaced(kube.clone(), namespace);
-    let cluster = clusters.get_opt(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))?;
+    let cluster =
+        clusters.get_opt(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))?;
     let pods: Api<Pod> = Api::namespaced(kube.clone(), namespace);
-    let pods = pods.list(&ListParams::default().labels(&Names::of(&cluster).server_query())).await?;
-    let address = pods.items.iter().filter(|pod| is_ready(pod)).find_map(|pod| pod.status.as_ref()?.pod_ip.clone());
+    let pods =
+        pods.list(&ListParams::default().labels(&Names::of(&cluster).server_query())).await?;
+    let address = pods
+        .items
+        .iter()
+        .filter(|pod| is_ready(pod))
+        .find_map(|pod| pod.status.as_ref()?.pod_ip.clone());
     let address = address.ok_or_else(|| AccessError::NoServer(name.to_owned()))?;
     Ok(format!("http://{}", model::host_and_port(&address, PORT_HTTP)))
 }
@@ -87,6 +97,7 @@ async fn server_address(kube: &kube::Client, namespace: &str, name: &str) -> Res
 /// Returns whether a pod is ready and not being deleted.
 pub fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let ready = conditions.into_iter().flatten().any(|item| item.type_ == "Ready" && item.status == "True");
+    let ready =
+        conditions.into_iter().flatten().any(|item| item.type_ == "Ready" && item.status == "True");
     ready && pod.metadata.deletion_timestamp.is_none()
 }

@@ -4,8 +4,8 @@ use consul_objects::{Access, DesiredState, ObjectLocation};
 use kube::ResourceExt;
 use kubernetes_catalog::node_access::METHOD;
 use operator_api::{
-    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, NodeIdentity,
-    ServiceIdentity,
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
+    NodeIdentity, ServiceIdentity,
 };
 use serde_json::{Value, json};
 
@@ -13,7 +13,12 @@ use super::desired::{DesiredObject, common_parts};
 use super::secrets::{Input, Prerequisite};
 
 /// Returns the common fields of roles and tokens in Consul's API.
-fn acl_fields(description: &str, policies: &[String], services: &[ServiceIdentity], nodes: &[NodeIdentity]) -> Value {
+fn acl_fields(
+    description: &str,
+    policies: &[String],
+    services: &[ServiceIdentity],
+    nodes: &[NodeIdentity],
+) -> Value {
     let service = |it: &ServiceIdentity| match it.datacenters.as_slice() {
         [] => json!({"ServiceName": it.service_name}),
         some => json!({"ServiceName": it.service_name, "Datacenters": some}),
@@ -53,7 +58,12 @@ impl DesiredObject for ConsulACLRole {
     fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
-        let mut body = acl_fields(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
+        let mut body = acl_fields(
+            &spec.description,
+            &spec.policies,
+            &spec.service_identities,
+            &spec.node_identities,
+        );
         body["Name"] = json!(name);
         Ok(DesiredState::document(ObjectLocation::Access(Access::Role, name), body))
     }
@@ -71,7 +81,12 @@ impl DesiredObject for ConsulACLToken {
         let Input::Pair { accessor, secret } = input else {
             return Err("the IDs of the token are missing".to_owned());
         };
-        let mut body = acl_fields(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
+        let mut body = acl_fields(
+            &spec.description,
+            &spec.policies,
+            &spec.service_identities,
+            &spec.node_identities,
+        );
         body["AccessorID"] = json!(accessor);
         body["SecretID"] = json!(secret);
         body["Roles"] = links(&spec.roles);
@@ -83,7 +98,9 @@ impl DesiredObject for ConsulACLToken {
 /// Refuses the auth method that the operator keeps for the node proxies.
 fn check_method(name: &str) -> Result<(), String> {
     match name.eq_ignore_ascii_case(METHOD) {
-        true => Err(format!("the auth method {METHOD} belongs to the service mesh; choose another name")),
+        true => Err(format!(
+            "the auth method {METHOD} belongs to the service mesh; choose another name"
+        )),
         false => Ok(()),
     }
 }
@@ -101,10 +118,16 @@ impl DesiredObject for ConsulACLAuthMethod {
         check_method(&name)?;
         let mut config = spec.config.0.clone();
         if let Input::Value(bytes) = input {
-            let field = spec.kind.credential().ok_or("spec.valueFrom must not be set: this type has no credential")?;
-            let text = str::from_utf8(bytes).map_err(|_| "the value that spec.valueFrom names is not text")?;
+            let field = spec
+                .kind
+                .credential()
+                .ok_or("spec.valueFrom must not be set: this type has no credential")?;
+            let text = str::from_utf8(bytes)
+                .map_err(|_| "the value that spec.valueFrom names is not text")?;
             if config.keys().any(|key| key.eq_ignore_ascii_case(field)) {
-                return Err(format!("spec.config.{field} must not be set together with spec.valueFrom"));
+                return Err(format!(
+                    "spec.config.{field} must not be set together with spec.valueFrom"
+                ));
             }
             config.insert(field.to_owned(), text.trim().into());
         }
@@ -127,7 +150,11 @@ impl DesiredObject for ConsulACLBindingRule {
     fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         check_method(&spec.auth_method)?;
-        let mark = format!("[ConsulACLBindingRule {}/{}]", self.namespace().unwrap_or_default(), self.name_any());
+        let mark = format!(
+            "[ConsulACLBindingRule {}/{}]",
+            self.namespace().unwrap_or_default(),
+            self.name_any()
+        );
         let body = json!({
             "AuthMethod": spec.auth_method,
             "Description": format!("{} {mark}", spec.description).trim_start(),
@@ -135,6 +162,9 @@ impl DesiredObject for ConsulACLBindingRule {
             "BindType": spec.bind_type,
             "BindName": spec.bind_name,
         });
-        Ok(DesiredState::document(ObjectLocation::BindingRule { method: spec.auth_method.clone(), mark }, body))
+        Ok(DesiredState::document(
+            ObjectLocation::BindingRule { method: spec.auth_method.clone(), mark },
+            body,
+        ))
     }
 }

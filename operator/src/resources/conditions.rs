@@ -26,7 +26,13 @@ impl ConditionUpdate {
 }
 
 /// Returns the condition to write. Its time is that of the last change of its state.
-pub fn condition(type_: &str, verdict: &ConditionUpdate, old: &[Condition], generation: i64, now: &str) -> Condition {
+pub fn condition(
+    type_: &str,
+    verdict: &ConditionUpdate,
+    old: &[Condition],
+    generation: i64,
+    now: &str,
+) -> Condition {
     let status = if verdict.state { "True" } else { "False" };
     let since = old.iter().find(|condition| condition.type_ == type_ && condition.status == status);
     Condition {
@@ -35,7 +41,8 @@ pub fn condition(type_: &str, verdict: &ConditionUpdate, old: &[Condition], gene
         reason: verdict.reason.to_owned(),
         message: verdict.message.clone(),
         observed_generation: generation,
-        last_transition_time: since.map_or_else(|| now.to_owned(), |condition| condition.last_transition_time.clone()),
+        last_transition_time: since
+            .map_or_else(|| now.to_owned(), |condition| condition.last_transition_time.clone()),
     }
 }
 
@@ -46,7 +53,13 @@ mod tests {
     #[test]
     fn the_time_is_that_of_the_last_change() {
         let first = condition("Ready", &ConditionUpdate::no("Unreachable", "a"), &[], 1, "t1");
-        let second = condition("Ready", &ConditionUpdate::no("Refused", "b"), std::slice::from_ref(&first), 2, "t2");
+        let second = condition(
+            "Ready",
+            &ConditionUpdate::no("Refused", "b"),
+            std::slice::from_ref(&first),
+            2,
+            "t2",
+        );
         assert_eq!((&*second.last_transition_time, &*second.reason), ("t1", "Refused"));
         let third = condition("Ready", &ConditionUpdate::yes("Synced", "c"), &[second], 2, "t3");
         assert_eq!((&*third.last_transition_time, &*third.status), ("t3", "True"));

@@ -19,7 +19,10 @@ impl DesiredObject for ConsulConfigEntry {
         let mut body = spec.entry.0.clone();
         for (field, value) in [("Kind", &spec.kind), ("Name", &spec.name)] {
             if body.keys().any(|key| key.eq_ignore_ascii_case(field)) {
-                return Err(format!("spec.entry.{field} must not be set: use spec.{} instead", field.to_lowercase()));
+                return Err(format!(
+                    "spec.entry.{field} must not be set: use spec.{} instead",
+                    field.to_lowercase()
+                ));
             }
             body.insert(field.to_owned(), value.as_str().into());
         }

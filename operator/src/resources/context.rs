@@ -58,8 +58,8 @@ impl<K> NamespacedResource for K where
 {
 }
 
-/// Runs a controller until the program is stopped. Reconciliations in progress are completed first. Failed ones are
-/// retried.
+/// Runs a controller until the program is stopped. Reconciliations in progress are completed first.
+/// Failed ones are retried.
 pub async fn run_controller<K, C, E, F>(
     controller: Controller<K>,
     reconcile_once: fn(Arc<K>, Arc<C>) -> F,
@@ -76,7 +76,11 @@ pub async fn run_controller<K, C, E, F>(
         Requeue::requeue(REQUEUE_FAILED)
     };
     let objects = controller.store();
-    let results = controller.graceful_shutdown_on(shutdown::requested()).run(reconcile_once, on_error, context);
+    let results = controller.graceful_shutdown_on(shutdown::requested()).run(
+        reconcile_once,
+        on_error,
+        context,
+    );
     let passes = results.for_each(|result| async move {
         if let Err(error) = result {
             tracing::debug!("{error}");
@@ -88,8 +92,8 @@ pub async fn run_controller<K, C, E, F>(
     }
 }
 
-/// Completes if the program is stopped before the controller has its initial list of objects. The controller would
-/// still wait for the list, although no reconciliation is in progress.
+/// Completes if the program is stopped before the controller has its initial list of objects. The
+/// controller would still wait for the list, although no reconciliation is in progress.
 async fn stopped_before_start<K: NamespacedResource>(objects: Store<K>) {
     shutdown::requested().await;
     if objects.wait_until_ready().now_or_never().is_some() {
@@ -115,7 +119,8 @@ pub struct ResourceContext {
 impl ResourceContext {
     /// Creates a context that publishes events as the operator.
     pub fn new(client: Client, scope: Scope) -> Self {
-        let reporter = Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
+        let reporter =
+            Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
         Self {
             recorder: Recorder::new(client.clone(), reporter),
             client,
@@ -145,8 +150,8 @@ impl ResourceContext {
         Api::namespaced(self.client.clone(), &object.namespace().unwrap_or_default())
     }
 
-    /// Returns the current version of an object. The version that a controller gets can be older than its last status
-    /// update, and decisions must take that update into account.
+    /// Returns the current version of an object. The version that a controller gets can be older
+    /// than its last status update, and decisions must take that update into account.
     ///
     /// # Errors
     /// Returns the API server's error.
@@ -159,7 +164,11 @@ impl ResourceContext {
     ///
     /// # Errors
     /// Returns the API server's error.
-    pub async fn write_status<K: NamespacedResource>(&self, object: &K, status: &impl Serialize) -> kube::Result<()> {
+    pub async fn write_status<K: NamespacedResource>(
+        &self,
+        object: &K,
+        status: &impl Serialize,
+    ) -> kube::Result<()> {
         let patch = json!({
             "apiVersion": K::api_version(&()),
             "kind": K::kind(&()),
@@ -174,8 +183,8 @@ impl ResourceContext {
     /// Adds or removes a finalizer, if necessary.
     ///
     /// # Errors
-    /// Returns the API server's error. Also fails when the object changed in the meantime, so that nothing is done
-    /// before the finalizer is set.
+    /// Returns the API server's error. Also fails when the object changed in the meantime, so that
+    /// nothing is done before the finalizer is set.
     pub async fn set_finalizer<K: NamespacedResource>(
         &self,
         object: &K,
@@ -193,21 +202,32 @@ impl ResourceContext {
         finalizers::edit(&api, object, change).await
     }
 
-    /// Reports whether the namespace of an object or its ConsulCluster is being deleted. Then it is not worth waiting
-    /// to clean up the object's data.
+    /// Reports whether the namespace of an object or its ConsulCluster is being deleted. Then it is
+    /// not worth waiting to clean up the object's data.
     pub async fn is_ending<K: NamespacedResource>(&self, object: &K, cluster: &ClusterRef) -> bool {
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
         let namespace = namespaces.get_opt(&object.namespace().unwrap_or_default()).await;
-        if namespace.is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some())) {
+        if namespace
+            .is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()))
+        {
             return true;
         }
         let Some(name) = &cluster.name else { return false };
         let clusters: Api<ConsulCluster> = self.api_in_namespace_of(object);
-        clusters.get_opt(name).await.is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()))
+        clusters
+            .get_opt(name)
+            .await
+            .is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()))
     }
 
     /// Publishes an event. Failures are only logged, because nothing depends on events.
-    pub async fn event<K: NamespacedResource>(&self, object: &K, type_: EventType, reason: &str, note: &str) {
+    pub async fn event<K: NamespacedResource>(
+        &self,
+        object: &K,
+        type_: EventType,
+        reason: &str,
+        note: &str,
+    ) {
         let name = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
         tracing::info!(kind = %K::kind(&()), name, reason, "{note}");
         let event = Event {

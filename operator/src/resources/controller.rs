@@ -1,5 +1,5 @@
-//! Controller of declared objects. It compares them with Consul at regular intervals and writes missing or changed
-//! ones.
+//! Controller of declared objects. It compares them with Consul at regular intervals and writes
+//! missing or changed ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,9 @@ impl SyncError {
         let reason = match self {
             Self::Spec(_) => "InvalidSpec",
             Self::Conflict(_) => "Conflict",
-            Self::Access(AccessError::NotPermitted(_) | AccessError::NotDelegated(_)) => "NotPermitted",
+            Self::Access(AccessError::NotPermitted(_) | AccessError::NotDelegated(_)) => {
+                "NotPermitted"
+            }
             Self::Prerequisite(_) => "MissingInput",
             Self::Consul(error) if error.status().is_some() => "Refused",
             Self::Access(_) | Self::Consul(_) => "Unreachable",
@@ -72,14 +74,20 @@ pub(super) async fn run<K: DesiredObject>(resources: Arc<ResourceContext>) {
     run_controller(controller, reconcile::<K>, Arc::new(context)).await;
 }
 
-async fn reconcile<K: DesiredObject>(object: Arc<K>, context: Arc<Context<K>>) -> kube::Result<Requeue> {
+async fn reconcile<K: DesiredObject>(
+    object: Arc<K>,
+    context: Arc<Context<K>>,
+) -> kube::Result<Requeue> {
     let resources = &*context.resources;
     let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
     if let Some(since) = deleted_since(&object) {
         return finalize(resources, &object, since).await;
     }
-    // The finalizer is set before the first write to Consul, so that a deletion cannot leave the object behind.
-    resources.set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete).await?;
+    // The finalizer is set before the first write to Consul, so that a deletion cannot leave the
+    // object behind.
+    resources
+        .set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete)
+        .await?;
     let old = object.status().cloned().unwrap_or_default();
     let mut new = old.clone();
     let outcome = synchronize(&context, &object, &mut new).await;
@@ -90,7 +98,10 @@ async fn reconcile<K: DesiredObject>(object: Arc<K>, context: Arc<Context<K>>) -
     if new != old {
         resources.write_status(&object, &new).await?;
     }
-    let repeats = old.conditions.iter().any(|it| it.reason == verdict.reason && it.message == verdict.message);
+    let repeats = old
+        .conditions
+        .iter()
+        .any(|it| it.reason == verdict.reason && it.message == verdict.message);
     if !verdict.state && !repeats {
         resources.event(&object, EventType::Warning, verdict.reason, &verdict.message).await;
     }
@@ -109,20 +120,28 @@ fn team<K: DesiredObject>(object: &K) -> Option<String> {
 }
 
 /// Connects to the cluster of a resource.
-async fn connect_for<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<client::Client, AccessError> {
+async fn connect_for<K: DesiredObject>(
+    resources: &ResourceContext,
+    object: &K,
+) -> Result<client::Client, AccessError> {
     let cluster = object.cluster();
-    // The API server checks this too. An address or a token would be used with the permissions of the other namespace.
+    // The API server checks this too. An address or a token would be used with the permissions of
+    // the other namespace.
     if team(object).is_some() && (cluster.address.is_some() || cluster.token.is_some()) {
-        return Err(AccessError::NotDelegated("spec.cluster.namespace cannot be set with address or token".to_owned()));
+        return Err(AccessError::NotDelegated(
+            "spec.cluster.namespace cannot be set with address or token".to_owned(),
+        ));
     }
     connect(&cluster, resources, &home(object)).await
 }
 
-/// Returns the name of another resource that manages the same object in Consul. If both have written it, the older one keeps it.
-/// Those of teams never displace one in the namespace of the cluster.
+/// Returns the name of another resource that manages the same object in Consul. If both have
+/// written it, the older one keeps it. Those of teams never displace one in the namespace of the
+/// cluster.
 fn manager<K: DesiredObject>(all: &Store<K>, object: &K) -> Option<String> {
     let has_written = |it: &K| it.status().is_some_and(|status| status.modify_index > 0);
-    let cluster = |it: &K| (it.cluster().name.map(|_| home(it)), it.cluster().display_name().to_owned());
+    let cluster =
+        |it: &K| (it.cluster().name.map(|_| home(it)), it.cluster().display_name().to_owned());
     let rank = |it: &K| (team(it).is_some(), !has_written(it), it.creation_timestamp(), it.uid());
     // Each token has a random ID.
     let own = location(object).ok().filter(|_| !matches!(object.need(), Prerequisite::Pair(_)))?;
@@ -146,10 +165,14 @@ async fn synchronize<K: DesiredObject>(
     status: &mut DeclaredStatus,
 ) -> Result<ConditionUpdate, SyncError> {
     let (resources, cluster, team) = (&*context.resources, object.cluster(), team(object));
-    resources.trust.check_reference(&object.namespace().unwrap_or_default(), &cluster).map_err(AccessError::from)?;
+    resources
+        .trust
+        .check_reference(&object.namespace().unwrap_or_default(), &cluster)
+        .map_err(AccessError::from)?;
     if let Some(team) = &team {
         let desired = object.desired(&Input::Nothing).map_err(SyncError::Spec)?;
-        super::teams::check(resources, team, (&home(object), cluster.display_name()), &desired).await?;
+        super::teams::check(resources, team, (&home(object), cluster.display_name()), &desired)
+            .await?;
     }
     if let Some(other) = manager(&context.all, object) {
         // The deletion of this resource must not delete the object of the other one.
@@ -195,8 +218,8 @@ fn note(status: &mut DeclaredStatus, live: Option<&LiveObject>, generation: i64)
     status.modify_index = live.map_or(0, |live| live.index);
 }
 
-/// Deletes the object in Consul. Gives up after [`CLEAN_UP_MAX`], so that an unreachable Consul does not block the
-/// deletion.
+/// Deletes the object in Consul. Gives up after [`CLEAN_UP_MAX`], so that an unreachable Consul
+/// does not block the deletion.
 async fn finalize<K: DesiredObject>(
     resources: &ResourceContext,
     object: &K,
@@ -233,7 +256,10 @@ fn location<K: DesiredObject>(object: &K) -> Result<ObjectLocation, SyncError> {
     object.desired(&input).map(|desired| desired.location).map_err(SyncError::Spec)
 }
 
-async fn remove<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<(), SyncError> {
+async fn remove<K: DesiredObject>(
+    resources: &ResourceContext,
+    object: &K,
+) -> Result<(), SyncError> {
     let location = location(object)?;
     let consul = connect_for(resources, object).await?;
     let is_own = |live: &LiveObject| team(object).is_none_or(|team| teams::belongs_to(live, &team));

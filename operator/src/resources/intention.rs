@@ -18,7 +18,10 @@ impl DesiredObject for ConsulIntention {
 
     fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
-        let location = ObjectLocation::Intention { source: spec.source.clone(), destination: spec.destination.clone() };
+        let location = ObjectLocation::Intention {
+            source: spec.source.clone(),
+            destination: spec.destination.clone(),
+        };
         let permissions: Vec<Json> = spec.permissions.iter().map(Permission::document).collect();
         let permissions = (!permissions.is_empty()).then_some(permissions);
         let body = json!({

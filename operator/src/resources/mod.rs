@@ -1,8 +1,9 @@
-//! All custom resources except `ConsulCluster`: data in Consul, declared as Kubernetes objects, and one-time
-//! operations.
+//! All custom resources except `ConsulCluster`: data in Consul, declared as Kubernetes objects, and
+//! one-time operations.
 //!
-//! Each refers to a `ConsulCluster` in its namespace or to any other cluster by its address. Pure functions determine
-//! the next action (`consul_objects::decide`, `operation::next`); the controllers do the IO.
+//! Each refers to a `ConsulCluster` in its namespace or to any other cluster by its address. Pure
+//! functions determine the next action (`consul_objects::decide`, `operation::next`); the
+//! controllers do the IO.
 
 pub mod access;
 pub mod acl;

@@ -52,7 +52,9 @@ pub enum PrerequisiteError {
     #[error("the {0} {1} has no key {2}")]
     Missing(&'static str, String, String),
     /// The Secret belongs to another object.
-    #[error("the Secret {0} exists and was not created for this token; delete it or choose another name")]
+    #[error(
+        "the Secret {0} exists and was not created for this token; delete it or choose another name"
+    )]
     Foreign(String),
     /// The API server refused the request.
     #[error("Kubernetes API: {0}")]
@@ -73,7 +75,9 @@ pub async fn resolve<K: NamespacedResource>(
         Prerequisite::Value(ValueFrom { secret: Some(SecretKey { name, key }), .. }) => {
             let api: Api<Secret> = resources.api_in_namespace_of(object);
             let found = api.get_opt(&name).await?.and_then(|secret| secret.data?.remove(&key));
-            found.map(|bytes| Input::Value(bytes.0)).ok_or(PrerequisiteError::Missing("Secret", name, key))
+            found
+                .map(|bytes| Input::Value(bytes.0))
+                .ok_or(PrerequisiteError::Missing("Secret", name, key))
         }
         Prerequisite::Value(ValueFrom { config_map: Some(SecretKey { name, key }), .. }) => {
             let api: Api<ConfigMap> = resources.api_in_namespace_of(object);
@@ -87,7 +91,8 @@ pub async fn resolve<K: NamespacedResource>(
     }
 }
 
-/// Returns the IDs of a token. They are stored before Consul gets them, so that no failure in between can lose a token.
+/// Returns the IDs of a token. They are stored before Consul gets them, so that no failure in
+/// between can lose a token.
 async fn pair<K: NamespacedResource>(
     resources: &ResourceContext,
     object: &K,
@@ -102,18 +107,24 @@ async fn pair<K: NamespacedResource>(
         let data = secret.data.unwrap_or_default();
         let text = |key: &str| {
             let missing = || PrerequisiteError::Missing("Secret", name.to_owned(), key.to_owned());
-            data.get(key).and_then(|bytes| String::from_utf8(bytes.0.clone()).ok()).ok_or_else(missing)
+            data.get(key)
+                .and_then(|bytes| String::from_utf8(bytes.0.clone()).ok())
+                .ok_or_else(missing)
         };
         return Ok(Input::Pair { accessor: text(ACCESSOR)?, secret: text(TOKEN)? });
     }
     let (accessor, secret) = (Uuid::new_v4().to_string(), Uuid::new_v4().to_string());
     let entry = |key: &str, text: &str| (key.to_owned(), ByteString(text.as_bytes().to_vec()));
-    let mut new =
-        Secret { data: Some(BTreeMap::from([entry(ACCESSOR, &accessor), entry(TOKEN, &secret)])), ..Secret::default() };
+    let mut new = Secret {
+        data: Some(BTreeMap::from([entry(ACCESSOR, &accessor), entry(TOKEN, &secret)])),
+        ..Secret::default()
+    };
     new.metadata.name = Some(name.to_owned());
     new.metadata.owner_references = object.controller_owner_ref(&()).map(|owner| vec![owner]);
-    new.metadata.labels =
-        serde_json::from_value(json!({"app.kubernetes.io/managed-by": operator_api::names::MANAGER})).ok();
+    new.metadata.labels = serde_json::from_value(
+        json!({"app.kubernetes.io/managed-by": operator_api::names::MANAGER}),
+    )
+    .ok();
     api.create(&PostParams::default(), &new).await?;
     Ok(Input::Pair { accessor, secret })
 }

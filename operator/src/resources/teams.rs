@@ -10,7 +10,8 @@ use operator_api::names::Names;
 use super::ResourceContext;
 use super::access::AccessError;
 
-/// Checks that an object only concerns services of the namespace `team`. The error does not disclose whether the cluster exists.
+/// Checks that an object only concerns services of the namespace `team`. The error does not
+/// disclose whether the cluster exists.
 pub(super) async fn check(
     resources: &ResourceContext,
     team: &str,
@@ -19,14 +20,19 @@ pub(super) async fn check(
 ) -> Result<(), AccessError> {
     let services = teams::services(desired).map_err(AccessError::NotDelegated)?;
     let clusters: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), namespace);
-    let cluster = if resources.trust.includes(namespace) { clusters.get_opt(name).await? } else { None };
+    let cluster =
+        if resources.trust.includes(namespace) { clusters.get_opt(name).await? } else { None };
     let maps: Api<ConfigMap> = Api::namespaced(resources.client.clone(), namespace);
     let owners = match &cluster {
-        Some(cluster) => maps.get_opt(&Names::of(cluster).mesh_owners()).await?.and_then(|map| map.data),
+        Some(cluster) => {
+            maps.get_opt(&Names::of(cluster).mesh_owners()).await?.and_then(|map| map.data)
+        }
         None => None,
     };
     let owners = owners.unwrap_or_default();
-    let is_own = |service: &str| cluster.as_ref().is_some_and(|cluster| delegates(cluster, &owners, team, service));
+    let is_own = |service: &str| {
+        cluster.as_ref().is_some_and(|cluster| delegates(cluster, &owners, team, service))
+    };
     services.into_iter().find(|service| !is_own(service)).map_or(Ok(()), |service| {
         Err(AccessError::NotDelegated(format!(
             "no mesh of a ConsulCluster {namespace}/{name} delegates the service {service:?} to this namespace; have an \

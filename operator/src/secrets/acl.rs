@@ -1,7 +1,7 @@
 //! ACLs of a cluster: policies and tokens for the agents and for anonymous requests.
 //!
-//! The management token is part of the servers' settings and needs no step here. All other objects have fixed names, so
-//! the steps can be repeated.
+//! The management token is part of the servers' settings and needs no step here. All other objects
+//! have fixed names, so the steps can be repeated.
 
 use client::{Client, Error, QueryOptions};
 use model::{Json, Token};
@@ -13,11 +13,15 @@ const AGENT_TOKEN: &str = "c0c0a6e7-0000-4000-8000-000000000001";
 /// Accessor ID of the anonymous token.
 const ANONYMOUS_TOKEN: &str = "00000000-0000-0000-0000-000000000002";
 /// Policy of the agents: register their node, and read services for anti-entropy.
-const AGENT_POLICY: (&str, &str) =
-    ("concord-agent", "node_prefix \"\" { policy = \"write\" }\nservice_prefix \"\" { policy = \"read\" }\n");
+const AGENT_POLICY: (&str, &str) = (
+    "concord-agent",
+    "node_prefix \"\" { policy = \"write\" }\nservice_prefix \"\" { policy = \"read\" }\n",
+);
 /// Policy for DNS lookups.
-const READ_POLICY: (&str, &str) =
-    ("concord-catalog-read", "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n");
+const READ_POLICY: (&str, &str) = (
+    "concord-catalog-read",
+    "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n",
+);
 
 /// Ensures the token of the agents, and the policies of the anonymous token according to the spec.
 ///
@@ -74,7 +78,9 @@ async fn token(
 pub async fn arrived(client: &Client) -> Result<(), String> {
     match read(client, &["token", AGENT_TOKEN]).await {
         Ok(Some(_)) => Ok(()),
-        Ok(None) => Err("the tokens of the primary datacenter have not been replicated yet".to_owned()),
+        Ok(None) => {
+            Err("the tokens of the primary datacenter have not been replicated yet".to_owned())
+        }
         Err(error) => Err(error.to_string()),
     }
 }
@@ -93,9 +99,14 @@ async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<(), Erro
         Some(old) if old["Rules"] == rules => Ok(()),
         Some(old) => {
             let id = old["ID"].as_str().unwrap_or_default();
-            client.acl_put(&["policy", id], &json!({"ID": id, "Name": name, "Rules": rules}), "").await.map(drop)
+            client
+                .acl_put(&["policy", id], &json!({"ID": id, "Name": name, "Rules": rules}), "")
+                .await
+                .map(drop)
         }
-        None => client.acl_put(&["policy"], &json!({"Name": name, "Rules": rules}), "").await.map(drop),
+        None => {
+            client.acl_put(&["policy"], &json!({"Name": name, "Rules": rules}), "").await.map(drop)
+        }
     }
 }
 

@@ -1,14 +1,16 @@
-//! The CA that signs the agents' certificates, and the certificates. Pure functions, except for random keys.
+//! The CA that signs the agents' certificates, and the certificates. Pure functions, except for
+//! random keys.
 //!
-//! A CA is rotated with an overlap: first, every agent trusts both CAs; then new certificates are issued by the new
-//! one; then the old one is removed. Between two steps, there is time for mounted files to reach every agent.
+//! A CA is rotated with an overlap: first, every agent trusts both CAs; then new certificates are
+//! issued by the new one; then the old one is removed. Between two steps, there is time for mounted
+//! files to reach every agent.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SerialNumber,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, SerialNumber,
 };
 
 use super::{is_intact, sealed};
@@ -18,7 +20,8 @@ const RENEW_PERCENT: i64 = 67;
 /// Tolerated clock skew of agents, in seconds.
 const SKEW_SECONDS: i64 = 300;
 
-/// A certificate and its key, both as PEM. Times are in seconds since 1970. The key of a CA can be lost.
+/// A certificate and its key, both as PEM. Times are in seconds since 1970. The key of a CA can be
+/// lost.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Pair {
     /// The certificate.
@@ -48,10 +51,16 @@ impl Pair {
     }
 
     fn take(prefix: &str, data: &BTreeMap<String, String>) -> Option<Self> {
-        let text = |name: &str| data.get(&format!("{prefix}.{name}")).filter(|text| !text.is_empty());
+        let text =
+            |name: &str| data.get(&format!("{prefix}.{name}")).filter(|text| !text.is_empty());
         let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or_default();
         let key = text("key").cloned().unwrap_or_default();
-        Some(Self { certificate: text("crt")?.clone(), key, issued: number("issued"), expires: number("expires") })
+        Some(Self {
+            certificate: text("crt")?.clone(),
+            key,
+            issued: number("issued"),
+            expires: number("expires"),
+        })
     }
 }
 
@@ -86,7 +95,8 @@ impl CertificateAuthority {
         Self { current, next: Some(next), changed: now, ..Self::default() }
     }
 
-    /// Reports whether the private key of the current CA is lost, so that only the next one can sign.
+    /// Reports whether the private key of the current CA is lost, so that only the next one can
+    /// sign.
     fn is_lost(&self) -> bool {
         self.current.key.is_empty()
     }
@@ -125,8 +135,8 @@ impl CertificateAuthority {
         self.next.is_some() || self.last.is_some()
     }
 
-    /// Returns the next state of the CA, if a step is due. `request` requests a rotation. `spread` is the maximum time
-    /// in seconds until mounted files reach every agent.
+    /// Returns the next state of the CA, if a step is due. `request` requests a rotation. `spread`
+    /// is the maximum time in seconds until mounted files reach every agent.
     ///
     /// # Errors
     /// Fails when the system cannot generate random numbers.
@@ -184,10 +194,12 @@ pub struct Leaf {
 }
 
 impl Leaf {
-    /// Parses the data of the certificate's Secret; `None` if it is incomplete or was changed manually.
+    /// Parses the data of the certificate's Secret; `None` if it is incomplete or was changed
+    /// manually.
     pub fn of(data: &BTreeMap<String, String>) -> Option<Self> {
         let text = |name: &str| data.get(name).cloned().unwrap_or_default();
-        let pair = Pair::take("tls", data).filter(|pair| is_intact(data) && !pair.key.is_empty())?;
+        let pair =
+            Pair::take("tls", data).filter(|pair| is_intact(data) && !pair.key.is_empty())?;
         Some(Self { pair, basis: text("basis"), by: text("by"), trusted: text("ca.crt") })
     }
 
@@ -214,11 +226,19 @@ impl Leaf {
         now: i64,
     ) -> Result<Option<Self>, rcgen::Error> {
         let (signer, trusted) = (authority.current.issued, authority.trusted());
-        let basis = format!("{} {} for {} s by {signer}", subject.name, subject.others.join(" "), life.as_secs());
+        let basis = format!(
+            "{} {} for {} s by {signer}",
+            subject.name,
+            subject.others.join(" "),
+            life.as_secs()
+        );
         let old_by = old.map(|old| old.by.clone()).unwrap_or_default();
         let by = request.map_or(old_by, str::to_owned);
         match old {
-            Some(old) if authority.is_lost() || old.basis == basis && old.by == by && !old.pair.is_due(now) => {
+            Some(old)
+                if authority.is_lost()
+                    || old.basis == basis && old.by == by && !old.pair.is_due(now) =>
+            {
                 let renewed = Self { trusted, ..old.clone() };
                 Ok((renewed.trusted != old.trusted).then_some(renewed))
             }
@@ -235,18 +255,29 @@ pub fn new_authority(name: &str, life: Duration, now: i64) -> Result<Pair, rcgen
     let key = KeyPair::generate()?;
     let (mut params, issued, expires) = certificate_params(name, life, now);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.key_usages = vec![
+        KeyUsagePurpose::DigitalSignature,
+        KeyUsagePurpose::KeyCertSign,
+        KeyUsagePurpose::CrlSign,
+    ];
     let certificate = params.self_signed(&key)?.pem();
     Ok(Pair { certificate, key: key.serialize_pem(), issued, expires })
 }
 
-fn sign(authority: &CertificateAuthority, subject: &Subject, life: Duration, now: i64) -> Result<Pair, rcgen::Error> {
-    let signer = authority.next.as_ref().filter(|_| authority.is_lost()).unwrap_or(&authority.current);
+fn sign(
+    authority: &CertificateAuthority,
+    subject: &Subject,
+    life: Duration,
+    now: i64,
+) -> Result<Pair, rcgen::Error> {
+    let signer =
+        authority.next.as_ref().filter(|_| authority.is_lost()).unwrap_or(&authority.current);
     let issuer = Issuer::from_ca_cert_pem(&signer.certificate, KeyPair::from_pem(&signer.key)?)?;
     let key = KeyPair::generate()?;
     let left = Duration::from_secs(u64::try_from(signer.expires - now).unwrap_or_default());
     let (dated, issued, expires) = certificate_params(&subject.name, life.min(left), now);
-    let names: Vec<String> = std::iter::once(&subject.name).chain(&subject.others).cloned().collect();
+    let names: Vec<String> =
+        std::iter::once(&subject.name).chain(&subject.others).cloned().collect();
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = dated.distinguished_name;
     (params.not_before, params.not_after) = (dated.not_before, dated.not_after);
@@ -254,19 +285,23 @@ fn sign(authority: &CertificateAuthority, subject: &Subject, life: Duration, now
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let certificate = params.signed_by(&key, &issuer)?.pem();
     Ok(Pair { certificate, key: key.serialize_pem(), issued, expires })
 }
 
 fn certificate_params(name: &str, life: Duration, now: i64) -> (CertificateParams, i64, i64) {
-    let at = |seconds: i64| SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
+    let at = |seconds: i64| {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
+    };
     let expires = now.saturating_add(i64::try_from(life.as_secs()).unwrap_or(i64::MAX));
     let mut params = CertificateParams::default();
     params.not_before = at(now - SKEW_SECONDS).into();
     params.not_after = at(expires).into();
     // The first bit is 0, because serial numbers must be positive.
-    params.serial_number = Some(SerialNumber::from_slice(&(rand::random::<u128>() >> 1).to_be_bytes()));
+    params.serial_number =
+        Some(SerialNumber::from_slice(&(rand::random::<u128>() >> 1).to_be_bytes()));
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     (params, now, expires)
@@ -282,67 +317,109 @@ mod tests {
     const NOW: i64 = 1_800_000_000;
 
     fn subject() -> Subject {
-        Subject { name: "server.dc1.consul".to_owned(), others: vec!["localhost".to_owned(), "127.0.0.1".to_owned()] }
+        Subject {
+            name: "server.dc1.consul".to_owned(),
+            others: vec!["localhost".to_owned(), "127.0.0.1".to_owned()],
+        }
     }
 
-    fn leaf(old: Option<&Leaf>, authority: &CertificateAuthority, request: Option<&str>, now: i64) -> Option<Leaf> {
-        Leaf::next(old, authority, &subject(), Duration::from_secs(24 * 3600), request, now).expect("a certificate")
+    fn leaf(
+        old: Option<&Leaf>,
+        authority: &CertificateAuthority,
+        request: Option<&str>,
+        now: i64,
+    ) -> Option<Leaf> {
+        Leaf::next(old, authority, &subject(), Duration::from_secs(24 * 3600), request, now)
+            .expect("a certificate")
     }
 
-    /// Checks that every agent trusts every certificate in use, even if mounted files are delayed by up to `SPREAD`.
+    /// Checks that every agent trusts every certificate in use, even if mounted files are delayed
+    /// by up to `SPREAD`.
     #[test]
     fn a_ca_is_rotated_with_an_overlap() {
         let mut authority = CertificateAuthority::new("one", YEAR, NOW).expect("an authority");
         let first = authority.current.certificate.clone();
         let mut held = leaf(None, &authority, None, NOW).expect("the first");
-        // Mounted files: the time since which they exist, the CA that signed the certificate, and the certificate.
+        // Mounted files: the time since which they exist, the CA that signed the certificate, and
+        // the certificate.
         let mut files = vec![(NOW, first.clone(), held.clone())];
         let mut now = NOW;
         while authority.current.certificate == first || authority.is_changing() {
             now += 60;
             assert!(now < NOW + HOUR, "no end");
-            if let Some(next) = authority.next("two", YEAR, Some("r1"), SPREAD, now).expect("an authority") {
+            if let Some(next) =
+                authority.next("two", YEAR, Some("r1"), SPREAD, now).expect("an authority")
+            {
                 authority = next;
             }
             if let Some(next) = leaf(Some(&held), &authority, None, now) {
                 let is_same = next.pair == held.pair;
-                let signer =
-                    if is_same { files[files.len() - 1].1.clone() } else { authority.current.certificate.clone() };
+                let signer = if is_same {
+                    files[files.len() - 1].1.clone()
+                } else {
+                    authority.current.certificate.clone()
+                };
                 held = next;
                 files.push((now, signer, held.clone()));
             }
-            let begins = files.iter().rposition(|(since, ..)| now - since >= SPREAD).unwrap_or_default();
+            let begins =
+                files.iter().rposition(|(since, ..)| now - since >= SPREAD).unwrap_or_default();
             let in_use = &files[begins..];
             for (_, signer, _) in in_use {
-                assert!(in_use.iter().all(|(.., other)| other.trusted.contains(signer)), "after {} s", now - NOW);
+                assert!(
+                    in_use.iter().all(|(.., other)| other.trusted.contains(signer)),
+                    "after {} s",
+                    now - NOW
+                );
             }
         }
         assert!(!authority.trusted().contains(&first));
-        assert_eq!(authority.next("three", YEAR, Some("r1"), SPREAD, now + HOUR).expect("fine"), None);
+        assert_eq!(
+            authority.next("three", YEAR, Some("r1"), SPREAD, now + HOUR).expect("fine"),
+            None
+        );
         assert_eq!(CertificateAuthority::of(&authority.data()), Some(authority));
     }
 
-    /// Checks that agents keep their certificates until all trust the new CA, after the Secret of the CA was deleted.
+    /// Checks that agents keep their certificates until all trust the new CA, after the Secret of
+    /// the CA was deleted.
     #[test]
     fn a_lost_ca_is_replaced_with_an_overlap() {
         let old = CertificateAuthority::new("one", YEAR, NOW).expect("an authority");
         let first = leaf(None, &old, None, NOW).expect("the first");
         let later = NOW + HOUR;
-        let mut authority =
-            CertificateAuthority::after(&first, new_authority("one", YEAR, later).expect("another"), later);
+        let mut authority = CertificateAuthority::after(
+            &first,
+            new_authority("one", YEAR, later).expect("another"),
+            later,
+        );
         authority = CertificateAuthority::of(&authority.data()).expect("it can be read");
         let second = leaf(Some(&first), &authority, Some("r1"), later).expect("more are trusted");
         assert_eq!(second.pair, first.pair);
         assert!(second.trusted.starts_with(&first.trusted) && second.trusted != first.trusted);
         assert_eq!(leaf(Some(&second), &authority, None, later), None);
-        let other = leaf(None, &authority, None, later).expect("an agent without a certificate gets one");
+        let other =
+            leaf(None, &authority, None, later).expect("an agent without a certificate gets one");
         assert_eq!(other.trusted, second.trusted);
-        assert_eq!(authority.next("one", YEAR, None, SPREAD, later + SPREAD - 1).expect("fine"), None);
-        authority = authority.next("one", YEAR, None, SPREAD, later + SPREAD).expect("fine").expect("it takes over");
-        let third = leaf(Some(&second), &authority, None, later + SPREAD).expect("another certificate");
+        assert_eq!(
+            authority.next("one", YEAR, None, SPREAD, later + SPREAD - 1).expect("fine"),
+            None
+        );
+        authority = authority
+            .next("one", YEAR, None, SPREAD, later + SPREAD)
+            .expect("fine")
+            .expect("it takes over");
+        let third =
+            leaf(Some(&second), &authority, None, later + SPREAD).expect("another certificate");
         assert_ne!(third.pair, first.pair);
-        assert!(third.trusted.contains(&first.trusted), "some agents still have the old certificate");
-        authority = authority.next("one", YEAR, None, SPREAD, later + 2 * SPREAD).expect("fine").expect("the end");
+        assert!(
+            third.trusted.contains(&first.trusted),
+            "some agents still have the old certificate"
+        );
+        authority = authority
+            .next("one", YEAR, None, SPREAD, later + 2 * SPREAD)
+            .expect("fine")
+            .expect("the end");
         assert!(!authority.trusted().contains(&first.trusted) && !authority.is_changing());
     }
 
@@ -373,7 +450,11 @@ mod tests {
 
     #[test]
     fn certificates_do_not_outlive_their_ca() {
-        let authority = CertificateAuthority::new("one", Duration::from_secs(7200), NOW).expect("an authority");
-        assert_eq!(leaf(None, &authority, None, NOW).expect("the first").pair.expires, NOW + 2 * HOUR);
+        let authority =
+            CertificateAuthority::new("one", Duration::from_secs(7200), NOW).expect("an authority");
+        assert_eq!(
+            leaf(None, &authority, None, NOW).expect("the first").pair.expires,
+            NOW + 2 * HOUR
+        );
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 
 use super::Data;
 
-/// Maximum number of copies; a cluster has up to six. When it is reached, all copies are discarded and the next
-/// reconciliations store them again.
+/// Maximum number of copies; a cluster has up to six. When it is reached, all copies are discarded
+/// and the next reconciliations store them again.
 const COPIES_MAX: usize = 60_000;
 
 /// Copies by the UID of the cluster and the name of the Secret.

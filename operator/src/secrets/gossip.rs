@@ -1,7 +1,9 @@
-//! The gossip key and its rotation. Every agent always has the key that the others use. Pure functions.
+//! The gossip key and its rotation. Every agent always has the key that the others use. Pure
+//! functions.
 //!
-//! A new key is first installed on all agents (`Install`), then used by all (`Use`), and then the old one is removed
-//! (`Remove`). During the rotation, the Secret contains both, so that an agent that starts has both.
+//! A new key is first installed on all agents (`Install`), then used by all (`Use`), and then the
+//! old one is removed (`Remove`). During the rotation, the Secret contains both, so that an agent
+//! that starts has both.
 
 use std::collections::BTreeMap;
 
@@ -81,18 +83,21 @@ impl Keys {
     }
 }
 
-/// Returns the key to continue with, from the Secret and the agents' current key. If they differ, the Secret was
-/// deleted or changed, and the agents' key is used.
+/// Returns the key to continue with, from the Secret and the agents' current key. If they differ,
+/// the Secret was deleted or changed, and the agents' key is used.
 pub fn reconciled(found: Option<Keys>, in_use: Option<&str>) -> Option<Keys> {
     let Some(key) = in_use else { return found };
     let fits = |found: &Keys| found.primary == key || found.last.as_deref() == Some(key);
     found.filter(fits).or_else(|| Some(Keys { primary: key.to_owned(), ..Keys::default() }))
 }
 
-/// Returns the next step. `new` is the key of a new rotation. `pools` contains the keys reported by the members.
+/// Returns the next step. `new` is the key of a new rotation. `pools` contains the keys reported by
+/// the members.
 pub fn next(keys: &Keys, new: Option<&str>, pools: &[KeyringPool], now: &str) -> KeyStep {
     let all = |counts: fn(&KeyringPool) -> &BTreeMap<String, usize>, key: &str| {
-        pools.iter().all(|pool| pool.num_nodes > 0 && counts(pool).get(key) == Some(&pool.num_nodes))
+        pools
+            .iter()
+            .all(|pool| pool.num_nodes > 0 && counts(pool).get(key) == Some(&pool.num_nodes))
     };
     match (&keys.next, &keys.last) {
         (None, None) => match new.filter(|new| *new != keys.primary) {
@@ -100,8 +105,12 @@ pub fn next(keys: &Keys, new: Option<&str>, pools: &[KeyringPool], now: &str) ->
             None => KeyStep::Done,
         },
         _ if pools.is_empty() => KeyStep::Wait,
-        (Some(next), _) if !all(|pool| &pool.keys, next) => KeyStep::Change(KeyChange::Install, next.clone()),
-        (Some(next), _) if !all(|pool| &pool.primary_keys, next) => KeyStep::Change(KeyChange::Use, next.clone()),
+        (Some(next), _) if !all(|pool| &pool.keys, next) => {
+            KeyStep::Change(KeyChange::Install, next.clone())
+        }
+        (Some(next), _) if !all(|pool| &pool.primary_keys, next) => {
+            KeyStep::Change(KeyChange::Use, next.clone())
+        }
         (Some(next), _) => KeyStep::Write(Keys {
             primary: next.clone(),
             next: None,
@@ -139,7 +148,8 @@ mod tests {
         match change {
             KeyChange::Install if !ring.iter().any(|own| own == key) => ring.push(key.to_owned()),
             KeyChange::Use => {
-                let position = ring.iter().position(|own| own == key).expect("only a known key is used");
+                let position =
+                    ring.iter().position(|own| own == key).expect("only a known key is used");
                 ring.swap(0, position);
             }
             KeyChange::Remove => {
@@ -150,8 +160,9 @@ mod tests {
         }
     }
 
-    /// Checks that all agents can always decrypt each other's messages and that the rotation completes, although
-    /// requests only reach some agents and agents restart with the keys in the Secret.
+    /// Checks that all agents can always decrypt each other's messages and that the rotation
+    /// completes, although requests only reach some agents and agents restart with the keys in the
+    /// Secret.
     #[test]
     fn agents_can_always_decrypt_each_others_messages() {
         for seed in 0..500 {
@@ -177,10 +188,14 @@ mod tests {
                 if random.random_bool(0.3) {
                     let restarted = random.random_range(0..rings.len());
                     let others = keys.others().into_iter().map(str::to_owned);
-                    rings[restarted] = std::iter::once(keys.primary.clone()).chain(others).collect();
+                    rings[restarted] =
+                        std::iter::once(keys.primary.clone()).chain(others).collect();
                 }
                 for ring in &rings {
-                    assert!(rings.iter().all(|other| other.contains(&ring[0])), "seed {seed}: {rings:?}");
+                    assert!(
+                        rings.iter().all(|other| other.contains(&ring[0])),
+                        "seed {seed}: {rings:?}"
+                    );
                 }
                 passes += 1;
                 assert!(passes < 200, "seed {seed}: no end: {keys:?} {rings:?}");
@@ -194,17 +209,30 @@ mod tests {
     fn the_agents_key_outlives_its_secret() {
         let keys = |primary: &str| Keys { primary: primary.to_owned(), ..Keys::default() };
         assert_eq!(reconciled(None, None), None, "a new cluster");
-        assert_eq!(reconciled(Some(keys("old")), None), Some(keys("old")), "a cluster that was adopted");
+        assert_eq!(
+            reconciled(Some(keys("old")), None),
+            Some(keys("old")),
+            "a cluster that was adopted"
+        );
         assert_eq!(reconciled(None, Some("old")), Some(keys("old")), "deleted");
         assert_eq!(reconciled(Some(keys("other")), Some("old")), Some(keys("old")), "changed");
         let changing = Keys { last: Some("old".to_owned()), ..keys("new") };
-        assert_eq!(reconciled(Some(changing.clone()), Some("old")), Some(changing), "in the middle of a change");
+        assert_eq!(
+            reconciled(Some(changing.clone()), Some("old")),
+            Some(changing),
+            "in the middle of a change"
+        );
     }
 
     #[test]
     fn the_secret_keeps_what_was_written() {
-        let keys =
-            Keys { primary: new_key(), next: Some(new_key()), last: None, since: "now".to_owned(), by: "r".to_owned() };
+        let keys = Keys {
+            primary: new_key(),
+            next: Some(new_key()),
+            last: None,
+            since: "now".to_owned(),
+            by: "r".to_owned(),
+        };
         assert_eq!(Keys::of(&keys.data()), Some(keys));
         assert_eq!(Keys::of(&BTreeMap::new()), None);
     }

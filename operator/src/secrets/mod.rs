@@ -1,7 +1,7 @@
 //! Secrets of a cluster: created once, stored before they are used, and then renewed in steps.
 //!
-//! With `deletionPolicy: Retain`, these Secrets outlive the cluster, like the volumes, and a new cluster of the same
-//! name reuses them.
+//! With `deletionPolicy: Retain`, these Secrets outlive the cluster, like the volumes, and a new
+//! cluster of the same name reuses them.
 
 pub mod acl;
 pub mod authority;
@@ -34,8 +34,8 @@ use crate::cluster::request::{Act, Request};
 use crate::connect::{TOKEN_KEY, connect};
 use crate::kubernetes::hash::hash;
 
-/// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute and caches Secrets
-/// for another minute.
+/// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute
+/// and caches Secrets for another minute.
 const SPREAD_SECONDS: i64 = 180;
 
 /// Key of the checksum in a Secret, which detects manual changes.
@@ -159,12 +159,15 @@ impl<'a> Store<'a> {
         let settings = self.fetch(&self.names.settings_secret("server")).await?;
         let in_use = InUse::of(&settings.unwrap_or_default());
         if cluster.spec.gossip.encrypted {
-            self.ensure_gossip_key(cluster, request, in_use.gossip.as_deref(), now, &mut stored).await?;
+            self.ensure_gossip_key(cluster, request, in_use.gossip.as_deref(), now, &mut stored)
+                .await?;
         }
         if cluster.spec.acl.enabled {
             let follows = cluster.spec.federation.follows();
-            stored.secret_values.management = self.management(in_use.management.filter(|_| !follows)).await?;
-            stored.secret_values.agent = self.token(&self.names.agent_token(), in_use.agent).await?;
+            stored.secret_values.management =
+                self.management(in_use.management.filter(|_| !follows)).await?;
+            stored.secret_values.agent =
+                self.token(&self.names.agent_token(), in_use.agent).await?;
         }
         if cluster.spec.tls.mode == TlsMode::OperatorManaged {
             self.ensure_certificates(cluster, request, now, &mut stored).await?;
@@ -206,7 +209,12 @@ impl<'a> Store<'a> {
     }
 
     /// Returns the current gossip keys, or creates them.
-    async fn gossip_keys(&self, desired: Option<&str>, in_use: Option<&str>, now: i64) -> Result<Keys, SecretError> {
+    async fn gossip_keys(
+        &self,
+        desired: Option<&str>,
+        in_use: Option<&str>,
+        now: i64,
+    ) -> Result<Keys, SecretError> {
         let name = self.names.gossip_secret();
         let found = self.read(&name).await?.as_ref().and_then(Keys::of);
         let Some(mut keys) = gossip::reconciled(found.clone(), in_use) else {
@@ -223,7 +231,8 @@ impl<'a> Store<'a> {
 
     async fn key_of_user(&self, name: &str, key: &str) -> Result<String, SecretError> {
         let data = self.fetch(name).await?.unwrap_or_default();
-        let found = data.get(key).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+        let found =
+            data.get(key).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         found.ok_or_else(|| SecretError::Missing { name: name.to_owned(), key: key.to_owned() })
     }
 
@@ -235,28 +244,38 @@ impl<'a> Store<'a> {
         self.write(&self.names.gossip_secret(), &keys.data()).await
     }
 
-    /// Returns the management token. If the Secret was changed, its token is used if the servers know it. Otherwise,
-    /// the token in use is restored, because the cluster would become inaccessible.
+    /// Returns the management token. If the Secret was changed, its token is used if the servers
+    /// know it. Otherwise, the token in use is restored, because the cluster would become
+    /// inaccessible.
     async fn management(&self, in_use: Option<String>) -> Result<Token, SecretError> {
         let name = self.names.management_token();
         let found = self.token(&name, in_use.clone()).await?;
-        let Some(in_use) = in_use.filter(|in_use| in_use != found.secret()) else { return Ok(found) };
+        let Some(in_use) = in_use.filter(|in_use| in_use != found.secret()) else {
+            return Ok(found);
+        };
         let is_known = match connect(&self.client, self.names).await {
             Ok(client) => acl::is_known(&client).await,
             Err(_) => None,
         };
         match is_known {
             Some(true) => return Ok(found),
-            Some(false) => self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?,
+            Some(false) => {
+                self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?
+            }
             None => {}
         }
         Ok(Token::new(in_use))
     }
 
-    /// Returns the token in a Secret. A missing Secret is created with the token in use or a random one.
+    /// Returns the token in a Secret. A missing Secret is created with the token in use or a random
+    /// one.
     async fn token(&self, name: &str, in_use: Option<String>) -> Result<Token, SecretError> {
-        let of =
-            |data: &Data| data.get(TOKEN_KEY).map(|token| token.trim()).filter(|it| !it.is_empty()).map(Token::new);
+        let of = |data: &Data| {
+            data.get(TOKEN_KEY)
+                .map(|token| token.trim())
+                .filter(|it| !it.is_empty())
+                .map(Token::new)
+        };
         let new = || in_use.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
         self.read_or_make(name, of, || Ok(Data::from([(TOKEN_KEY.to_owned(), new())]))).await
     }
@@ -280,7 +299,11 @@ impl<'a> Store<'a> {
             }
             _ => (None, None),
         };
-        let next = if follows { None } else { authority.next(&name, life, replace, SPREAD_SECONDS, now)? };
+        let next = if follows {
+            None
+        } else {
+            authority.next(&name, life, replace, SPREAD_SECONDS, now)?
+        };
         if let Some(next) = next {
             self.write(&secret, &next.data()).await?;
             authority = next;
@@ -302,10 +325,14 @@ impl<'a> Store<'a> {
 
     /// Returns the certificate of the agents of a component, if there is one.
     async fn leaf(&self, component: &str) -> Result<Option<Leaf>, SecretError> {
-        Ok(self.read(&self.names.certificate_secret(component)).await?.and_then(|data| Leaf::of(&data)))
+        Ok(self
+            .read(&self.names.certificate_secret(component))
+            .await?
+            .and_then(|data| Leaf::of(&data)))
     }
 
-    /// Returns the existing CA or creates one. If the agents do not trust it, it becomes the successor of their CA.
+    /// Returns the existing CA or creates one. If the agents do not trust it, it becomes the
+    /// successor of their CA.
     async fn authority(
         &self,
         name: &str,
@@ -316,12 +343,14 @@ impl<'a> Store<'a> {
     ) -> Result<CertificateAuthority, SecretError> {
         let secret = self.names.authority_secret();
         let found = self.read(&secret).await?.and_then(|data| CertificateAuthority::of(&data));
-        let is_known =
-            |found: &CertificateAuthority| agents.is_none_or(|it| it.trusted.contains(&found.current.certificate));
+        let is_known = |found: &CertificateAuthority| {
+            agents.is_none_or(|it| it.trusted.contains(&found.current.certificate))
+        };
         match (found, agents) {
             (Some(found), _) if follows || is_known(&found) => Ok(found),
             (found, Some(agents)) => {
-                let next = found.map_or_else(|| new_authority(name, life, now), |found| Ok(found.current))?;
+                let next = found
+                    .map_or_else(|| new_authority(name, life, now), |found| Ok(found.current))?;
                 let authority = CertificateAuthority::after(agents, next, now);
                 self.write(&secret, &authority.data()).await?;
                 Ok(authority)
@@ -354,8 +383,8 @@ impl<'a> Store<'a> {
         Ok(secret.map(|secret| texts(&secret)))
     }
 
-    /// Returns the existing content if it is valid, or creates it. If another process creates it first, that content is
-    /// used.
+    /// Returns the existing content if it is valid, or creates it. If another process creates it
+    /// first, that content is used.
     async fn read_or_make<T>(
         &self,
         name: &str,
@@ -384,7 +413,11 @@ impl<'a> Store<'a> {
     async fn write(&self, name: &str, data: &Data) -> Result<(), SecretError> {
         let params = PatchParams::apply(MANAGER).force();
         let patch = Patch::Apply(self.secret(name, data));
-        self.api.patch(name, &params, &patch).await.map(drop).map_err(|source| refused(name, source))
+        self.api
+            .patch(name, &params, &patch)
+            .await
+            .map(drop)
+            .map_err(|source| refused(name, source))
     }
 
     fn secret(&self, name: &str, data: &Data) -> Secret {
@@ -393,7 +426,8 @@ impl<'a> Store<'a> {
         secret.metadata.name = Some(name.to_owned());
         secret.metadata.labels = serde_json::from_value(labels).ok();
         secret.metadata.owner_references = self.owner.clone().map(|owner| vec![owner]);
-        let bytes = |(key, text): (&String, &String)| (key.clone(), ByteString(text.clone().into_bytes()));
+        let bytes =
+            |(key, text): (&String, &String)| (key.clone(), ByteString(text.clone().into_bytes()));
         secret.data = Some(data.iter().map(bytes).collect());
         secret
     }
@@ -419,7 +453,8 @@ fn sealed(mut data: Data) -> Data {
     data
 }
 
-/// Reports whether the data matches its checksum. Data without a checksum was created by others and is valid.
+/// Reports whether the data matches its checksum. Data without a checksum was created by others and
+/// is valid.
 fn is_intact(data: &Data) -> bool {
     data.get(SEAL).is_none_or(|seal| sealed(data.clone()).get(SEAL) == Some(seal))
 }
@@ -430,16 +465,20 @@ fn refused(name: &str, source: kube::Error) -> SecretError {
 
 /// Returns the data of a Secret as text.
 pub(crate) fn texts(secret: &Secret) -> Data {
-    let text = |(key, value): (&String, &ByteString)| (key.clone(), String::from_utf8_lossy(&value.0).into_owned());
+    let text = |(key, value): (&String, &ByteString)| {
+        (key.clone(), String::from_utf8_lossy(&value.0).into_owned())
+    };
     secret.data.iter().flatten().map(text).collect()
 }
 
-/// Returns the subject of a component's certificate. The name `server.<datacenter>.<domain>` identifies servers.
+/// Returns the subject of a component's certificate. The name `server.<datacenter>.<domain>`
+/// identifies servers.
 pub fn subject(names: &Names, cluster: &ConsulCluster, component: &str) -> Subject {
     let spec = &cluster.spec;
     let service = if component == "server" { names.http_service() } else { names.agent_service() };
     let namespace = &names.namespace;
-    let mut others = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned(), service.clone()];
+    let mut others =
+        vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned(), service.clone()];
     others.extend([format!("{service}.{namespace}"), format!("{service}.{namespace}.svc")]);
     if component == "server" {
         others.push(format!("*.{}", names.join()));

@@ -1,5 +1,5 @@
-//! Recovery of keys and tokens from the agents' settings. If their Secret is deleted or changed manually, running
-//! agents keep their key, and new agents need the same one.
+//! Recovery of keys and tokens from the agents' settings. If their Secret is deleted or changed
+//! manually, running agents keep their key, and new agents need the same one.
 
 use operator_api::names::SECRET_FILE;
 use serde_json::Value;
@@ -20,13 +20,17 @@ pub struct InUse {
 impl InUse {
     /// Parses the data of the Secret with the servers' settings.
     pub fn of(data: &Data) -> Self {
-        let settings: Value =
-            data.get(SECRET_FILE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        let text =
-            |pointer: &str| settings.pointer(pointer)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+        let settings: Value = data
+            .get(SECRET_FILE)
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default();
+        let text = |pointer: &str| {
+            settings.pointer(pointer)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+        };
         Self {
             gossip: text("/encrypt"),
-            management: text("/acl/tokens/initial_management").or_else(|| text("/acl/tokens/replication")),
+            management: text("/acl/tokens/initial_management")
+                .or_else(|| text("/acl/tokens/replication")),
             agent: text("/acl/tokens/agent"),
         }
     }

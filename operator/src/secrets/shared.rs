@@ -1,6 +1,6 @@
-//! Data shared with the primary datacenter: the gossip key, the certificate authority and the tokens. They are copied
-//! to the cluster's own Secrets, by the operator or manually, so that they are available while the primary datacenter
-//! is not.
+//! Data shared with the primary datacenter: the gossip key, the certificate authority and the
+//! tokens. They are copied to the cluster's own Secrets, by the operator or manually, so that they
+//! are available while the primary datacenter is not.
 
 use kube::Client;
 use kube::api::Api;
@@ -16,9 +16,13 @@ type Naming = fn(&Names) -> String;
 /// Updates the copies from the primary datacenter.
 ///
 /// # Errors
-/// Fails when the primary datacenter does not share its Secrets with this cluster, or when a Secret exists in neither
-/// of them.
-pub async fn take_over(client: &Client, own: &Store<'_>, cluster: &ConsulCluster) -> Result<(), SecretError> {
+/// Fails when the primary datacenter does not share its Secrets with this cluster, or when a Secret
+/// exists in neither of them.
+pub async fn take_over(
+    client: &Client,
+    own: &Store<'_>,
+    cluster: &ConsulCluster,
+) -> Result<(), SecretError> {
     let spec = &cluster.spec;
     let primary = match &spec.federation.cluster {
         Some(other) => primary(client, &Names::from(other), cluster).await?,
@@ -39,7 +43,9 @@ pub async fn take_over(client: &Client, own: &Store<'_>, cluster: &ConsulCluster
                 );
                 return Err(SecretError::NotShared(reason));
             }
-            Some(original) if copy.as_ref() != Some(&original) => own.write(&ours, &original).await?,
+            Some(original) if copy.as_ref() != Some(&original) => {
+                own.write(&ours, &original).await?
+            }
             None if copy.is_none() => return Err(SecretError::NotCopied { name: ours }),
             _ => {}
         }
@@ -47,15 +53,15 @@ pub async fn take_over(client: &Client, own: &Store<'_>, cluster: &ConsulCluster
     Ok(())
 }
 
-/// Reports whether a CA does not succeed the previous one, so that the agents do not trust it. False for all other
-/// Secrets.
+/// Reports whether a CA does not succeed the previous one, so that the agents do not trust it.
+/// False for all other Secrets.
 fn is_recreated(old: &Data, new: &Data) -> bool {
     let (old, new) = (CertificateAuthority::of(old), CertificateAuthority::of(new));
     old.zip(new).is_some_and(|(old, new)| !new.trusted().contains(&old.current.certificate))
 }
 
-/// Returns the Secrets that are the same in all datacenters. The CA comes first: it determines whether the others can
-/// be replaced.
+/// Returns the Secrets that are the same in all datacenters. The CA comes first: it determines
+/// whether the others can be replaced.
 fn shared(spec: &ConsulClusterSpec) -> Vec<Naming> {
     let all: [(bool, Naming); 4] = [
         (spec.tls.mode == TlsMode::OperatorManaged, Names::authority_secret),
@@ -66,8 +72,13 @@ fn shared(spec: &ConsulClusterSpec) -> Vec<Naming> {
     all.into_iter().filter(|(is_wanted, _)| *is_wanted).map(|(_, name)| name).collect()
 }
 
-/// Returns the names of the primary datacenter's cluster; `None` if it no longer exists, so that the copies are used.
-async fn primary(client: &Client, names: &Names, cluster: &ConsulCluster) -> Result<Option<Names>, SecretError> {
+/// Returns the names of the primary datacenter's cluster; `None` if it no longer exists, so that
+/// the copies are used.
+async fn primary(
+    client: &Client,
+    names: &Names,
+    cluster: &ConsulCluster,
+) -> Result<Option<Names>, SecretError> {
     let clusters: Api<ConsulCluster> = Api::namespaced(client.clone(), &names.namespace);
     let found = match clusters.get_opt(&names.cluster).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
@@ -91,10 +102,15 @@ fn refusal(primary: &ConsulCluster, cluster: &ConsulCluster) -> Option<String> {
     let (theirs, own) = (&primary.spec, &cluster.spec);
     let ours = Names::of(cluster).namespace;
     if !theirs.federation.shared_with.contains(&ours) {
-        return Some(format!("{namespace}/{name} does not name {ours} in its spec.federation.sharedWith"));
+        return Some(format!(
+            "{namespace}/{name} does not name {ours} in its spec.federation.sharedWith"
+        ));
     }
     let same = [
-        ("federation.primaryDatacenter", own.federation.primary_datacenter.as_ref() == Some(&theirs.datacenter)),
+        (
+            "federation.primaryDatacenter",
+            own.federation.primary_datacenter.as_ref() == Some(&theirs.datacenter),
+        ),
         ("domain", own.domain == theirs.domain),
         ("gossip.encrypted", own.gossip.encrypted == theirs.gossip.encrypted),
         ("tls.mode", own.tls.mode == theirs.tls.mode),
@@ -120,11 +136,13 @@ mod tests {
     fn a_ca_can_be_succeeded_but_not_replaced() {
         let life = std::time::Duration::from_secs(365 * 24 * 3600);
         let first = CertificateAuthority::new("one", life, 0).expect("an authority");
-        let second = first.next("one", life, Some("r"), 180, 1).expect("an authority").expect("a successor");
+        let second =
+            first.next("one", life, Some("r"), 180, 1).expect("an authority").expect("a successor");
         let other = CertificateAuthority::new("one", life, 0).expect("an authority");
         assert!(!is_recreated(&first.data(), &second.data()));
         assert!(is_recreated(&first.data(), &other.data()));
-        let (old, new) = (Data::from([("key".into(), "a".into())]), Data::from([("key".into(), "b".into())]));
+        let (old, new) =
+            (Data::from([("key".into(), "a".into())]), Data::from([("key".into(), "b".into())]));
         assert!(!is_recreated(&old, &new), "a gossip key tells nothing");
     }
 
@@ -133,14 +151,16 @@ mod tests {
         let second = "datacenter: dc2, federation: {primaryDatacenter: dc1, cluster: {name: consul, namespace: east}}";
         let primary = cluster("east", "{federation: {sharedWith: [west]}}");
         let reason = |namespace: &str, more: &str| {
-            refusal(&primary, &cluster(namespace, &format!("{{{second}{more}}}"))).unwrap_or_default()
+            refusal(&primary, &cluster(namespace, &format!("{{{second}{more}}}")))
+                .unwrap_or_default()
         };
         assert_eq!(reason("west", ""), "");
         assert!(reason("south", "").contains("does not name south"), "{}", reason("south", ""));
         assert!(reason("west", ", domain: other").contains("spec.domain"));
         assert!(reason("west", ", acl: {enabled: true}").contains("spec.acl.enabled"));
         let elsewhere = cluster("east", "{datacenter: dc3, federation: {sharedWith: [west]}}");
-        let reason = refusal(&elsewhere, &cluster("west", &format!("{{{second}}}"))).unwrap_or_default();
+        let reason =
+            refusal(&elsewhere, &cluster("west", &format!("{{{second}}}"))).unwrap_or_default();
         assert!(reason.contains("spec.federation.primaryDatacenter"), "{reason}");
     }
 }

@@ -1,4 +1,5 @@
-//! Controller of catalog syncs. It compares complete lists and applies the changes in both directions.
+//! Controller of catalog syncs. It compares complete lists and applies the changes in both
+//! directions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,10 +75,13 @@ struct Context {
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let (watches, woken) = Watches::new(Arc::clone(&resources));
-    let woken = futures::stream::unfold(woken, |mut woken| async { woken.recv().await.map(|word| (word, woken)) });
-    let controller = Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
-        .with_config(Config::default().debounce(DEBOUNCE))
-        .reconcile_all_on(woken);
+    let woken = futures::stream::unfold(woken, |mut woken| async {
+        woken.recv().await.map(|word| (word, woken))
+    });
+    let controller =
+        Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
+            .with_config(Config::default().debounce(DEBOUNCE))
+            .reconcile_all_on(woken);
     run_controller(controller, reconcile, Arc::new(Context { resources, watches })).await;
 }
 
@@ -105,7 +109,13 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
         Err(error) => ConditionUpdate::no("Incomplete", error.to_string()),
     };
     let generation = sync.metadata.generation.unwrap_or_default();
-    new.conditions = vec![condition("Ready", &verdict, &old.conditions, generation, &Timestamp::now().to_string())];
+    new.conditions = vec![condition(
+        "Ready",
+        &verdict,
+        &old.conditions,
+        generation,
+        &Timestamp::now().to_string(),
+    )];
     if new != old {
         resources.write_status(&sync, &new).await?;
     }
@@ -117,7 +127,11 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
 }
 
 /// Synchronizes both directions once.
-async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut SyncStatus) -> Result<(), SyncError> {
+async fn synchronize(
+    context: &Context,
+    sync: &ConsulCatalogSync,
+    status: &mut SyncStatus,
+) -> Result<(), SyncError> {
     let namespace = sync.namespace().unwrap_or_default();
     let consul = access::connect(&sync.spec.cluster, &context.resources, &namespace).await?;
     context.watches.watch_consul(&sync.uid().unwrap_or_default(), &consul);
@@ -144,9 +158,13 @@ async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut S
     Ok(())
 }
 
-/// Returns the name of the catalog node for this Kubernetes cluster, and the owner mark of the sync's instances. Both
-/// survive the deletion of the resource, so that a recreated sync recognizes its instances.
-async fn identity(resources: &ResourceContext, sync: &ConsulCatalogSync) -> kube::Result<(String, String)> {
+/// Returns the name of the catalog node for this Kubernetes cluster, and the owner mark of the
+/// sync's instances. Both survive the deletion of the resource, so that a recreated sync recognizes
+/// its instances.
+async fn identity(
+    resources: &ResourceContext,
+    sync: &ConsulCatalogSync,
+) -> kube::Result<(String, String)> {
     let namespaces: Api<Namespace> = Api::all(resources.client.clone());
     let home = resources.namespace.as_deref().unwrap_or("kube-system");
     let uid = namespaces.get(home).await?.uid().unwrap_or_default();
@@ -155,8 +173,14 @@ async fn identity(resources: &ResourceContext, sync: &ConsulCatalogSync) -> kube
     Ok((format!("kubernetes-{short}"), owner))
 }
 
-/// Registers and deregisters the sync's instances on the node. Returns the wanted instances that are not registered.
-async fn register(consul: &Client, node: &str, owner: &str, desired: &Instances) -> Result<Skipped, client::Error> {
+/// Registers and deregisters the sync's instances on the node. Returns the wanted instances that
+/// are not registered.
+async fn register(
+    consul: &Client,
+    node: &str,
+    owner: &str,
+    desired: &Instances,
+) -> Result<Skipped, client::Error> {
     let registered = read_instances(consul, node, owner).await?;
     let mut skipped = change_instances(consul, node, desired, &registered).await?;
     let taken = desired.keys().filter(|id| registered.1.contains(*id));
@@ -175,13 +199,15 @@ pub async fn read_instances(
 ) -> Result<(Instances, BTreeSet<String>), client::Error> {
     let options = QueryOptions { consistent: true, ..QueryOptions::default() };
     let found = consul.node(node, &options).await?.rows;
-    let checks = if found.is_some() { consul.health_node(node, &options).await?.rows } else { Vec::new() };
-    let services: Vec<_> = found.iter().flat_map(|it| it.services.values()).map(|service| &**service).collect();
+    let checks =
+        if found.is_some() { consul.health_node(node, &options).await?.rows } else { Vec::new() };
+    let services: Vec<_> =
+        found.iter().flat_map(|it| it.services.values()).map(|service| &**service).collect();
     Ok(present(&services, &checks, owner))
 }
 
-/// Registers and deregisters instances on the node, so that it has the wanted ones. Returns the instances that the
-/// servers refuse; they do not delay the others.
+/// Registers and deregisters instances on the node, so that it has the wanted ones. Returns the
+/// instances that the servers refuse; they do not delay the others.
 ///
 /// # Errors
 /// Returns the servers' error.
@@ -195,7 +221,9 @@ pub async fn change_instances(
     for step in plan(desired, ours, others) {
         match step {
             Step::Register(id, instance) => {
-                if let Err(error) = consul.catalog_register(&registration(node, &id, &instance)).await {
+                if let Err(error) =
+                    consul.catalog_register(&registration(node, &id, &instance)).await
+                {
                     // Consul has the same status for invalid instances and for its own failures.
                     if error.status().is_none_or(|status| status == FORBIDDEN) {
                         return Err(error);
@@ -203,14 +231,16 @@ pub async fn change_instances(
                     refused.push((id, error.to_string()));
                 }
             }
-            Step::Deregister(id) => drop(consul.catalog_deregister(&deregistration(node, &id)).await?),
+            Step::Deregister(id) => {
+                drop(consul.catalog_deregister(&deregistration(node, &id)).await?)
+            }
         }
     }
     Ok(refused)
 }
 
-/// Returns the Kubernetes objects for all services. Any failed request aborts the reconciliation, so that nothing is
-/// deleted because of missing data.
+/// Returns the Kubernetes objects for all services. Any failed request aborts the reconciliation,
+/// so that nothing is deleted because of missing data.
 async fn read_services(
     consul: &Client,
     names: &[String],
@@ -221,7 +251,8 @@ async fn read_services(
         let rows = consul.health_service(&name, None, false, &QueryOptions::default()).await?.rows;
         Ok::<(String, Vec<CheckServiceNode>), client::Error>((name, rows))
     };
-    let mut responses = futures::stream::iter(names.iter().cloned().map(send_request)).buffered(QUESTIONS_MAX);
+    let mut responses =
+        futures::stream::iter(names.iter().cloned().map(send_request)).buffered(QUESTIONS_MAX);
     let mut all = Vec::new();
     while let Some(response) = responses.next().await {
         let (name, rows) = response?;
@@ -261,11 +292,14 @@ async fn ensure_services(
         }
         retained.insert(name);
     }
-    // EndpointSlices are deleted first: a Service without endpoints rejects connections immediately.
+    // EndpointSlices are deleted first: a Service without endpoints rejects connections
+    // immediately.
     for slice in own_slices.items.iter().filter(|slice| !retained.contains(&slice.name_any())) {
         delete(&slices, &slice.name_any()).await?;
     }
-    for service in own_services.items.iter().filter(|service| !retained.contains(&service.name_any())) {
+    for service in
+        own_services.items.iter().filter(|service| !retained.contains(&service.name_any()))
+    {
         delete(&services, &service.name_any()).await?;
     }
     Ok(())
@@ -307,14 +341,23 @@ where
     }
 }
 
-/// Removes the sync's instances from the catalog. Kubernetes deletes the objects that the sync owns. Gives up after
-/// [`CLEAN_UP_MAX`].
-async fn finalize(context: &Context, sync: &ConsulCatalogSync, since: SignedDuration) -> kube::Result<Requeue> {
+/// Removes the sync's instances from the catalog. Kubernetes deletes the objects that the sync
+/// owns. Gives up after [`CLEAN_UP_MAX`].
+async fn finalize(
+    context: &Context,
+    sync: &ConsulCatalogSync,
+    since: SignedDuration,
+) -> kube::Result<Requeue> {
     let resources = &context.resources;
     if sync.finalizers().iter().any(|it| it == FINALIZER) {
         let (node, owner) = identity(resources, sync).await?;
         let removed = async {
-            let consul = access::connect(&sync.spec.cluster, resources, &sync.namespace().unwrap_or_default()).await?;
+            let consul = access::connect(
+                &sync.spec.cluster,
+                resources,
+                &sync.namespace().unwrap_or_default(),
+            )
+            .await?;
             register(&consul, &node, &owner, &Instances::new()).await.map_err(SyncError::from)
         };
         if let Err(error) = removed.await {

@@ -1,7 +1,8 @@
-//! `ConsulCatalogSync`: Kubernetes Services in Consul's catalog, and Consul services as Kubernetes Services.
+//! `ConsulCatalogSync`: Kubernetes Services in Consul's catalog, and Consul services as Kubernetes
+//! Services.
 //!
-//! Both directions compare complete lists of the wanted and the existing objects. Nothing is removed because of a list
-//! that may be incomplete, and objects of other owners are never changed.
+//! Both directions compare complete lists of the wanted and the existing objects. Nothing is
+//! removed because of a list that may be incomplete, and objects of other owners are never changed.
 
 mod controller;
 pub(crate) mod watches;

@@ -1,4 +1,5 @@
-//! Triggers of a synchronization: changes of Services and EndpointSlices, and changes of Consul's catalog and health.
+//! Triggers of a synchronization: changes of Services and EndpointSlices, and changes of Consul's
+//! catalog and health.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -68,20 +69,25 @@ impl Watches {
                 .unwrap_or_else(PoisonError::into_inner)
                 .get_or_insert_with(|| Arc::new(start_lists(&self.resources, &self.wake))),
         );
-        let ready =
-            async { lists.services.wait_until_ready().await.is_ok() && lists.slices.wait_until_ready().await.is_ok() };
+        let ready = async {
+            lists.services.wait_until_ready().await.is_ok()
+                && lists.slices.wait_until_ready().await.is_ok()
+        };
         match tokio::time::timeout(LISTS_MAX, ready).await {
-            Ok(true) => Some(FullList { services: lists.services.state(), slices: lists.slices.state() }),
+            Ok(true) => {
+                Some(FullList { services: lists.services.state(), slices: lists.slices.state() })
+            }
             _ => None,
         }
     }
 
-    /// Watches the Consul cluster of the sync with this UID. Restarts the watch if the client has changed.
+    /// Watches the Consul cluster of the sync with this UID. Restarts the watch if the client has
+    /// changed.
     pub(crate) fn watch_consul(&self, uid: &str, consul: &Client) {
         let mut catalogs = self.catalogs.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_same = catalogs
-            .get(uid)
-            .is_some_and(|(known, task)| !task.0.is_finished() && format!("{known:?}") == format!("{consul:?}"));
+        let is_same = catalogs.get(uid).is_some_and(|(known, task)| {
+            !task.0.is_finished() && format!("{known:?}") == format!("{consul:?}")
+        });
         if !is_same {
             let task = Task(tokio::spawn(follow(consul.clone(), self.wake.clone())));
             catalogs.insert(uid.to_owned(), (consul.clone(), task));
@@ -98,11 +104,15 @@ fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     let (services, service_writer) = reflector::store();
     let (slices, slice_writer) = reflector::store();
     let all = watcher::Config::default;
-    let service_events = watcher(resources.watched::<Service>(), all()).default_backoff().reflect(service_writer);
-    let slice_events = watcher(resources.watched::<EndpointSlice>(), all()).default_backoff().reflect(slice_writer);
+    let service_events =
+        watcher(resources.watched::<Service>(), all()).default_backoff().reflect(service_writer);
+    let slice_events = watcher(resources.watched::<EndpointSlice>(), all())
+        .default_backoff()
+        .reflect(slice_writer);
     let wake = wake.clone();
     let task = tokio::spawn(async move {
-        let changes = futures::stream::select(service_events.map_ok(drop), slice_events.map_ok(drop));
+        let changes =
+            futures::stream::select(service_events.map_ok(drop), slice_events.map_ok(drop));
         futures::pin_mut!(changes);
         while let Some(change) = changes.next().await {
             match change {
@@ -122,7 +132,8 @@ async fn follow(consul: Client, wake: mpsc::Sender<()>) {
     let consul = consul.with_timeout(PAUSE * 10);
     let (mut catalog, mut health) = (0, 0);
     loop {
-        let (after, since) = (QueryOptions::blocking(catalog, WAIT), QueryOptions::blocking(health, WAIT));
+        let (after, since) =
+            (QueryOptions::blocking(catalog, WAIT), QueryOptions::blocking(health, WAIT));
         tokio::select! {
             response = consul.services(&after) => catalog = index(response),
             response = consul.health_state("any", &since) => health = index(response),

@@ -12,12 +12,16 @@ const SOURCES: &[&str] = &[
     include_str!("../../src/sync/controller.rs"),
 ];
 /// Text before a reason in these files.
-const BEFORE: &[&str] = &["(true, \"", "(false, \"", "ConditionUpdate::yes(\"", "ConditionUpdate::no(\"", "=> \""];
+const BEFORE: &[&str] =
+    &["(true, \"", "(false, \"", "ConditionUpdate::yes(\"", "ConditionUpdate::no(\"", "=> \""];
 
 /// Returns the words after one of these prefixes that look like reasons.
 fn reasons(source: &str) -> Vec<&str> {
     let code = source.split("#[cfg(test)]").next().unwrap_or_default();
-    let words = BEFORE.iter().flat_map(|before| code.split(before).skip(1)).filter_map(|rest| rest.split('"').next());
+    let words = BEFORE
+        .iter()
+        .flat_map(|before| code.split(before).skip(1))
+        .filter_map(|rest| rest.split('"').next());
     let is_reason = |word: &&str| {
         word.starts_with(|letter: char| letter.is_ascii_uppercase())
             && word.bytes().all(|it| it.is_ascii_alphanumeric())
@@ -29,14 +33,22 @@ fn reasons(source: &str) -> Vec<&str> {
 fn every_reason_is_explained() {
     let page = include_str!("../../../docs/troubleshooting-kubernetes.md");
     for prefix in BEFORE {
-        assert!(SOURCES.iter().any(|source| source.contains(prefix)), "no source contains {prefix}; update BEFORE");
+        assert!(
+            SOURCES.iter().any(|source| source.contains(prefix)),
+            "no source contains {prefix}; update BEFORE"
+        );
     }
     let events: Vec<String> = REASONS.iter().map(|(reason, _)| format!("{reason:?}")).collect();
     let conditions: Vec<&str> = SOURCES.iter().flat_map(|source| reasons(source)).collect();
     assert!(conditions.len() > 40, "the sources are written in another way now: {conditions:?}");
     // Phases of a cluster, which are not reasons of conditions.
-    let phases = ["Deleting", "Recovering", "Scaling", "Updating", "Running", "Bootstrapping", "Pending"];
-    let all = events.iter().map(String::as_str).chain(conditions).filter(|reason| !phases.contains(reason));
+    let phases =
+        ["Deleting", "Recovering", "Scaling", "Updating", "Running", "Bootstrapping", "Pending"];
+    let all = events
+        .iter()
+        .map(String::as_str)
+        .chain(conditions)
+        .filter(|reason| !phases.contains(reason));
     let missing: Vec<&str> = all.filter(|reason| !page.contains(&format!("`{reason}`"))).collect();
     assert!(missing.is_empty(), "not explained: {missing:?}");
 }

@@ -1,5 +1,5 @@
-//! Golden files under `tests/golden` with the objects built for a few specs. `UPDATE_GOLDEN=1 cargo test -p operator`
-//! updates them; review the difference.
+//! Golden files under `tests/golden` with the objects built for a few specs.
+//! `UPDATE_GOLDEN=1 cargo test -p operator` updates them; review the difference.
 
 use std::path::Path;
 
@@ -63,9 +63,11 @@ fn built(spec: &str, dns_address: Option<&str>) -> Objects {
 
 fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
     let defaults = Defaults { image: "concord:0.1.0".to_owned(), version: "0.1.0".to_owned() };
-    let keys = Keys { primary: "a2V5".to_owned(), last: Some("b2xk".to_owned()), ..Keys::default() };
+    let keys =
+        Keys { primary: "a2V5".to_owned(), last: Some("b2xk".to_owned()), ..Keys::default() };
     let (management, agent) = (Token::new("management"), Token::new("agent"));
-    let secret_values = SecretValues { gossip: cluster.spec.gossip.encrypted.then_some(keys), management, agent };
+    let secret_values =
+        SecretValues { gossip: cluster.spec.gossip.encrypted.then_some(keys), management, agent };
     build(&Input {
         cluster,
         names: Names::of(cluster),
@@ -100,7 +102,8 @@ fn the_objects_are_those_of_the_golden_files() {
     }
 }
 
-/// Checks that each field exists in the typed Kubernetes object, which would silently drop a misspelled one.
+/// Checks that each field exists in the typed Kubernetes object, which would silently drop a
+/// misspelled one.
 #[test]
 fn every_field_is_one_that_kubernetes_knows() {
     fn round_trip<T: DeserializeOwned + Serialize>(object: &Value) -> Value {
@@ -131,7 +134,11 @@ fn assert_same(typed: &Value, built: &Value, path: &str) {
     match (typed, built) {
         (Value::Object(typed), Value::Object(built)) => {
             for (key, value) in built {
-                assert_same(typed.get(key).unwrap_or(&Value::Null), value, &format!("{path}.{key}"));
+                assert_same(
+                    typed.get(key).unwrap_or(&Value::Null),
+                    value,
+                    &format!("{path}.{key}"),
+                );
             }
         }
         (Value::Array(typed), Value::Array(built)) => {
@@ -140,7 +147,9 @@ fn assert_same(typed: &Value, built: &Value, path: &str) {
                 assert_same(typed, built, &format!("{path}[{index}]"));
             }
         }
-        (Value::String(typed), Value::Number(built)) => assert_eq!(*typed, built.to_string(), "{path}"),
+        (Value::String(typed), Value::Number(built)) => {
+            assert_eq!(*typed, built.to_string(), "{path}")
+        }
         _ => assert_eq!(typed, built, "{path}"),
     }
 }
@@ -154,12 +163,18 @@ fn objects_belong_to_their_cluster_and_selectors_find_their_pods() {
         assert_eq!(owner["controller"], true);
         assert_eq!(object["metadata"]["namespace"], "prod");
     }
-    let pods: Vec<&Value> =
-        objects.desired.iter().map(|object| &object["spec"]["template"]).filter(|t| !t.is_null()).collect();
+    let pods: Vec<&Value> = objects
+        .desired
+        .iter()
+        .map(|object| &object["spec"]["template"])
+        .filter(|t| !t.is_null())
+        .collect();
     assert_eq!(pods.len(), 2);
     for object in objects.desired.iter().filter(|object| object["kind"] == "Service") {
         let selector = object["spec"]["selector"].as_object().expect("each Service selects pods");
-        let found = pods.iter().any(|pod| selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value));
+        let found = pods.iter().any(|pod| {
+            selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value)
+        });
         assert!(found, "{} selects no pod", object["metadata"]["name"]);
     }
 }
@@ -170,7 +185,8 @@ fn the_longest_name_still_fits() {
     cluster.metadata.name = Some("a".repeat(operator_api::NAME_LENGTH_MAX));
     for object in build_of(&cluster, Some("10.0.0.1")).desired {
         let name = object["metadata"]["name"].as_str().expect("objects have names");
-        // StatefulSet pods are named `<name>-<ordinal>` and have a revision label with ten more characters.
+        // StatefulSet pods are named `<name>-<ordinal>` and have a revision label with ten more
+        // characters.
         let most = if object["kind"] == "StatefulSet" { 52 } else { 63 };
         assert!(name.len() <= most, "{name}");
     }
@@ -185,12 +201,13 @@ fn pods_meet_the_restricted_standard() {
                 continue;
             }
             if object["kind"] == "DaemonSet" && !pod["initContainers"].is_null() {
-                // The Pod Security Standards do not allow `hostPath` volumes; `spec.client.data` describes the
-                // alternative.
+                // The Pod Security Standards do not allow `hostPath` volumes; `spec.client.data`
+                // describes the alternative.
                 continue;
             }
             if pod["hostPID"] == true {
-                // The helper of the node proxy has privileges, which `docs/mesh-kubernetes.md` describes.
+                // The helper of the node proxy has privileges, which `docs/mesh-kubernetes.md`
+                // describes.
                 continue;
             }
             assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
@@ -213,5 +230,8 @@ fn the_agent_accepts_its_configuration() {
     }
     let wrong = cluster("{server: {extraConfig: {raft_protokol: 3}}}");
     let problems = validate(&wrong).join(" ");
-    assert!(problems.contains("raft_protokol") && problems.contains("spec.server.extraConfig"), "{problems}");
+    assert!(
+        problems.contains("raft_protokol") && problems.contains("spec.server.extraConfig"),
+        "{problems}"
+    );
 }

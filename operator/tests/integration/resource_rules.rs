@@ -1,19 +1,21 @@
-//! Tests of every validation rule of the resources except `ConsulCluster`, with a valid and an invalid object. The
-//! stage `operator` checks that a real API server accepts the same definitions.
+//! Tests of every validation rule of the resources except `ConsulCluster`, with a valid and an
+//! invalid object. The stage `operator` checks that a real API server accepts the same definitions.
 
 use kube::core::cel::ValidationErrors;
 use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 use operator_api::catalog_sync::ConsulCatalogSync;
 use operator_api::operation::ConsulOperation;
 use operator_api::{
-    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulConfigEntry,
-    ConsulIntention, ConsulKV,
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
+    ConsulConfigEntry, ConsulIntention, ConsulKV,
 };
 
 /// Returns the YAML of an object, with `cluster: {name: c}` if the spec names none.
 fn text(kind: &str, name: &str, spec: &str) -> String {
     let cluster = if spec.contains("cluster:") { "" } else { "cluster: {name: c}, " };
-    format!("{{apiVersion: concord.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{cluster}{spec}}}}}")
+    format!(
+        "{{apiVersion: concord.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{cluster}{spec}}}}}"
+    )
 }
 
 macro_rules! object {
@@ -59,8 +61,13 @@ fn a_cluster_is_named_or_has_an_address() {
         "key: a, value: b, cluster: {address: 'http://127.0.0.1:8500', token: {name: s, key: t}}"
     );
     refused!(ConsulKV, "key: a, value: b, cluster: {}", "one of name");
-    refused!(ConsulKV, "key: a, value: b, cluster: {name: c, address: 'http://c:1'}", "one of name");
-    let (old, new) = ("key: a, value: b, cluster: {name: c}", "key: a, value: b, cluster: {name: d}");
+    refused!(
+        ConsulKV,
+        "key: a, value: b, cluster: {name: c, address: 'http://c:1'}",
+        "one of name"
+    );
+    let (old, new) =
+        ("key: a, value: b, cluster: {name: c}", "key: a, value: b, cluster: {name: d}");
     assert!(change!(ConsulKV, old, old).is_ok());
     assert_rejected(change!(ConsulKV, old, new), "spec.cluster.name cannot be changed");
 }
@@ -69,25 +76,48 @@ fn a_cluster_is_named_or_has_an_address() {
 fn a_key_has_one_value_and_keeps_its_name() {
     accepted!(ConsulKV, "key: a, value: b", "key: a, valueFrom: {secret: {name: s, key: k}}");
     refused!(ConsulKV, "key: a", "one of value and valueFrom");
-    refused!(ConsulKV, "key: a, value: b, valueFrom: {configMap: {name: s, key: k}}", "one of value and valueFrom");
+    refused!(
+        ConsulKV,
+        "key: a, value: b, valueFrom: {configMap: {name: s, key: k}}",
+        "one of value and valueFrom"
+    );
     refused!(ConsulKV, "key: a, valueFrom: {}", "one of secret and configMap");
     assert!(change!(ConsulKV, "key: a, value: b", "key: a, value: c").is_ok());
-    assert_rejected(change!(ConsulKV, "key: a, value: b", "key: b, value: b"), "spec.key cannot be changed");
+    assert_rejected(
+        change!(ConsulKV, "key: a, value: b", "key: b, value: b"),
+        "spec.key cannot be changed",
+    );
 }
 
 #[test]
 fn names_in_consul_stay() {
     assert!(change!(ConsulACLPolicy, "rules: a, name: n", "rules: b, name: n").is_ok());
-    assert_rejected(change!(ConsulACLPolicy, "rules: a", "rules: a, name: n"), "spec.name cannot be changed");
+    assert_rejected(
+        change!(ConsulACLPolicy, "rules: a", "rules: a, name: n"),
+        "spec.name cannot be changed",
+    );
     assert!(change!(ConsulACLRole, "policies: [a]", "policies: [b]").is_ok());
-    assert_rejected(change!(ConsulACLRole, "policies: [a]", "policies: [a], name: n"), "spec.name cannot be changed");
+    assert_rejected(
+        change!(ConsulACLRole, "policies: [a]", "policies: [a], name: n"),
+        "spec.name cannot be changed",
+    );
     assert!(change!(ConsulACLToken, "policies: [a]", "policies: [b]").is_ok());
-    assert_rejected(change!(ConsulACLToken, "secretName: a", "secretName: b"), "spec.secretName cannot be changed");
-    assert_rejected(change!(ConsulACLToken, "local: true", "local: false"), "spec.local cannot be changed");
+    assert_rejected(
+        change!(ConsulACLToken, "secretName: a", "secretName: b"),
+        "spec.secretName cannot be changed",
+    );
+    assert_rejected(
+        change!(ConsulACLToken, "local: true", "local: false"),
+        "spec.local cannot be changed",
+    );
     let (old, new) = ("kind: service-defaults, name: a", "kind: service-defaults, name: b");
-    assert!(change!(ConsulConfigEntry, old, "kind: service-defaults, name: a, entry: {Protocol: http}").is_ok());
+    assert!(
+        change!(ConsulConfigEntry, old, "kind: service-defaults, name: a, entry: {Protocol: http}")
+            .is_ok()
+    );
     assert_rejected(change!(ConsulConfigEntry, old, new), "cannot be changed");
-    let (old, new) = ("source: a, destination: b, action: allow", "source: c, destination: b, action: allow");
+    let (old, new) =
+        ("source: a, destination: b, action: allow", "source: c, destination: b, action: allow");
     assert!(change!(ConsulIntention, old, "source: a, destination: b, action: deny").is_ok());
     assert_rejected(change!(ConsulIntention, old, new), "cannot be changed");
 }
@@ -99,20 +129,32 @@ fn an_intention_has_an_action_or_permissions() {
         "source: a, destination: b, action: deny",
         "source: a, destination: b, permissions: [{action: allow}]"
     );
-    refused!(ConsulIntention, "source: a, destination: b", "either spec.action or spec.permissions");
+    refused!(
+        ConsulIntention,
+        "source: a, destination: b",
+        "either spec.action or spec.permissions"
+    );
     let both = "source: a, destination: b, action: deny, permissions: [{action: allow}]";
     refused!(ConsulIntention, both, "either spec.action or spec.permissions");
 }
 
 #[test]
 fn a_cluster_in_another_namespace_has_only_a_name() {
-    let spec = |cluster: &str| format!("source: a, destination: b, action: deny, cluster: {{{cluster}}}");
+    let spec =
+        |cluster: &str| format!("source: a, destination: b, action: deny, cluster: {{{cluster}}}");
     let shared = spec("name: c, namespace: n");
     accepted!(ConsulIntention, &shared);
     refused!(ConsulIntention, &spec("address: 'http://c:1', namespace: n"), "cannot be set with");
-    refused!(ConsulIntention, &spec("name: c, namespace: n, token: {name: s, key: t}"), "cannot be set with");
+    refused!(
+        ConsulIntention,
+        &spec("name: c, namespace: n, token: {name: s, key: t}"),
+        "cannot be set with"
+    );
     assert!(change!(ConsulIntention, &shared, &shared).is_ok());
-    assert_rejected(change!(ConsulIntention, &shared, &spec("name: c")), "spec.cluster.namespace cannot be changed");
+    assert_rejected(
+        change!(ConsulIntention, &shared, &spec("name: c")),
+        "spec.cluster.namespace cannot be changed",
+    );
 }
 
 #[test]
@@ -120,9 +162,13 @@ fn logins_keep_their_auth_method() {
     let (old, new) = ("type: jwt, config: {}", "type: oidc, config: {}");
     assert!(change!(ConsulACLAuthMethod, old, "type: jwt, config: {BoundIssuer: a}").is_ok());
     assert_rejected(change!(ConsulACLAuthMethod, old, new), "spec.type cannot be changed");
-    let rule = |method: &str| format!("authMethod: {method}, selector: '', bindType: role, bindName: r");
+    let rule =
+        |method: &str| format!("authMethod: {method}, selector: '', bindType: role, bindName: r");
     assert!(change!(ConsulACLBindingRule, &rule("a"), &rule("a")).is_ok());
-    assert_rejected(change!(ConsulACLBindingRule, &rule("a"), &rule("b")), "spec.authMethod cannot be changed");
+    assert_rejected(
+        change!(ConsulACLBindingRule, &rule("a"), &rule("b")),
+        "spec.authMethod cannot be changed",
+    );
 }
 
 #[test]
@@ -139,7 +185,11 @@ fn proxy_defaults_are_global() {
 
 #[test]
 fn a_backup_has_one_place_and_is_made_once() {
-    accepted!(ConsulBackup, "store: {volume: {claim: disk}}", "store: {s3: {bucket: b, credentials: keys}}");
+    accepted!(
+        ConsulBackup,
+        "store: {volume: {claim: disk}}",
+        "store: {s3: {bucket: b, credentials: keys}}"
+    );
     refused!(ConsulBackup, "store: {}", "one of volume and s3");
     let long = object!(ConsulBackup, &"a".repeat(53), "store: {volume: {claim: disk}}");
     assert_rejected(long.validate_cel(), "metadata.name");
@@ -152,7 +202,10 @@ fn a_backup_has_one_place_and_is_made_once() {
 fn a_schedule_has_a_name_with_room_for_the_time() {
     let spec = "store: {volume: {claim: disk}}, schedule: '0 2 * * *'";
     accepted!(ConsulBackupSchedule, spec);
-    assert_rejected(object!(ConsulBackupSchedule, &"a".repeat(41), spec).validate_cel(), "metadata.name");
+    assert_rejected(
+        object!(ConsulBackupSchedule, &"a".repeat(41), spec).validate_cel(),
+        "metadata.name",
+    );
 }
 
 #[test]
@@ -168,7 +221,10 @@ fn a_restore_requires_a_confirmation() {
     refused!(ConsulRestore, "confirm: c", "either backup, or store and file");
     refused!(ConsulRestore, "confirm: c, file: a.snap", "either backup, or store and file");
     assert!(change!(ConsulRestore, "confirm: c, backup: b", "confirm: c, backup: b").is_ok());
-    assert_rejected(change!(ConsulRestore, "confirm: c, backup: b", "confirm: c, backup: d"), "done once");
+    assert_rejected(
+        change!(ConsulRestore, "confirm: c, backup: b", "confirm: c, backup: d"),
+        "done once",
+    );
     let long = object!(ConsulRestore, &"a".repeat(53), "confirm: c, backup: b");
     assert_rejected(long.validate_cel(), "metadata.name");
 }
@@ -184,14 +240,25 @@ fn operations_require_a_target() {
     );
     refused!(ConsulOperation, "action: ForceLeave", "spec.target must name");
     refused!(ConsulOperation, "action: RemovePeer, target: n", "spec.confirm must repeat");
-    refused!(ConsulOperation, "action: Restart, cluster: {address: 'http://c:1'}", "spec.cluster.name");
+    refused!(
+        ConsulOperation,
+        "action: Restart, cluster: {address: 'http://c:1'}",
+        "spec.cluster.name"
+    );
     assert!(change!(ConsulOperation, "action: Restart", "action: Restart").is_ok());
-    assert_rejected(change!(ConsulOperation, "action: Restart", "action: TransferLeader"), "done once");
+    assert_rejected(
+        change!(ConsulOperation, "action: Restart", "action: TransferLeader"),
+        "done once",
+    );
 }
 
 #[test]
 fn a_sync_must_enable_a_direction() {
-    accepted!(ConsulCatalogSync, "toConsul: {enabled: true}", "toKubernetes: {enabled: true, prefix: consul-}");
+    accepted!(
+        ConsulCatalogSync,
+        "toConsul: {enabled: true}",
+        "toKubernetes: {enabled: true, prefix: consul-}"
+    );
     refused!(ConsulCatalogSync, "toConsul: {tags: [a]}", "must be true");
     let long = object!(ConsulCatalogSync, &"a".repeat(64), "toConsul: {enabled: true}");
     assert_rejected(long.validate_cel(), "metadata.name");

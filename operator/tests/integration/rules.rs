@@ -1,5 +1,5 @@
-//! Tests of every validation rule of `ConsulCluster`, with a valid and an invalid spec, against the schema in `crds/`.
-//! The end-to-end test checks the same errors with a real API server.
+//! Tests of every validation rule of `ConsulCluster`, with a valid and an invalid spec, against the
+//! schema in `crds/`. The end-to-end test checks the same errors with a real API server.
 
 use kube::core::cel::ValidationErrors;
 use operator_api::ConsulCluster;
@@ -9,8 +9,9 @@ fn cluster(spec: &str) -> ConsulCluster {
 }
 
 fn named(name: &str, spec: &str) -> ConsulCluster {
-    let text =
-        format!("{{apiVersion: concord.dev/v1alpha1, kind: ConsulCluster, metadata: {{name: {name}}}, spec: {spec}}}");
+    let text = format!(
+        "{{apiVersion: concord.dev/v1alpha1, kind: ConsulCluster, metadata: {{name: {name}}}, spec: {spec}}}"
+    );
     serde_yaml::from_str(&text).expect("a cluster of the right shape")
 }
 
@@ -62,11 +63,18 @@ fn the_datacenter_stays() {
 #[test]
 fn a_volume_size_is_a_quantity_and_only_grows() {
     accepted("{server: {storage: {size: 512Mi}}}");
-    refused(cluster("{server: {storage: {size: large}}}").validate_cel(), "spec.server.storage.size");
+    refused(
+        cluster("{server: {storage: {size: large}}}").validate_cel(),
+        "spec.server.storage.size",
+    );
     refused(cluster("{server: {storage: {size: '0'}}}").validate_cel(), "spec.server.storage.size");
     change_accepted("{server: {storage: {size: 1Gi}}}", "{server: {storage: {size: 1024Mi}}}");
     change_accepted("{server: {storage: {size: 1Gi}}}", "{server: {storage: {size: 2Gi}}}");
-    change_refused("{server: {storage: {size: 2Gi}}}", "{server: {storage: {size: 1Gi}}}", "spec.server.storage.size");
+    change_refused(
+        "{server: {storage: {size: 2Gi}}}",
+        "{server: {storage: {size: 1Gi}}}",
+        "spec.server.storage.size",
+    );
 }
 
 #[test]
@@ -94,7 +102,10 @@ fn gossip_is_encrypted_from_the_start_or_never() {
     change_refused("{}", "{gossip: {encrypted: false}}", "spec.gossip.encrypted cannot be changed");
     accepted("{gossip: {secretRef: {name: mine, key: gossip}}}");
     let both = "{gossip: {secretRef: {name: mine, key: gossip}, rotationInterval: 24h}}";
-    refused(cluster(both).validate_cel(), "spec.gossip.rotationInterval is for keys that the operator makes");
+    refused(
+        cluster(both).validate_cel(),
+        "spec.gossip.rotationInterval is for keys that the operator makes",
+    );
     let useless = "{gossip: {encrypted: false, secretRef: {name: mine, key: gossip}}}";
     refused(cluster(useless).validate_cel(), "spec.gossip.secretRef needs spec.gossip.encrypted");
     refused(cluster("{gossip: {rotationInterval: 5m}}").validate_cel(), "at least 1h");
@@ -104,11 +115,17 @@ fn gossip_is_encrypted_from_the_start_or_never() {
 fn certificates_have_a_source() {
     accepted("{tls: {mode: CertManager, issuerRef: {name: internal}}}");
     refused(cluster("{tls: {mode: CertManager}}").validate_cel(), "spec.tls.issuerRef is needed");
-    refused(cluster("{tls: {issuerRef: {name: internal}}}").validate_cel(), "spec.tls.issuerRef is needed");
+    refused(
+        cluster("{tls: {issuerRef: {name: internal}}}").validate_cel(),
+        "spec.tls.issuerRef is needed",
+    );
     accepted("{tls: {mode: Secret, secrets: {server: a, client: b}}}");
     refused(cluster("{tls: {mode: Secret}}").validate_cel(), "spec.tls.secrets is needed");
     accepted("{tls: {http: Both}}");
-    refused(cluster("{tls: {mode: None, http: Both}}").validate_cel(), "spec.tls.http needs certificates");
+    refused(
+        cluster("{tls: {mode: None, http: Both}}").validate_cel(),
+        "spec.tls.http needs certificates",
+    );
     change_accepted("{}", "{tls: {mode: CertManager, issuerRef: {name: internal}}}");
     change_refused("{}", "{tls: {mode: None}}", "spec.tls.mode cannot be changed from or to None");
 }
@@ -135,7 +152,11 @@ fn the_dns_address_is_an_address_and_stays() {
         "{dns: {service: {clusterIP: 10.0.0.1}}}",
         "{dns: {service: {clusterIP: 10.0.0.1}}, logLevel: warn}",
     );
-    change_refused("{}", "{dns: {service: {clusterIP: 10.0.0.1}}}", "spec.dns.service.clusterIP cannot be changed");
+    change_refused(
+        "{}",
+        "{dns: {service: {clusterIP: 10.0.0.1}}}",
+        "spec.dns.service.clusterIP cannot be changed",
+    );
 }
 
 #[test]
@@ -152,7 +173,10 @@ fn client_agents_are_replaced_a_few_at_a_time() {
 #[test]
 fn a_window_has_a_length() {
     accepted("{update: {windows: [{days: [Sat], start: '22:00', hours: 4}]}}");
-    refused(cluster("{update: {windows: [{start: '22:00', hours: 0}]}}").validate_cel(), "between 1 and 24");
+    refused(
+        cluster("{update: {windows: [{start: '22:00', hours: 0}]}}").validate_cel(),
+        "between 1 and 24",
+    );
 }
 
 #[test]
@@ -162,47 +186,77 @@ fn a_datacenter_follows_another_one_or_shares_its_keys() {
     accepted("{datacenter: dc2, federation: {primaryDatacenter: dc1, join: [10.9.0.1]}}");
     accepted("{federation: {sharedWith: [west], join: [10.9.0.1]}}");
     let refuse = |spec: &str, message: &str| refused(cluster(spec).validate_cel(), message);
-    refuse("{datacenter: dc2, federation: {primaryDatacenter: dc1}}", "needs spec.federation.cluster or");
+    refuse(
+        "{datacenter: dc2, federation: {primaryDatacenter: dc1}}",
+        "needs spec.federation.cluster or",
+    );
     refuse("{federation: {cluster: {name: a, namespace: b}}}", "spec.federation.cluster needs");
-    let both = "{datacenter: dc2, federation: {primaryDatacenter: dc1, join: [a], sharedWith: [west]}}";
+    let both =
+        "{datacenter: dc2, federation: {primaryDatacenter: dc1, join: [a], sharedWith: [west]}}";
     refuse(both, "spec.federation.sharedWith is for the primary datacenter");
-    refuse("{federation: {primaryDatacenter: dc1, join: [a]}}", "must be another one than spec.datacenter");
-    refuse(&format!("{{{second}, gossip: {{rotationInterval: 24h}}}}"), "the gossip key is that of");
+    refuse(
+        "{federation: {primaryDatacenter: dc1, join: [a]}}",
+        "must be another one than spec.datacenter",
+    );
+    refuse(
+        &format!("{{{second}, gossip: {{rotationInterval: 24h}}}}"),
+        "the gossip key is that of",
+    );
     change_accepted("{}", "{federation: {sharedWith: [west]}}");
     let changed = "spec.federation.primaryDatacenter cannot be changed";
     change_refused("{datacenter: dc2}", &format!("{{{second}}}"), changed);
-    change_refused(&format!("{{{second}}}"), &format!("{{{}}}", second.replace("dc1", "dc3")), changed);
+    change_refused(
+        &format!("{{{second}}}"),
+        &format!("{{{}}}", second.replace("dc1", "dc3")),
+        changed,
+    );
 }
 
-/// The client-side evaluator escapes every underscore in a name, the API server only double ones. For keys with an
-/// underscore, this test therefore uses the operator's own validation, and the end-to-end test uses the API server.
+/// The client-side evaluator escapes every underscore in a name, the API server only double ones.
+/// For keys with an underscore, this test therefore uses the operator's own validation, and the
+/// end-to-end test uses the API server.
 #[test]
 fn settings_of_the_operator_are_reserved() {
     accepted("{server: {extraConfig: {limits: {kv_max_value_size: 1024}}}}");
     accepted("{client: {extraConfig: {node_meta: {rack: r1}}}}");
-    for (key, value) in [("server", "false"), ("bootstrap", "true"), ("datacenter", "other"), ("ports", "{http: 1}")] {
+    for (key, value) in [
+        ("server", "false"),
+        ("bootstrap", "true"),
+        ("datacenter", "other"),
+        ("ports", "{http: 1}"),
+    ] {
         let message = format!("extraConfig.{key} must not be set");
         for part in ["server", "client"] {
-            refused(cluster(&format!("{{{part}: {{extraConfig: {{{key}: {value}}}}}}}")).validate_cel(), &message);
+            refused(
+                cluster(&format!("{{{part}: {{extraConfig: {{{key}: {value}}}}}}}")).validate_cel(),
+                &message,
+            );
         }
     }
-    for (key, value) in [("server", "false"), ("bootstrap_expect", "1"), ("data_dir", "/tmp"), ("node_id", "x")] {
+    for (key, value) in
+        [("server", "false"), ("bootstrap_expect", "1"), ("data_dir", "/tmp"), ("node_id", "x")]
+    {
         let cluster = cluster(&format!("{{server: {{extraConfig: {{{key}: {value}}}}}}}"));
         let problems = operator::cluster::validate::validate(&cluster);
-        assert_eq!(problems, [format!("spec.server.extraConfig.{key} is set by the operator itself")]);
+        assert_eq!(
+            problems,
+            [format!("spec.server.extraConfig.{key} is set by the operator itself")]
+        );
     }
 }
 
 #[test]
 fn unknown_fields_are_an_error_for_our_own_types() {
     let text = "{apiVersion: concord.dev/v1alpha1, kind: ConsulCluster, metadata: {name: c}, spec: {replicas: 3}}";
-    let error = serde_yaml::from_str::<ConsulCluster>(text).expect_err("must be refused").to_string();
+    let error =
+        serde_yaml::from_str::<ConsulCluster>(text).expect_err("must be refused").to_string();
     assert!(error.contains("replicas"), "{error}");
 }
 
 #[test]
 fn the_spec_may_be_left_out_and_defaults_to_everything() {
-    let crd = serde_json::to_value(operator_api::crds::consul_cluster()).expect("a definition is JSON");
+    let crd =
+        serde_json::to_value(operator_api::crds::consul_cluster()).expect("a definition is JSON");
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     assert_eq!(schema.get("required"), None);
     assert_eq!(schema["properties"]["spec"]["default"]["server"]["replicas"], 3);

@@ -7,19 +7,20 @@ use operator::cluster::plan::{Plan, PlanState};
 use operator::cluster::status::{Outcome, failed, status};
 use operator_api::{ConsulCluster, ConsulClusterStatus};
 
-const REFUSAL: &str =
-    "Kubernetes refuses StatefulSet consul-server: .spec.template.spec.priorityClassname: field not declared in schema";
+const REFUSAL: &str = "Kubernetes refuses StatefulSet consul-server: .spec.template.spec.priorityClassname: field not declared in schema";
 const PROBLEM: &str = "consul-server-2: ImagePullBackOff: Back-off pulling image \"concord:9.9.9\"";
 
 fn cluster() -> ConsulCluster {
-    let text =
-        "{apiVersion: concord.dev/v1alpha1, kind: ConsulCluster, metadata: {name: consul, namespace: prod}, spec: {}}";
+    let text = "{apiVersion: concord.dev/v1alpha1, kind: ConsulCluster, metadata: {name: consul, namespace: prod}, spec: {}}";
     serde_yaml::from_str(text).expect("a cluster")
 }
 
 fn status_of(outcome: &Outcome, bootstrapped: bool) -> ConsulClusterStatus {
     let defaults = Defaults { image: "concord:1".to_owned(), version: "1".to_owned() };
-    let plan = Plan { plan_state: PlanState { size: 3, bootstrapped, ..PlanState::default() }, ..Plan::default() };
+    let plan = Plan {
+        plan_state: PlanState { size: 3, bootstrapped, ..PlanState::default() },
+        ..Plan::default()
+    };
     let servers = Workload { exists: true, current: true, desired: 3, ready: 2, updated: 3 };
     let observed = Observed { servers, ..Observed::default() };
     status(&cluster(), &defaults, &observed, outcome, &plan, 0)
@@ -27,7 +28,11 @@ fn status_of(outcome: &Outcome, bootstrapped: bool) -> ConsulClusterStatus {
 
 /// Formats a condition as `status reason: message`.
 fn condition(status: &ConsulClusterStatus, type_: &str) -> String {
-    let found = status.conditions.iter().find(|condition| condition.type_ == type_).expect("the condition is there");
+    let found = status
+        .conditions
+        .iter()
+        .find(|condition| condition.type_ == type_)
+        .expect("the condition is there");
     format!("{} {}: {}", found.status, found.reason, found.message)
 }
 
@@ -38,8 +43,20 @@ fn every_problem_is_in_ready_and_stalled() {
     let refused = Outcome { refused: one(REFUSAL), ..Outcome::default() };
     let missing = Outcome { missing: one(PROBLEM), ..Outcome::default() };
     let cases = [
-        (&invalid, "InvalidSpec: spec.x is wrong", "InvalidSpec: spec.x is wrong", "Failed", "Failed"),
-        (&refused, &*format!("Refused: {REFUSAL}"), &*format!("Refused: {REFUSAL}"), "Failed", "Degraded"),
+        (
+            &invalid,
+            "InvalidSpec: spec.x is wrong",
+            "InvalidSpec: spec.x is wrong",
+            "Failed",
+            "Failed",
+        ),
+        (
+            &refused,
+            &*format!("Refused: {REFUSAL}"),
+            &*format!("Refused: {REFUSAL}"),
+            "Failed",
+            "Degraded",
+        ),
         (
             &missing,
             &*format!("NoLeader: no leader; 0/3 servers ready; {PROBLEM}"),
@@ -64,7 +81,10 @@ fn a_failed_reconciliation_keeps_the_previous_status() {
     let now = Timestamp::UNIX_EPOCH.to_string();
     let mut cluster = cluster();
     let new = failed(&cluster, "Kubernetes refuses: no", &now);
-    assert_eq!((&*new.phase, &*condition(&new, "Ready")), ("Failed", "False Failed: Kubernetes refuses: no"));
+    assert_eq!(
+        (&*new.phase, &*condition(&new, "Ready")),
+        ("Failed", "False Failed: Kubernetes refuses: no")
+    );
     let running = ConsulClusterStatus {
         leader: Some("consul-server-0".to_owned()),
         phase: "Running".to_owned(),
@@ -73,6 +93,9 @@ fn a_failed_reconciliation_keeps_the_previous_status() {
     let count = running.conditions.len();
     cluster.status = Some(running);
     let new = failed(&cluster, "Kubernetes refuses: no", &now);
-    assert_eq!((new.leader.as_deref(), &*new.phase, new.conditions.len()), (Some("consul-server-0"), "Running", count));
+    assert_eq!(
+        (new.leader.as_deref(), &*new.phase, new.conditions.len()),
+        (Some("consul-server-0"), "Running", count)
+    );
     assert_eq!(condition(&new, "Stalled"), "True Failed: Kubernetes refuses: no");
 }

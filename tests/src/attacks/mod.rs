@@ -38,7 +38,8 @@ impl Target {
     #[must_use]
     pub fn of(server: &Agent) -> Self {
         let tls = eventually("the roots of the mesh", Duration::from_secs(60), || {
-            let roots = server.request("GET", &format!("/v1/connect/ca/roots?stale&token={ROOT}"), b"")?;
+            let roots =
+                server.request("GET", &format!("/v1/connect/ca/roots?stale&token={ROOT}"), b"")?;
             Tls::trusting(&serde_json::from_str(&roots.text()).map_err(|_| roots.text())?)
         });
         Self { address: server.address(), tls }
@@ -121,8 +122,9 @@ impl Attacker<'_> {
     fn http(&self, method: &str, path: &str, body: &str) -> io::Result<()> {
         let mut stream = self.connect(8500)?;
         let length = body.len();
-        let head =
-            format!("{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
+        );
         self.send(&mut stream, head.as_bytes())?;
         self.send(&mut stream, body.as_bytes())?;
         self.hold(&stream)
@@ -142,7 +144,8 @@ impl Attacker<'_> {
     }
 }
 
-/// Returns the path of a request whose regular expression ignores the case of all characters, many times.
+/// Returns the path of a request whose regular expression ignores the case of all characters, many
+/// times.
 #[must_use]
 pub fn filter_path(classes: usize) -> String {
     format!("/v1/catalog/nodes?filter=Node+matches+%60(%3Fi){}%60", "%5Cp%7BAny%7D".repeat(classes))
@@ -170,25 +173,38 @@ fn filters(attacker: &Attacker<'_>) -> io::Result<()> {
 }
 
 fn bodies(attacker: &Attacker<'_>) -> io::Result<()> {
-    let body = |checks| format!(r#"{{"Node":"a","Address":"a","Checks":[{}{{}}]}}"#, "{},".repeat(checks));
-    [1000, 100_000].into_iter().try_for_each(|checks| attacker.http("PUT", "/v1/catalog/register", &body(checks)))
+    let body =
+        |checks| format!(r#"{{"Node":"a","Address":"a","Checks":[{}{{}}]}}"#, "{},".repeat(checks));
+    [1000, 100_000]
+        .into_iter()
+        .try_for_each(|checks| attacker.http("PUT", "/v1/catalog/register", &body(checks)))
 }
 
 fn cache_keys(attacker: &Attacker<'_>) -> io::Result<()> {
     [3000, 60_000].into_iter().try_for_each(|length| {
-        attacker.http("GET", &format!("/v1/health/service/{}{}?cached", rand::random::<u64>(), "a".repeat(length)), "")
+        attacker.http(
+            "GET",
+            &format!("/v1/health/service/{}{}?cached", rand::random::<u64>(), "a".repeat(length)),
+            "",
+        )
     })
 }
 
 fn blocking_queries(attacker: &Attacker<'_>) -> io::Result<()> {
     let pairs: String = (0..990).map(|number| format!("&tag={number}{}", "a".repeat(55))).collect();
-    attacker.http("GET", &format!("/v1/health/service/{}?index=999999999{pairs}", attacker.number), "")
+    attacker.http(
+        "GET",
+        &format!("/v1/health/service/{}?index=999999999{pairs}", attacker.number),
+        "",
+    )
 }
 
 fn dns_queries(attacker: &Attacker<'_>) -> io::Result<()> {
     let mut stream = attacker.connect(8600)?;
     loop {
-        let mut packet = dns::Question::parse(&format!("a{}.service.consul SRV", rand::random::<u64>())).packet(7);
+        let mut packet =
+            dns::Question::parse(&format!("a{}.service.consul SRV", rand::random::<u64>()))
+                .packet(7);
         packet.resize(65_535, 0);
         attacker.send(&mut stream, &[&[0xff, 0xff], &packet[..]].concat())?;
     }
@@ -197,7 +213,9 @@ fn dns_queries(attacker: &Attacker<'_>) -> io::Result<()> {
 fn registrations(attacker: &Attacker<'_>) -> io::Result<()> {
     let mut stream = attacker.rpc()?;
     let payloads = [empty_registrations("", 2000), empty_registrations("", 120_000)];
-    (1..u64::MAX).try_for_each(|call| attacker.send(&mut stream, &wire::call(call, &payloads[call as usize % 2])))
+    (1..u64::MAX).try_for_each(|call| {
+        attacker.send(&mut stream, &wire::call(call, &payloads[call as usize % 2]))
+    })
 }
 
 fn rpc_frames(attacker: &Attacker<'_>) -> io::Result<()> {
@@ -208,7 +226,8 @@ fn rpc_frames(attacker: &Attacker<'_>) -> io::Result<()> {
 
 fn rpc_queries(attacker: &Attacker<'_>) -> io::Result<()> {
     let mut stream = attacker.rpc()?;
-    let query = |call| wire::call(call, &blocking_query("", &format!("{}-{call}", attacker.number)));
+    let query =
+        |call| wire::call(call, &blocking_query("", &format!("{}-{call}", attacker.number)));
     (1..=16_384).try_for_each(|call| attacker.send(&mut stream, &query(call)))?;
     attacker.hold(&stream)
 }
@@ -249,8 +268,11 @@ fn plain_frames(attacker: &Attacker<'_>) -> io::Result<()> {
 }
 
 fn datagrams(attacker: &Attacker<'_>) -> io::Result<()> {
-    let (socket, datagram) = (UdpSocket::bind(SocketAddr::from((attacker.from, 0)))?, vec![1; 60_000]);
-    (0..10).try_for_each(|_| socket.send_to(&datagram, attacker.target.address.port(8301)).map(drop))?;
+    let (socket, datagram) =
+        (UdpSocket::bind(SocketAddr::from((attacker.from, 0)))?, vec![1; 60_000]);
+    (0..10).try_for_each(|_| {
+        socket.send_to(&datagram, attacker.target.address.port(8301)).map(drop)
+    })?;
     // Lost probes are a matter of bandwidth, which no agent can limit.
     std::thread::sleep(IO_TIMEOUT);
     Ok(())

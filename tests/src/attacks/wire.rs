@@ -46,13 +46,15 @@ pub fn greeting(kind: u8) -> Vec<u8> {
 /// Never panics, because MessagePack can represent all JSON.
 #[must_use]
 pub fn request(token: &str, action: &Value) -> Vec<u8> {
-    rmp_serde::to_vec(&json!({"datacenter": "", "token": token, "action": action})).expect("JSON fits")
+    rmp_serde::to_vec(&json!({"datacenter": "", "token": token, "action": action}))
+        .expect("JSON fits")
 }
 
 /// Returns the frame of a call.
 #[must_use]
 pub fn call(number: u64, payload: &[u8]) -> Vec<u8> {
-    [&(payload.len() as u32 + 10).to_le_bytes()[..], &[0, 1], &number.to_le_bytes(), payload].concat()
+    [&(payload.len() as u32 + 10).to_le_bytes()[..], &[0, 1], &number.to_le_bytes(), payload]
+        .concat()
 }
 
 /// Reads a frame. Returns its kind and its payload as text.
@@ -71,7 +73,8 @@ pub fn response(stream: &mut impl Read) -> io::Result<(u8, String)> {
 #[must_use]
 pub fn grpc_streams(count: u32) -> Vec<u8> {
     let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
-        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload]
+            .concat()
     };
     let path = b"/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
     // POST, http, the authority "a" and the path.
@@ -96,11 +99,16 @@ impl Tls {
         let pem = response["Roots"][0]["RootCert"].as_str().ok_or_else(|| response.to_string())?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::from_pem_slice(pem.as_bytes()));
-        let name = format!("server.dc1.peering.{}", response["TrustDomain"].as_str().unwrap_or_default());
-        Ok(Self { roots: Arc::new(roots), name: name.try_into().map_err(|_| response.to_string())? })
+        let name =
+            format!("server.dc1.peering.{}", response["TrustDomain"].as_str().unwrap_or_default());
+        Ok(Self {
+            roots: Arc::new(roots),
+            name: name.try_into().map_err(|_| response.to_string())?,
+        })
     }
 
-    /// Starts TLS on a connection, optionally with a client certificate that a CA has issued under this name.
+    /// Starts TLS on a connection, optionally with a client certificate that a CA has issued under
+    /// this name.
     ///
     /// # Panics
     /// Panics when the certificate cannot be read.
@@ -111,18 +119,26 @@ impl Tls {
         protocols: &[&[u8]],
         identity: Option<(&TestCa, &str)>,
     ) -> StreamOwned<ClientConnection, TcpStream> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().expect("the default versions");
         let builder = builder.with_root_certificates(Arc::clone(&self.roots));
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some((authority, name)) => {
-                let certificate = CertificateDer::from_pem_file(authority.path(&format!("{name}.pem")));
-                let key = PrivateKeyDer::from_pem_file(authority.path(&format!("{name}.key"))).expect("a key");
-                builder.with_client_auth_cert(vec![certificate.expect("a certificate")], key).expect("a pair")
+                let certificate =
+                    CertificateDer::from_pem_file(authority.path(&format!("{name}.pem")));
+                let key = PrivateKeyDer::from_pem_file(authority.path(&format!("{name}.key")))
+                    .expect("a key");
+                builder
+                    .with_client_auth_cert(vec![certificate.expect("a certificate")], key)
+                    .expect("a pair")
             }
         };
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        StreamOwned::new(ClientConnection::new(Arc::new(config), self.name.clone()).expect("a client"), stream)
+        StreamOwned::new(
+            ClientConnection::new(Arc::new(config), self.name.clone()).expect("a client"),
+            stream,
+        )
     }
 }

@@ -18,17 +18,18 @@
 //! 413
 //! | too large
 //! ```
-//! A `RAW` request sends its body unchanged, after decoding `\r`, `\n` and `\xHH` and joining the lines without a
-//! separator; `@ close` then closes the sending side. The result can be `closed` (connection closed without a response)
-//! or `open` (still waiting after half a second).
+//! A `RAW` request sends its body unchanged, after decoding `\r`, `\n` and `\xHH` and joining the
+//! lines without a separator; `@ close` then closes the sending side. The result can be `closed`
+//! (connection closed without a response) or `open` (still waiting after half a second).
 
 use std::fmt::Write as _;
 
 /// A test file.
 #[derive(Debug, Default)]
 pub struct Script {
-    /// Lines that start with `@` before the first request: arguments for the server, which start with `-`, and `through
-    /// a client`, which sends the requests to a client agent that has joined the server.
+    /// Lines that start with `@` before the first request: arguments for the server, which start
+    /// with `-`, and `through a client`, which sends the requests to a client agent that has joined
+    /// the server.
     pub arguments: Vec<String>,
     /// Cases in order.
     pub cases: Vec<Case>,
@@ -114,8 +115,9 @@ impl Send {
                 bytes.push(b'\n');
             }
             if let Some(repeat) = line.strip_prefix("@repeat ") {
-                let (count, text) =
-                    repeat.split_once(' ').ok_or_else(|| format!("write `@repeat COUNT TEXT`: {line}"))?;
+                let (count, text) = repeat
+                    .split_once(' ')
+                    .ok_or_else(|| format!("write `@repeat COUNT TEXT`: {line}"))?;
                 let count: usize = count.parse().map_err(|error| format!("{line}: {error}"))?;
                 bytes.extend_from_slice(text.repeat(count).as_bytes());
             } else if is_raw {
@@ -175,15 +177,19 @@ impl Script {
                         case.directive(directive).map_err(|cause| wrong(&cause))?;
                     }
                     None => script.arguments.push(directive.to_owned()),
-                    Some(_) => return Err(wrong("directives belong between the request and its answer")),
+                    Some(_) => {
+                        return Err(wrong("directives belong between the request and its answer"));
+                    }
                 }
             } else if let Some(expected) = line.strip_prefix("=> ") {
-                let case = script.cases.last_mut().ok_or_else(|| wrong("an answer without a request"))?;
+                let case =
+                    script.cases.last_mut().ok_or_else(|| wrong("an answer without a request"))?;
                 if let Some(reason) = expected.strip_prefix("ours because ") {
                     case.ours = Some((reason.to_owned(), Expected::default()));
                     part = Part::Ours;
                 } else {
-                    case.expected.outcome = Outcome::parse(expected).ok_or_else(|| wrong("not an outcome"))?;
+                    case.expected.outcome =
+                        Outcome::parse(expected).ok_or_else(|| wrong("not an outcome"))?;
                     part = Part::Expected;
                 }
             } else {
@@ -193,12 +199,18 @@ impl Script {
                         script.cases.push(Case {
                             line: number + 1,
                             comments: std::mem::take(&mut comments),
-                            send: Send { method: method.to_owned(), path: path.to_owned(), ..Send::default() },
+                            send: Send {
+                                method: method.to_owned(),
+                                path: path.to_owned(),
+                                ..Send::default()
+                            },
                             ..Case::default()
                         });
                         part = Part::Request;
                     }
-                    (Part::Request, Some(case)) => case.send.line(line).map_err(|cause| wrong(&cause))?,
+                    (Part::Request, Some(case)) => {
+                        case.send.line(line).map_err(|cause| wrong(&cause))?
+                    }
                     (Part::Expected, Some(case)) => case.expected.line(line),
                     (Part::Ours, Some(Case { ours: Some((_, ours)), .. })) => ours.line(line),
                     _ => return Err(wrong("a line that belongs to nothing")),
@@ -357,12 +369,21 @@ mod tests {
         let same = |text: &str| text.to_owned();
         assert_eq!(script.cases[0].send.body_bytes(same).expect("valid"), b"one\ntwo");
         assert_eq!(script.cases[1].send.body_bytes(same).expect("valid"), b"GETA\r\nb");
-        assert_eq!(script.cases[0].ours.as_ref().map(|(_, ours)| ours.outcome), Some(Outcome::Status(413)));
+        assert_eq!(
+            script.cases[0].ours.as_ref().map(|(_, ours)| ours.outcome),
+            Some(Outcome::Status(413))
+        );
     }
 
     #[test]
     fn invalid_lines_are_refused() {
-        for text in ["=> 200\n", "GET /\nwhat\n", "GET /\n@ dance\n", "GET /\n=> 200\n@ close\n", "GET /\n=> x\n"] {
+        for text in [
+            "=> 200\n",
+            "GET /\nwhat\n",
+            "GET /\n@ dance\n",
+            "GET /\n=> 200\n@ close\n",
+            "GET /\n=> x\n",
+        ] {
             assert!(Script::parse(text).is_err(), "{text}");
         }
     }

@@ -1,4 +1,5 @@
-//! Replacement of random data in certificates: their contents, fingerprints, serial numbers and times.
+//! Replacement of random data in certificates: their contents, fingerprints, serial numbers and
+//! times.
 
 /// Names of JSON fields whose values are replaced, and the replacements.
 const MEMBERS: &[(&str, &str)] = &[
@@ -87,8 +88,7 @@ mod tests {
     #[test]
     fn only_certificates_are_hidden() {
         let text = r#"{"ID":"f1:63:7d:ff:2b:fc:fa:71:52","SerialNumber":7,"A":"10:20:30","Cert":"-----BEGIN X Y-----\nabc\n-----END X Y-----\n","NotAfter":"2036-11-22T22:28:19Z"}"#;
-        let hidden =
-            r#"{"ID":"<fingerprint>","SerialNumber":<serial>,"A":"10:20:30","Cert":"<x y>\n","NotAfter":<time>}"#;
+        let hidden = r#"{"ID":"<fingerprint>","SerialNumber":<serial>,"A":"10:20:30","Cert":"<x y>\n","NotAfter":<time>}"#;
         assert_eq!(hide(text), hidden);
         assert_eq!(hide("at 12:30:45 ü"), "at 12:30:45 ü");
     }

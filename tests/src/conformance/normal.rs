@@ -1,7 +1,7 @@
 //! Normalization of responses: placeholders replace values that differ between runs.
 //!
-//! Raft indexes become `<i1>`, `<i2>`, ... in the order of their first occurrence in a file, so that equal indexes
-//! remain recognizable; 0 and 1 are not replaced.
+//! Raft indexes become `<i1>`, `<i2>`, ... in the order of their first occurrence in a file, so
+//! that equal indexes remain recognizable; 0 and 1 are not replaced.
 
 use std::collections::HashMap;
 
@@ -24,8 +24,8 @@ const IGNORED: &[&str] = &[
 /// Response headers of versions after 1.8.7. They are only compared in cases with `@ newer`.
 const NEWER_HEADERS: &[&str] =
     &["x-consul-default-acl-policy", "x-consul-query-backend", "x-consul-results-filtered-by-acls"];
-/// JSON fields of versions after 1.8.7, with the text before and after their values. They are only compared in cases
-/// with `@ newer`.
+/// JSON fields of versions after 1.8.7, with the text before and after their values. They are only
+/// compared in cases with `@ newer`.
 const NEWER_FIELDS: &[(&str, &str)] = &[
     (r#""ExposedPort":"#, ","),
     (r#","consul-version":""#, "\""),
@@ -72,7 +72,10 @@ impl Names {
             .collect();
         let mut text = hide_decoder_details(certificates::hide(&response.text()));
         // Newer versions include more fields in the hash.
-        let hash = response.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("x-consul-contenthash"));
+        let hash = response
+            .headers
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case("x-consul-contenthash"));
         if let Some((_, hash)) = hash {
             text = text.replace(hash, "<hash>");
         }
@@ -83,12 +86,14 @@ impl Names {
             let end = (0..=BODY_SHOWN_MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
             text.truncate(end);
         }
-        let text = hide_versions(&hide_uuids(&self.hide_indexes(&text.replace(ip, "<ip>"), any_index)));
+        let text =
+            hide_versions(&hide_uuids(&self.hide_indexes(&text.replace(ip, "<ip>"), any_index)));
         // A line feed at the end of the body becomes an empty last line.
         let mut body: Vec<String> =
             if text.is_empty() { Vec::new() } else { text.split('\n').map(escape_line).collect() };
         // The real Consul lists unknown fields in the random order of a Go map.
-        body.chunk_by_mut(|one, next| is_unknown_key(one) && is_unknown_key(next)).for_each(<[String]>::sort);
+        body.chunk_by_mut(|one, next| is_unknown_key(one) && is_unknown_key(next))
+            .for_each(<[String]>::sort);
         Expected { outcome: Outcome::Status(response.status), headers, body }
     }
 
@@ -111,7 +116,8 @@ impl Names {
             let is_lock = rest[..at].ends_with("Lock");
             let start = at + MARK.len();
             let start = start + rest[start..].len() - rest[start..].trim_start_matches(' ').len();
-            let digits = rest[start..].len() - rest[start..].trim_start_matches(|c: char| c.is_ascii_digit()).len();
+            let digits = rest[start..].len()
+                - rest[start..].trim_start_matches(|c: char| c.is_ascii_digit()).len();
             out.push_str(&rest[..start]);
             let number = &rest[start..start + digits];
             if is_lock {
@@ -126,13 +132,21 @@ impl Names {
     }
 }
 
-/// Replaces the description of an invalid body with its kind. Go's texts describe its own parser and types, and Concord's
-/// name the position or the field; the tests of the decoder check those.
+/// Replaces the description of an invalid body with its kind. Go's texts describe its own parser
+/// and types, and Concord's name the position or the field; the tests of the decoder check those.
 fn hide_decoder_details(text: String) -> String {
-    const CONTEXTS: [&str; 5] =
-        ["decode failed: ", "decoding failed: ", "request body: ", "parse body: ", "autopilot config: "];
+    const CONTEXTS: [&str; 5] = [
+        "decode failed: ",
+        "decoding failed: ",
+        "request body: ",
+        "parse body: ",
+        "autopilot config: ",
+    ];
     const SYNTAX: [&str; 4] = ["EOF", "unexpected EOF", "invalid character", "invalid JSON"];
-    let Some(end) = CONTEXTS.iter().find_map(|context| Some(text.find(context)? + context.len())) else { return text };
+    let Some(end) = CONTEXTS.iter().find_map(|context| Some(text.find(context)? + context.len()))
+    else {
+        return text;
+    };
     let (context, reason) = text.split_at(end);
     // Consul reads config entries with another library, which has other words.
     let reason = reason.strip_prefix("1 error(s) decoding:\n\n* ").unwrap_or(reason);
@@ -140,7 +154,10 @@ fn hide_decoder_details(text: String) -> String {
     if reason.starts_with("cannot parse '") || reason.contains("' expected a map") {
         return format!("{context}<wrong type>");
     }
-    let after_path = reason.split_once(": ").filter(|(path, _)| !path.contains(' ')).map_or(reason, |(_, rest)| rest);
+    let after_path = reason
+        .split_once(": ")
+        .filter(|(path, _)| !path.contains(' '))
+        .map_or(reason, |(_, rest)| rest);
     if SYNTAX.iter().any(|start| reason.starts_with(start)) {
         format!("{context}<invalid JSON>")
     } else if after_path.starts_with("cannot unmarshal") || after_path.starts_with("expected ") {
@@ -158,19 +175,21 @@ fn is_unknown_key(line: &str) -> bool {
 
 fn without_newer_fields(text: &str) -> String {
     // This applies to an agent's services; nodes have the field in another position.
-    let mut text = without_virtual_addresses(&without_newer_lines(text)).replace(r#","Datacenter":"dc1"}"#, "}");
+    let mut text = without_virtual_addresses(&without_newer_lines(text))
+        .replace(r#","Datacenter":"dc1"}"#, "}");
     for (start, end) in NEWER_FIELDS {
         while let Some(at) = text.find(start) {
             let value = at + start.len();
-            let length = text[value..].find(end).map_or(text.len() - value, |length| length + end.len());
+            let length =
+                text[value..].find(end).map_or(text.len() - value, |length| length + end.len());
             text.replace_range(at..value + length, "");
         }
     }
     text
 }
 
-/// Removes the virtual addresses of services from their tagged addresses. If there are no others, removes the whole
-/// field.
+/// Removes the virtual addresses of services from their tagged addresses. If there are no others,
+/// removes the whole field.
 fn without_virtual_addresses(text: &str) -> String {
     let mut text = text.to_owned();
     while let Some(at) = text.find(r#""consul-virtual":{"#) {
@@ -252,7 +271,8 @@ mod tests {
 
     #[test]
     fn versions_of_consul_are_hidden() {
-        let text = r#"{"build":"2.0.0:","raft_version":"3","version":"1.8.7","consul-version":"2.0.0"}"#;
+        let text =
+            r#"{"build":"2.0.0:","raft_version":"3","version":"1.8.7","consul-version":"2.0.0"}"#;
         let hidden = r#"{"build":"<version>:","raft_version":"3","version":"<version>","consul-version":"<version>"}"#;
         assert_eq!(hide_versions(text), hidden);
     }
@@ -275,7 +295,10 @@ mod tests {
         let rendered = r#"[{"ID":"<uuid>","A":"<ip>:8300","LockIndex":3,"CreateIndex":<i2>,"ModifyIndex": <i1>}]"#;
         assert_eq!(normal.body, [rendered]);
         let case = Case { any_index: true, ..Case::default() };
-        assert_eq!(names.normalize(&response, "127.1.2.3", &case).headers[1], "X-Consul-Index: <index>");
+        assert_eq!(
+            names.normalize(&response, "127.1.2.3", &case).headers[1],
+            "X-Consul-Index: <index>"
+        );
     }
 
     #[test]

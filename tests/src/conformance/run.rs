@@ -23,8 +23,9 @@ const THREADS: usize = 4;
 const SETTLE: Duration = Duration::from_millis(300);
 /// Time without data after which a connection counts as open.
 const OPEN_AFTER: Duration = Duration::from_millis(500);
-/// Timeout for a new server to register its own node completely. If the leader of the real Consul registers the node
-/// late, it overwrites the agent's registration, which the agent repeats within two minutes.
+/// Timeout for a new server to register its own node completely. If the leader of the real Consul
+/// registers the node late, it overwrites the agent's registration, which the agent repeats within
+/// two minutes.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Results of the conformance tests.
@@ -36,7 +37,8 @@ pub struct Report {
     pub failures: Vec<String>,
 }
 
-/// Runs all files below `dir` with a program. With `update`, records the responses in the files instead.
+/// Runs all files below `dir` with a program. With `update`, records the responses in the files
+/// instead.
 ///
 /// # Panics
 /// Panics when a file cannot be read or parsed, or when an agent does not start.
@@ -66,7 +68,8 @@ pub fn run_all(program: &Program, dir: &Path, update: bool) -> Report {
 }
 
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
-    let entries = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
+    let entries =
+        std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     for entry in entries.flatten() {
         let path = entry.path();
         if path.is_dir() {
@@ -78,10 +81,14 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
 }
 
 fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>) {
-    let text = std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let mut script = Script::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    let text =
+        std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    let mut script =
+        Script::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let mut arguments = vec!["-node=n1"];
-    arguments.extend(script.arguments.iter().map(String::as_str).filter(|argument| argument.starts_with('-')));
+    arguments.extend(
+        script.arguments.iter().map(String::as_str).filter(|argument| argument.starts_with('-')),
+    );
     let server = Agent::server(program, &arguments);
     wait_until_registered(&server, "n1");
     let client = script.arguments.iter().any(|argument| argument == THROUGH_CLIENT).then(|| {
@@ -92,7 +99,8 @@ fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>
         client
     });
     let agent = client.as_ref().unwrap_or(&server);
-    let mut runner = Runner { agent, server: &server, names: Names::default(), variables: HashMap::new() };
+    let mut runner =
+        Runner { agent, server: &server, names: Names::default(), variables: HashMap::new() };
     runner.variables.insert("ip", agent.address().to_string());
     let mut failures = Vec::new();
     for case in &mut script.cases {
@@ -123,12 +131,14 @@ fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>
     }
     let count = script.cases.len();
     if update {
-        std::fs::write(file, script.render()).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        std::fs::write(file, script.render())
+            .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
     (count, failures)
 }
 
-/// Waits until an agent's node is registered by both the agent and the leader, which can happen in either order.
+/// Waits until an agent's node is registered by both the agent and the leader, which can happen in
+/// either order.
 fn wait_until_registered(server: &Agent, name: &str) {
     eventually("the registration of the agent's own node", REGISTER_TIMEOUT, || {
         let response = server.request("GET", &format!("/v1/catalog/node/{name}"), b"")?;
@@ -169,7 +179,8 @@ impl Runner<'_> {
                     let waiting = scope.spawn(|| self.send(address, &case.send));
                     std::thread::sleep(SETTLE);
                     let change = http::request(address, method, &path, &[], body.as_bytes());
-                    let status = change.unwrap_or_else(|error| panic!("{method} {path}: {error}")).status;
+                    let status =
+                        change.unwrap_or_else(|error| panic!("{method} {path}: {error}")).status;
                     assert_eq!(status, 200, "the meanwhile of line {}: {method} {path}", case.line);
                     waiting.join().unwrap_or_else(|_| panic!("line {} panicked", case.line))
                 })
@@ -208,16 +219,21 @@ impl Runner<'_> {
     }
 
     fn substitute(&self, text: &str) -> String {
-        self.variables.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${name}"), value))
+        self.variables
+            .iter()
+            .fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${name}"), value))
     }
 
     fn send(&self, address: SocketAddr, send: &Send) -> Result<Response, Outcome> {
-        let body = send.body_bytes(|text| self.substitute(text)).unwrap_or_else(|error| panic!("{error}"));
+        let body =
+            send.body_bytes(|text| self.substitute(text)).unwrap_or_else(|error| panic!("{error}"));
         if send.method == "RAW" {
             return send_raw(address, &body, send.is_closed);
         }
-        let headers: Vec<(&str, &str)> = send.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let response = http::request(address, &send.method, &self.substitute(&send.path), &headers, &body);
+        let headers: Vec<(&str, &str)> =
+            send.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
+        let response =
+            http::request(address, &send.method, &self.substitute(&send.path), &headers, &body);
         response.map_err(|_| Outcome::Closed)
     }
 }
@@ -245,7 +261,8 @@ fn sort_texts(json: &[u8]) -> Vec<u8> {
 
 /// Sends data. Returns the first complete response, or the state of the connection.
 fn send_raw(address: SocketAddr, bytes: &[u8], close: bool) -> Result<Response, Outcome> {
-    let mut stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("connect to {address}: {error}"));
+    let mut stream =
+        TcpStream::connect(address).unwrap_or_else(|error| panic!("connect to {address}: {error}"));
     // The server may have responded and closed the connection before all data was sent.
     let _ = stream.write_all(bytes);
     if close {
@@ -270,7 +287,8 @@ fn send_raw(address: SocketAddr, bytes: &[u8], close: bool) -> Result<Response, 
 }
 
 fn difference(file: &Path, case: &Case, wanted: &Expected, got: &Expected) -> String {
-    let mut text = format!("{}:{}: {} {}\n", file.display(), case.line, case.send.method, case.send.path);
+    let mut text =
+        format!("{}:{}: {} {}\n", file.display(), case.line, case.send.method, case.send.path);
     let lines = |expected: &Expected| -> Vec<String> {
         std::iter::once(expected.outcome.text()).chain(expected.lines()).collect()
     };
@@ -281,7 +299,8 @@ fn difference(file: &Path, case: &Case, wanted: &Expected, got: &Expected) -> St
     for line in got.iter().filter(|line| !wanted.contains(line)) {
         let _ = writeln!(text, "  + {line}");
     }
-    if wanted.iter().all(|line| got.contains(line)) && got.iter().all(|line| wanted.contains(line)) {
+    if wanted.iter().all(|line| got.contains(line)) && got.iter().all(|line| wanted.contains(line))
+    {
         let _ = writeln!(text, "  lines in another order: wanted {wanted:?}, got {got:?}");
     }
     text

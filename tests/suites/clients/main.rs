@@ -1,9 +1,10 @@
-//! Tests with unmodified third-party programs and the agent: Prometheus, HAProxy, consul-template, and client libraries
-//! for Python, Node.js and Java. Each must observe that a service becomes passing, then critical, and is then
-//! deregistered. Also tests snapshots in an S3-compatible store.
+//! Tests with unmodified third-party programs and the agent: Prometheus, HAProxy, consul-template,
+//! and client libraries for Python, Node.js and Java. Each must observe that a service becomes
+//! passing, then critical, and is then deregistered. Also tests snapshots in an S3-compatible
+//! store.
 //!
-//! `cargo xtask test clients` fetches and builds the programs and sets their directory in `CONCORD_CLIENTS`; `haproxy`
-//! and `java` must be in `PATH`.
+//! `cargo xtask test clients` fetches and builds the programs and sets their directory in
+//! `CONCORD_CLIENTS`; `haproxy` and `java` must be in `PATH`.
 
 mod s3;
 
@@ -62,8 +63,10 @@ impl Service {
 
 /// Runs a program, which must succeed. Returns its output.
 fn run(command: &mut Command) -> String {
-    let Output { status, stdout, stderr } =
-        command.stdin(Stdio::null()).output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+    let Output { status, stdout, stderr } = command
+        .stdin(Stdio::null())
+        .output()
+        .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     let (out, error) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     assert!(status.success(), "{command:?} ended with {status}:\n{out}{error}");
     out.into_owned()
@@ -82,7 +85,10 @@ fn prometheus_discovers_a_service() {
     fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
     let log = dir.path().join("log");
     let mut command = Command::new(programs().join("prometheus"));
-    command.current_dir(dir.path()).arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data");
+    command
+        .current_dir(dir.path())
+        .arg("--config.file=prometheus.yml")
+        .arg("--storage.tsdb.path=data");
     let _prometheus = Running::start(command.arg(format!("--web.listen-address={own}")), &log);
     let sees = |wanted: Option<&str>| {
         eventually(&format!("Prometheus sees {wanted:?}"), TIMEOUT, || {
@@ -125,8 +131,8 @@ fn haproxy_follows_srv_records() {
     let _haproxy = Running::start(Command::new("haproxy").arg("-db").arg("-f").arg(&file), &log);
     let sees = |wanted: &str| {
         eventually(&format!("HAProxy's servers are {wanted:?}"), TIMEOUT, || {
-            let rendered =
-                stats(&socket, "show servers conn web").map_err(|error| format!("{error}\n{}", text_of(&log)))?;
+            let rendered = stats(&socket, "show servers conn web")
+                .map_err(|error| format!("{error}\n{}", text_of(&log)))?;
             let used: Vec<&str> = rendered
                 .lines()
                 .filter_map(|line| line.split_whitespace().nth(1))
@@ -144,11 +150,14 @@ fn haproxy_follows_srv_records() {
     sees("");
 }
 
-/// Sends a command to HAProxy's control socket. Returns the servers with their addresses as `name address:port`.
+/// Sends a command to HAProxy's control socket. Returns the servers with their addresses as
+/// `name address:port`.
 fn stats(socket: &Path, command: &str) -> Result<String, String> {
     use std::io::{Read as _, Write as _};
-    let mut stream = std::os::unix::net::UnixStream::connect(socket).map_err(|error| error.to_string())?;
-    // In the output of `show servers state`, fields 5 and 19 are the address and the port of a server.
+    let mut stream =
+        std::os::unix::net::UnixStream::connect(socket).map_err(|error| error.to_string())?;
+    // In the output of `show servers state`, fields 5 and 19 are the address and the port of a
+    // server.
     let command = command.replace("show servers conn", "show servers state");
     stream.write_all(format!("{command}\n").as_bytes()).map_err(|error| error.to_string())?;
     let mut text = String::new();
@@ -189,8 +198,8 @@ fn consul_template_renders_what_is_healthy() {
     renders("blue");
 }
 
-/// A server with HTTPS that requires client certificates and tokens, and the arguments for a client: port, token and
-/// files.
+/// A server with HTTPS that requires client certificates and tokens, and the arguments for a
+/// client: port, token and files.
 struct Secured {
     agent: Agent,
     authority: TestCa,
@@ -218,24 +227,32 @@ impl Secured {
         );
         fs::write(&file, config).expect("written");
         let file = format!("-config-file={}", file.display());
-        let agent = Agent::start_at(&Program::ours(), address, &["-server", "-bootstrap-expect=1", "-node=n1", &file]);
+        let agent = Agent::start_at(
+            &Program::ours(),
+            address,
+            &["-server", "-bootstrap-expect=1", "-node=n1", &file],
+        );
         agent.wait_for_leader();
         eventually("the token is there", TIMEOUT, || {
             let headers = [("X-Consul-Token", TOKEN)];
-            let response = http::request(address.port(8500), "GET", "/v1/acl/token/self", &headers, b"")?;
+            let response =
+                http::request(address.port(8500), "GET", "/v1/acl/token/self", &headers, b"")?;
             if response.status == 200 { Ok(()) } else { Err(response.text()) }
         });
         // Sessions require this check.
         eventually("the registration of the node", TIMEOUT, || {
             let headers = [("X-Consul-Token", TOKEN)];
-            let checks = http::request(address.port(8500), "GET", "/v1/health/node/n1", &headers, b"")?.text();
+            let checks =
+                http::request(address.port(8500), "GET", "/v1/health/node/n1", &headers, b"")?
+                    .text();
             if checks.contains("serfHealth") { Ok(()) } else { Err(checks) }
         });
         Self { agent, authority, _dir: dir }
     }
 
     fn arguments(&self, files: &[&str]) -> Vec<String> {
-        let mut arguments = vec![self.agent.address().to_string(), "8501".to_owned(), TOKEN.to_owned()];
+        let mut arguments =
+            vec![self.agent.address().to_string(), "8501".to_owned(), TOKEN.to_owned()];
         arguments.extend(files.iter().map(|file| self.authority.path(file).display().to_string()));
         arguments
     }
@@ -244,10 +261,14 @@ impl Secured {
     fn make_key_stores(&self) {
         let path = |name: &str| self.authority.path(name);
         let mut openssl = Command::new("openssl");
-        openssl.args(["pkcs12", "-export", "-passout", &format!("pass:{PASSWORD}"), "-in"]).arg(path("client.pem"));
+        openssl
+            .args(["pkcs12", "-export", "-passout", &format!("pass:{PASSWORD}"), "-in"])
+            .arg(path("client.pem"));
         run(openssl.arg("-inkey").arg(path("client.key")).arg("-out").arg(path("client.p12")));
         let mut keytool = Command::new("keytool");
-        keytool.args(["-importcert", "-noprompt", "-alias", "ca", "-storepass", PASSWORD, "-file"]).arg(path("ca.pem"));
+        keytool
+            .args(["-importcert", "-noprompt", "-alias", "ca", "-storepass", PASSWORD, "-file"])
+            .arg(path("ca.pem"));
         run(keytool.arg("-keystore").arg(path("trust.jks")));
     }
 }
@@ -263,7 +284,11 @@ fn run_script(command: impl Fn() -> Command) {
     assert_eq!(run(command().arg(agent.address().to_string())).lines().last(), Some("all done"));
     let secured = Secured::start();
     let arguments = secured.arguments(&["ca.pem", "client.pem", "client.key"]);
-    assert_eq!(run(command().args(arguments)).lines().last(), Some("all done"), "with a token and TLS");
+    assert_eq!(
+        run(command().args(arguments)).lines().last(),
+        Some("all done"),
+        "with a token and TLS"
+    );
 }
 
 fn run_python_script(environment: &str) {
@@ -288,7 +313,8 @@ fn py_consul_works() {
 fn the_node_client_works() {
     run_script(|| {
         let mut node = Command::new("node");
-        node.arg(client("client.js")).env("NODE_PATH", programs().join("node-consul-2.0.1/node_modules"));
+        node.arg(client("client.js"))
+            .env("NODE_PATH", programs().join("node-consul-2.0.1/node_modules"));
         node
     });
 }

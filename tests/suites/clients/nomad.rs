@@ -1,5 +1,6 @@
-//! Nomad with ACLs: services, checks, a rolling deployment, sidecars in bridge mode, and the three kinds of gateways.
-//! It runs in its own namespaces, which requires root. Its tasks are plain processes instead of containers.
+//! Nomad with ACLs: services, checks, a rolling deployment, sidecars in bridge mode, and the three
+//! kinds of gateways. It runs in its own namespaces, which requires root. Its tasks are plain
+//! processes instead of containers.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -122,7 +123,8 @@ job "shop" {
 }
 "#;
 
-/// The path of the agent's socket is relative to the directory of the allocation, which is the root in a container.
+/// The path of the agent's socket is relative to the directory of the allocation, which is the root
+/// in a container.
 const SIDECAR: &str = r#"sidecar_task {
   driver = "raw_exec"
   config {
@@ -131,10 +133,10 @@ const SIDECAR: &str = r#"sidecar_task {
   }
 }"#;
 
-/// Starts Nomad, which ends with all its tasks and mounts. `consul` is that block of its configuration.
+/// Starts Nomad, which ends with all its tasks and mounts. `consul` is that block of its
+/// configuration.
 fn start_nomad(host: &Pod, dir: &Path, consul: &Value) -> Started {
-    let options =
-        json!({"fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean", "driver.allowlist": "raw_exec"});
+    let options = json!({"fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean", "driver.allowlist": "raw_exec"});
     let config = json!({
         "data_dir": dir.join("data"), "bind_addr": host.address, "disable_update_check": true, "consul": consul,
         "server": {"enabled": true, "bootstrap_expect": 1},
@@ -146,10 +148,18 @@ fn start_nomad(host: &Pod, dir: &Path, consul: &Value) -> Started {
     });
     std::fs::write(dir.join("nomad.json"), config.to_string()).expect("written");
     std::os::unix::fs::symlink(Program::ours().path(), dir.join("consul")).expect("a link");
-    let script =
-        r#"for it in /run /var/lib /sys/fs/cgroup; do mount -t tmpfs none $it; done; exec "$0" agent -config="$1""#;
+    let script = r#"for it in /run /var/lib /sys/fs/cgroup; do mount -t tmpfs none $it; done; exec "$0" agent -config="$1""#;
     let mut command = Command::new("unshare");
-    command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", script]);
+    command.args([
+        "--mount",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-c",
+        script,
+    ]);
     command.arg(downloaded("nomad")).arg(dir.join("nomad.json")).env("CHECKPOINT_DISABLE", "1");
     Started::new(command.env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", dir.display())))
 }

@@ -70,16 +70,26 @@ resource "consul_config_entry_service_resolver" "api" {
 
 #[test]
 fn opentofu_applies_plans_nothing_more_and_destroys() {
-    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", ACLS]), tempfile::tempdir().expect("a folder"));
+    let (agent, dir) = (
+        Agent::server(&Program::ours(), &["-node=n1", ACLS]),
+        tempfile::tempdir().expect("a folder"),
+    );
     let get = |path: &str| manage(&agent, "GET", path, &Value::Null);
     manage(&agent, "PUT", "/v1/session/create", &json!({}));
     std::fs::write(dir.path().join("main.tf"), RESOURCES).expect("written");
     let tofu = |arguments: &[&str]| {
         let mut command = Command::new(downloaded("tofu"));
-        command.args(arguments).arg("-no-color").current_dir(dir.path()).env("CHECKPOINT_DISABLE", "1");
-        command.env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string()).env("CONSUL_HTTP_TOKEN", "root");
+        command
+            .args(arguments)
+            .arg("-no-color")
+            .current_dir(dir.path())
+            .env("CHECKPOINT_DISABLE", "1");
+        command
+            .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())
+            .env("CONSUL_HTTP_TOKEN", "root");
         let output = command.output().expect("OpenTofu runs");
-        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.success(), "{arguments:?}: {printed}");
         let is_summary = |line: &&str| line.contains("complete!") || line.starts_with("No changes");
         println!("tofu {}: {}", arguments[0], printed.lines().find(is_summary).unwrap_or_default());

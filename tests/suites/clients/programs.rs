@@ -1,8 +1,8 @@
-//! Tests with large third-party programs and the agent: a Spring Boot 3 application, Traefik's providers, the
-//! Prometheus exporter for Consul, a Go kit program, Nomad, Vault and `OpenTofu`.
+//! Tests with large third-party programs and the agent: a Spring Boot 3 application, Traefik's
+//! providers, the Prometheus exporter for Consul, a Go kit program, Nomad, Vault and `OpenTofu`.
 //!
-//! `cargo xtask programs` builds or downloads them, and sets their directories in `CONCORD_PROGRAMS` and
-//! `CONCORD_DOWNLOADS`.
+//! `cargo xtask programs` builds or downloads them, and sets their directories in
+//! `CONCORD_PROGRAMS` and `CONCORD_DOWNLOADS`.
 
 mod nomad;
 mod opentofu;
@@ -34,14 +34,14 @@ fn downloaded(name: &str) -> PathBuf {
 }
 
 /// Setting of an agent with ACLs, whose management token is `root`.
-const ACLS: &str =
-    r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" agent = "root" } }"#;
+const ACLS: &str = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" agent = "root" } }"#;
 
 /// Repeats a request with the management token until it succeeds.
 fn manage(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
     eventually(path, Duration::from_secs(60), || {
         let (headers, body) = ([("X-Consul-Token", "root")], body.to_string());
-        let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
+        let response =
+            http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
         if response.status == 200 {
             Ok(serde_json::from_str(&response.text()).unwrap_or_default())
         } else {
@@ -81,11 +81,20 @@ impl Started {
     }
 
     /// Waits until a `GET` request to the program has the wanted response.
-    fn wait_for_response(&self, address: std::net::SocketAddr, path: &str, fits: impl Fn(&http::Response) -> bool) {
+    fn wait_for_response(
+        &self,
+        address: std::net::SocketAddr,
+        path: &str,
+        fits: impl Fn(&http::Response) -> bool,
+    ) {
         eventually(path, TIMEOUT, || {
             self.assert_runs();
             let response = http::request(address, "GET", path, &[], b"")?;
-            if fits(&response) { Ok(()) } else { Err(format!("{}\n{}", response.text(), self.output())) }
+            if fits(&response) {
+                Ok(())
+            } else {
+                Err(format!("{}\n{}", response.text(), self.output()))
+            }
         });
     }
 
@@ -93,7 +102,9 @@ impl Started {
     fn wait_for_agent(&self, agent: &Agent, path: &str, fits: impl Fn(&Value) -> bool) {
         let (started, mut index) = (Instant::now(), 0);
         loop {
-            let response = agent.request("GET", &format!("{path}?wait=10s&index={index}"), b"").expect("a response");
+            let response = agent
+                .request("GET", &format!("{path}?wait=10s&index={index}"), b"")
+                .expect("a response");
             if response.status == 200 && fits(&response.json()) {
                 return;
             }
@@ -115,7 +126,10 @@ impl Started {
 fn a_spring_application_is_configured_and_discovered() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     agent.put("/v1/kv/config/shop/greeting", "hello");
-    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Address": "127.9.8.7", "Port": 80}"#);
+    agent.put(
+        "/v1/agent/service/register",
+        r#"{"Name": "web", "Address": "127.9.8.7", "Port": 80}"#,
+    );
     let own = LoopbackAddress::free();
     let mut java = Command::new("java");
     java.arg("-jar").arg(program("spring-1.jar")).args([
@@ -124,8 +138,12 @@ fn a_spring_application_is_configured_and_discovered() {
         &format!("--spring.cloud.consul.host={}", agent.address()),
     ]);
     let shop = Started::new(&mut java);
-    shop.wait_for_agent(&agent, "/v1/health/checks/shop", |checks| checks[0]["Status"] == "passing");
-    let says = |path: &str, wanted: &str| shop.wait_for_response(own.port(8080), path, |found| found.text() == wanted);
+    shop.wait_for_agent(&agent, "/v1/health/checks/shop", |checks| {
+        checks[0]["Status"] == "passing"
+    });
+    let says = |path: &str, wanted: &str| {
+        shop.wait_for_response(own.port(8080), path, |found| found.text() == wanted)
+    };
     says("/greeting", "hello");
     says("/instances/web", r#"["http://127.9.8.7:80"]"#);
     agent.put("/v1/kv/config/shop/greeting", "good morning");
@@ -133,7 +151,10 @@ fn a_spring_application_is_configured_and_discovered() {
     // The application deregisters itself before it exits.
     shop.terminate();
     let services = agent.get_json("/v1/agent/services");
-    assert_eq!(services.as_object().map(|all| all.keys().collect::<Vec<_>>()), Some(vec![&"web".to_owned()]));
+    assert_eq!(
+        services.as_object().map(|all| all.keys().collect::<Vec<_>>()),
+        Some(vec![&"web".to_owned()])
+    );
 }
 
 /// Starts a proxy with Traefik's providers for Consul. Returns it with its address.
@@ -156,7 +177,9 @@ fn traefik_routes_to_services_of_the_catalog() {
         "Check": {"TTL": "1h", "Status": "passing"},
     });
     agent.put("/v1/agent/service/register", &service.to_string());
-    traefik.wait_for_response(own, path, |found| found.text().contains(&agent.address().port(8300).to_string()));
+    traefik.wait_for_response(own, path, |found| {
+        found.text().contains(&agent.address().port(8300).to_string())
+    });
     agent.put("/v1/agent/check/fail/service:web", "");
     status(404);
     agent.put("/v1/agent/check/pass/service:web", "");
@@ -177,7 +200,8 @@ fn traefik_routes_by_the_key_value_store() {
     agent.put("/v1/kv/traefik/http/routers/api/service", "api");
     agent.put("/v1/kv/traefik/http/routers/api/rule", &format!("Path(`{path}`)"));
     status(200);
-    let response = agent.request("DELETE", "/v1/kv/traefik/http/?recurse", b"").expect("a response");
+    let response =
+        agent.request("DELETE", "/v1/kv/traefik/http/?recurse", b"").expect("a response");
     assert_eq!(response.text(), "true");
     status(404);
 }
@@ -213,14 +237,17 @@ fn the_consul_exporter_has_every_kind_of_metric() {
         r#"consul_catalog_kv{key="limits/orders"} 42"#,
     ]);
     agent.put("/v1/agent/check/fail/service:web", "");
-    has(&[r#"consul_catalog_service_node_healthy{node="n1",service_id="web",service_name="web"} 0"#]);
+    has(&[
+        r#"consul_catalog_service_node_healthy{node="n1",service_id="web",service_name="web"} 0"#,
+    ]);
 }
 
 #[test]
 fn go_kit_registers_and_discovers() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let mut command = Command::new(program("go-kit"));
-    let shop = Started::new(command.env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string()));
+    let shop =
+        Started::new(command.env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string()));
     shop.wait_for_agent(&agent, "/v1/catalog/service/shop", |rows| rows[0]["ServicePort"] == 8081);
     let service = r#"{"Name": "web", "Address": "127.9.8.7", "Port": 80, "Tags": ["v1"],
         "Check": {"TTL": "1h", "Status": "passing"}}"#;
@@ -249,22 +276,37 @@ fn the_complete_traefik_calls_a_service_of_the_mesh() {
     tests::proxies::http_at(address.port(5000), "api");
     let check = json!({"TCP": address.port(21000), "Interval": "100ms"});
     let proxy = json!({"LocalServiceAddress": local, "Config": {"bind_address": local}});
-    let tags =
-        ["traefik.enable=true", "traefik.consulcatalog.connect=true", "traefik.http.routers.api.rule=PathPrefix(`/`)"];
+    let tags = [
+        "traefik.enable=true",
+        "traefik.consulcatalog.connect=true",
+        "traefik.http.routers.api.rule=PathPrefix(`/`)",
+    ];
     let sidecar = json!({"Port": 21000, "Proxy": proxy, "Check": check});
-    let api =
-        json!({"Name": "api", "Address": local, "Port": 5000, "Tags": tags, "Connect": {"SidecarService": sidecar}});
+    let api = json!({"Name": "api", "Address": local, "Port": 5000, "Tags": tags, "Connect": {"SidecarService": sidecar}});
     manage(&agent, "PUT", "/v1/agent/service/register", &api);
-    manage(&agent, "PUT", "/v1/connect/intentions/exact?source=traefik&destination=api", &json!({"Action": "allow"}));
-    let _proxy = tests::proxies::RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for=api", "-token=root"]);
+    manage(
+        &agent,
+        "PUT",
+        "/v1/connect/intentions/exact?source=traefik&destination=api",
+        &json!({"Action": "allow"}),
+    );
+    let _proxy = tests::proxies::RunningProxy::start(
+        &Program::ours(),
+        &agent,
+        &["-sidecar-for=api", "-token=root"],
+    );
     let rules = r#"service "traefik" { policy = "write" } service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
     let token = token_with(&agent, "traefik", rules);
     let mut command = Command::new(downloaded("traefik"));
     command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false"]);
     command.arg(format!("--entrypoints.web.address={}", address.port(8000)));
-    let endpoint = [format!("endpoint.address={}", address.port(8500)), format!("endpoint.token={token}")];
-    let others = ["connectaware=true", "exposedbydefault=false", "refreshinterval=1s"].map(str::to_owned);
-    command.args(endpoint.iter().chain(&others).map(|flag| format!("--providers.consulcatalog.{flag}")));
+    let endpoint =
+        [format!("endpoint.address={}", address.port(8500)), format!("endpoint.token={token}")];
+    let others =
+        ["connectaware=true", "exposedbydefault=false", "refreshinterval=1s"].map(str::to_owned);
+    command.args(
+        endpoint.iter().chain(&others).map(|flag| format!("--providers.consulcatalog.{flag}")),
+    );
     let traefik = Started::new(&mut command);
     traefik.wait_for_response(address.port(8000), "/x", |found| found.text() == "api /x");
 }

@@ -1,5 +1,6 @@
-//! Tests of `consul snapshot agent` with an S3-compatible store that verifies all signatures: snapshots are stored, old
-//! ones are deleted, errors are reported, and a downloaded snapshot is valid.
+//! Tests of `consul snapshot agent` with an S3-compatible store that verifies all signatures:
+//! snapshots are stored, old ones are deleted, errors are reported, and a downloaded snapshot is
+//! valid.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -29,7 +30,11 @@ impl Gateway {
         fs::create_dir_all(objects.join("backups")).expect("a bucket");
         let address = LoopbackAddress::free().port(8500);
         let mut command = Command::new(programs().join("versitygw"));
-        command.args([&format!("--port={address}"), &format!("--access={KEY}"), &format!("--secret={SECRET}")]);
+        command.args([
+            &format!("--port={address}"),
+            &format!("--access={KEY}"),
+            &format!("--secret={SECRET}"),
+        ]);
         command.args(["--region=eu-west-1", "--quiet", "posix", "--sidecar"]);
         let beside = dir.path().join("sidecar");
         fs::create_dir_all(&beside).expect("a folder");
@@ -37,7 +42,9 @@ impl Gateway {
         let running = Running::start(&mut command, &dir.path().join("log"));
         let log = dir.path().join("log");
         eventually("the store", TIMEOUT, || {
-            http::request(address, "GET", "/", &[], b"").map(drop).map_err(|error| error + &text_of(&log))
+            http::request(address, "GET", "/", &[], b"")
+                .map(drop)
+                .map_err(|error| error + &text_of(&log))
         });
         Self { _running: running, address, dir }
     }
@@ -49,7 +56,13 @@ impl Gateway {
     /// Returns a snapshot command for this store. The secret key is passed in the environment.
     fn command(&self, server: &Agent, secret: &str) -> Command {
         let mut command = Command::new(Program::ours().path());
-        command.args(["snapshot", "agent", "-aws-s3-bucket=backups", "-aws-s3-region=eu-west-1", "-retain=2"]);
+        command.args([
+            "snapshot",
+            "agent",
+            "-aws-s3-bucket=backups",
+            "-aws-s3-region=eu-west-1",
+            "-retain=2",
+        ]);
         command.arg(format!("-aws-s3-endpoint=http://{}", self.address));
         command.env("CONSUL_HTTP_ADDR", server.address().port(8500).to_string());
         command.env("AWS_ACCESS_KEY_ID", KEY).env("AWS_SECRET_ACCESS_KEY", secret);
@@ -60,8 +73,9 @@ impl Gateway {
 
 fn snapshots(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
-    let mut names: Vec<String> =
-        entries.filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned())).collect();
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()))
+        .collect();
     names.retain(|name| name.ends_with(".snap"));
     names.sort();
     names
@@ -89,16 +103,22 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
     let prefix = "-aws-s3-key-prefix=my snapshots/x+y";
     let scratch_flag = format!("-local-scratch-path={}", scratch.path().display());
 
-    let (is_ok, text) = printed(gateway.command(&server, SECRET).args(["-interval=0", prefix, &scratch_flag]));
-    assert!(is_ok && text.contains("Saved and verified snapshot s3://backups/my snapshots/x+y/consul-"), "{text}");
+    let (is_ok, text) =
+        printed(gateway.command(&server, SECRET).args(["-interval=0", prefix, &scratch_flag]));
+    assert!(
+        is_ok && text.contains("Saved and verified snapshot s3://backups/my snapshots/x+y/consul-"),
+        "{text}"
+    );
     fs::write(own.join("mine.snap"), "not theirs").expect("it is written");
 
     let log = scratch.path().join("log");
     let mut command = gateway.command(&server, SECRET);
-    let mut running = Running::start(command.args(["-interval=200ms", prefix, &scratch_flag]), &log);
+    let mut running =
+        Running::start(command.args(["-interval=200ms", prefix, &scratch_flag]), &log);
     let first = snapshots(&own)[0].clone();
     let retained = eventually("the first to be removed", TIMEOUT, || {
-        let names: Vec<String> = snapshots(&own).into_iter().filter(|name| name != "mine.snap").collect();
+        let names: Vec<String> =
+            snapshots(&own).into_iter().filter(|name| name != "mine.snap").collect();
         if names.len() == 2 && !names.contains(&first) {
             Ok(names)
         } else {
@@ -109,14 +129,28 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
     stop(&running.0);
     assert!(running.0.wait().expect("it ends").success(), "{}", text_of(&log));
     assert!(text_of(&log).contains("Released the lock"), "{}", text_of(&log));
-    assert_eq!(server.get_json("/v1/session/list").as_array().map(Vec::len), Some(0), "its session has ended");
-    assert!(server.get_json("/v1/kv/consul-snapshot/lock/.lock")[0].get("Session").is_none(), "the lock is free");
+    assert_eq!(
+        server.get_json("/v1/session/list").as_array().map(Vec::len),
+        Some(0),
+        "its session has ended"
+    );
+    assert!(
+        server.get_json("/v1/kv/consul-snapshot/lock/.lock")[0].get("Session").is_none(),
+        "the lock is free"
+    );
 
     server.put("/v1/kv/kept", "changed since");
-    let newest = snapshots(&own).into_iter().rfind(|name| name != "mine.snap").expect("one is kept");
+    let newest =
+        snapshots(&own).into_iter().rfind(|name| name != "mine.snap").expect("one is kept");
     assert!(newest >= retained[1]);
-    assert_eq!(server.output_of(&["snapshot", "restore", &own.join(newest).to_string_lossy()]), "Restored snapshot\n");
-    assert_eq!(server.request("GET", "/v1/kv/kept?raw", b"").expect("an answer").text(), "in the bucket");
+    assert_eq!(
+        server.output_of(&["snapshot", "restore", &own.join(newest).to_string_lossy()]),
+        "Restored snapshot\n"
+    );
+    assert_eq!(
+        server.request("GET", "/v1/kv/kept?raw", b"").expect("an answer").text(),
+        "in the bucket"
+    );
 }
 
 #[test]

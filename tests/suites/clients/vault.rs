@@ -29,8 +29,12 @@ impl Vault {
     fn start(arguments: impl FnOnce(SocketAddr) -> Vec<String>) -> Self {
         let address = LoopbackAddress::free().port(8200);
         // In development mode, it writes its token to the home directory.
-        let process =
-            Started::new(Command::new(downloaded("vault")).arg("server").args(arguments(address)).env("HOME", "."));
+        let process = Started::new(
+            Command::new(downloaded("vault"))
+                .arg("server")
+                .args(arguments(address))
+                .env("HOME", "."),
+        );
         Self { process, address }
     }
 
@@ -39,8 +43,16 @@ impl Vault {
         eventually(path, TIMEOUT, || {
             self.process.assert_runs();
             let (headers, body) = ([("X-Vault-Token", token)], body.to_string());
-            match http::request(self.address, method, &format!("/v1/{path}"), &headers, body.as_bytes())? {
-                response if response.status < 300 => Ok(serde_json::from_str(&response.text()).unwrap_or_default()),
+            match http::request(
+                self.address,
+                method,
+                &format!("/v1/{path}"),
+                &headers,
+                body.as_bytes(),
+            )? {
+                response if response.status < 300 => {
+                    Ok(serde_json::from_str(&response.text()).unwrap_or_default())
+                }
                 response => Err(format!("{}\n{}", response.text(), self.process.output())),
             }
         })
@@ -49,7 +61,10 @@ impl Vault {
 
 #[test]
 fn vault_stores_its_secrets_and_fails_over() {
-    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", ACLS]), tempfile::tempdir().expect("a folder"));
+    let (agent, dir) = (
+        Agent::server(&Program::ours(), &["-node=n1", ACLS]),
+        tempfile::tempdir().expect("a folder"),
+    );
     let token = token_with(&agent, "vault", STORAGE_RULES);
     let [first, second] = ["first", "second"].map(|name| {
         Vault::start(|address| {
@@ -65,13 +80,24 @@ fn vault_stores_its_secrets_and_fails_over() {
     });
     let until_tagged = |tag: &str, vault: &Vault| {
         eventually(&format!("{} is {tag}", vault.address), TIMEOUT, || {
-            let rows = manage(&agent, "GET", &format!("/v1/health/service/vault?passing&tag={tag}"), &Value::Null);
+            let rows = manage(
+                &agent,
+                "GET",
+                &format!("/v1/health/service/vault?passing&tag={tag}"),
+                &Value::Null,
+            );
             let has = |row: &Value| row["Service"]["Address"] == vault.address.ip().to_string();
-            if rows.as_array().is_some_and(|rows| rows.iter().any(has)) { Ok(()) } else { Err(rows.to_string()) }
+            if rows.as_array().is_some_and(|rows| rows.iter().any(has)) {
+                Ok(())
+            } else {
+                Err(rows.to_string())
+            }
         });
     };
-    let keys = first.call("", "PUT", "sys/init", &json!({"secret_shares": 1, "secret_threshold": 1}));
-    let (root, unseal) = (keys["root_token"].as_str().expect("a token"), json!({"key": keys["keys"][0]}));
+    let keys =
+        first.call("", "PUT", "sys/init", &json!({"secret_shares": 1, "secret_threshold": 1}));
+    let (root, unseal) =
+        (keys["root_token"].as_str().expect("a token"), json!({"key": keys["keys"][0]}));
     first.call("", "PUT", "sys/unseal", &unseal);
     until_tagged("active", &first);
     second.call("", "PUT", "sys/unseal", &unseal);
@@ -86,11 +112,17 @@ fn vault_stores_its_secrets_and_fails_over() {
 /// Starts a Vault with the policy `mesh`, which is that in `docs/vault.md`.
 fn with_policy() -> Vault {
     let vault = Vault::start(|address| {
-        vec!["-dev".to_owned(), "-dev-root-token-id=root".to_owned(), format!("-dev-listen-address={address}")]
+        vec![
+            "-dev".to_owned(),
+            "-dev-root-token-id=root".to_owned(),
+            format!("-dev-listen-address={address}"),
+        ]
     });
-    let page = include_str!("../../../docs/vault.md").lines().filter(|line| line.starts_with("path "));
+    let page =
+        include_str!("../../../docs/vault.md").lines().filter(|line| line.starts_with("path "));
     let policy = page.collect::<Vec<_>>().join("\n");
-    let others = policy.replace("connect-root", "connect-next").replace("connect-dc1", "connect-dc2");
+    let others =
+        policy.replace("connect-root", "connect-next").replace("connect-dc1", "connect-dc2");
     vault.call("root", "PUT", "sys/policy/mesh", &json!({"policy": format!("{policy}\n{others}")}));
     vault
 }
@@ -98,7 +130,8 @@ fn with_policy() -> Vault {
 /// Waits until the certificate of a service is not the given one.
 fn next_leaf(agent: &Agent, service: &str, old: &Value) -> Value {
     eventually("a new certificate", TIMEOUT, || {
-        let response = agent.request("GET", &format!("/v1/agent/connect/ca/leaf/{service}"), b"")?;
+        let response =
+            agent.request("GET", &format!("/v1/agent/connect/ca/leaf/{service}"), b"")?;
         let leaf = (response.status == 200).then(|| response.json()["CertPEM"].clone());
         leaf.filter(|leaf| leaf != old).ok_or_else(|| response.text() + &agent.log())
     })
@@ -112,22 +145,40 @@ fn vault_becomes_the_authority_while_connections_are_opened() {
     register(&agent, "api", 5000, 21000, &[]);
     register(&agent, "web", 81, 21001, &[("api", 9001)]);
     let _api = RunningEnvoy::start(&agent, "api", 19000, dir.path());
-    let _web = RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", "web", "-log-level=err"]);
+    let _web =
+        RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", "web", "-log-level=err"]);
     eventually("web reaches api", TIMEOUT, || connect(agent.address().port(9001)));
     vault.call("root", "POST", "sys/auth/approle", &json!({"type": "approle"}));
-    vault.call("root", "POST", "auth/approle/role/ca", &json!({"policies": "mesh", "role_id": "r"}));
-    let role = vault.call("root", "GET", "auth/approle/role/ca/role-id", &Value::Null)["data"]["role_id"].take();
+    vault.call(
+        "root",
+        "POST",
+        "auth/approle/role/ca",
+        &json!({"policies": "mesh", "role_id": "r"}),
+    );
+    let role =
+        vault.call("root", "GET", "auth/approle/role/ca/role-id", &Value::Null)["data"]["role_id"]
+            .take();
     let secret = vault.call("root", "POST", "auth/approle/role/ca/secret-id", &json!({}))["data"]["secret_id"].take();
-    let created = vault.call("root", "POST", "auth/token/create", &json!({"policies": ["mesh"], "period": "10s"}));
+    let created = vault.call(
+        "root",
+        "POST",
+        "auth/token/create",
+        &json!({"policies": ["mesh"], "period": "10s"}),
+    );
     let changes = || {
         let change = |provider: &str, config: Value| {
-            let old = ["api", "web"].map(|service| (service, next_leaf(&agent, service, &Value::Null)));
-            agent.put("/v1/connect/ca/configuration", &json!({"Provider": provider, "Config": config}).to_string());
+            let old =
+                ["api", "web"].map(|service| (service, next_leaf(&agent, service, &Value::Null)));
+            agent.put(
+                "/v1/connect/ca/configuration",
+                &json!({"Provider": provider, "Config": config}).to_string(),
+            );
             for (service, old) in old {
                 next_leaf(&agent, service, &old);
             }
         };
-        let (token, address) = (&created["auth"]["client_token"], format!("http://{}", vault.address));
+        let (token, address) =
+            (&created["auth"]["client_token"], format!("http://{}", vault.address));
         let expires = std::time::Instant::now() + Duration::from_secs(12);
         change(
             "vault",
@@ -171,23 +222,27 @@ fn two_datacenters_have_their_authorities_in_vault() {
     let two = start("dc2", &[&format!("-retry-join-wan={}", one.address())]);
     for (agent, mount) in [(&one, "connect-dc1"), (&two, "connect-dc2")] {
         let leaf = next_leaf(agent, "web", &Value::Null);
-        let issuer = vault.call("", "GET", &format!("{mount}/cert/ca"), &Value::Null)["data"]["certificate"].take();
+        let issuer =
+            vault.call("", "GET", &format!("{mount}/cert/ca"), &Value::Null)["data"]["certificate"]
+                .take();
         assert!(
-            leaf.as_str().zip(issuer.as_str()).is_some_and(|(leaf, issuer)| leaf.contains(issuer.trim())),
+            leaf.as_str()
+                .zip(issuer.as_str())
+                .is_some_and(|(leaf, issuer)| leaf.contains(issuer.trim())),
             "{leaf}"
         );
     }
     echo_at(one.address().port(5000));
     register(&one, "api", 5000, 21000, &[]);
     let local = two.address().to_string();
-    let upstreams =
-        json!([{"DestinationName": "api", "Datacenter": "dc1", "LocalBindAddress": local, "LocalBindPort": 9001}]);
+    let upstreams = json!([{"DestinationName": "api", "Datacenter": "dc1", "LocalBindAddress": local, "LocalBindPort": 9001}]);
     let sidecar = json!({"Proxy": {"Config": {"bind_address": local}, "Upstreams": upstreams}});
     two.put(
         "/v1/agent/service/register",
         &json!({"Name": "web", "Port": 81, "Connect": {"SidecarService": sidecar}}).to_string(),
     );
-    let _proxies = [(&one, "api"), (&two, "web")]
-        .map(|(agent, name)| RunningProxy::start(&Program::ours(), agent, &["-sidecar-for", name, "-log-level=err"]));
+    let _proxies = [(&one, "api"), (&two, "web")].map(|(agent, name)| {
+        RunningProxy::start(&Program::ours(), agent, &["-sidecar-for", name, "-log-level=err"])
+    });
     eventually("dc2 reaches dc1", TIMEOUT, || connect(two.address().port(9001)));
 }

@@ -1,4 +1,5 @@
-//! Tests of `auto_encrypt` and `auto_config`: agents without a certificate, and servers that require one.
+//! Tests of `auto_encrypt` and `auto_config`: agents without a certificate, and servers that
+//! require one.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -10,7 +11,8 @@ use tests::{Agent, Program, eventually, http};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
-const VERIFY_ALL: &str = "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
+const VERIFY_ALL: &str =
+    "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
 
 /// Creates a CA and a server certificate.
 fn authority() -> TestCa {
@@ -41,7 +43,11 @@ fn encrypted(name: &str, authority: &TestCa, server: &Agent) -> Agent {
 fn works(agent: &Agent, value: &str) {
     eventually(&format!("a write of {value}"), TIMEOUT, || {
         let put = agent.request("PUT", "/v1/kv/k", value.as_bytes())?;
-        if put.status == 200 { Ok(()) } else { Err(format!("{} {}\n{}", put.status, put.text(), agent.log())) }
+        if put.status == 200 {
+            Ok(())
+        } else {
+            Err(format!("{} {}\n{}", put.status, put.text(), agent.log()))
+        }
     });
 }
 
@@ -55,7 +61,8 @@ fn says(agent: &Agent, text: &str) {
 /// Returns the active root certificate as PEM.
 fn root(agent: &Agent) -> String {
     let roots = agent.get_json("/v1/connect/ca/roots");
-    let active = roots["Roots"].as_array().into_iter().flatten().find(|root| root["Active"] == true);
+    let active =
+        roots["Roots"].as_array().into_iter().flatten().find(|root| root["Active"] == true);
     active.expect("a root")["RootCert"].as_str().expect("PEM").to_owned()
 }
 
@@ -67,7 +74,11 @@ fn shows_certificate_of(agent: &Agent, root: &str, dir: &Path) {
     let ca = format!("-ca-file={}", file.display());
     eventually("a certificate of the root", TIMEOUT, || {
         let output = agent.command(&["members", &address, &ca, "-tls-server-name=localhost"]);
-        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
+        }
     });
 }
 
@@ -82,9 +93,11 @@ fn clients_get_certificates_from_servers_that_verify_everything() {
     // An agent without a certificate that does not request one reports how to fix this.
     let outsider = client("c2", &authority, &server, "");
     says(&outsider, "give this agent a cert_file and a key_file, or auto_encrypt.tls");
-    // After the root CA was replaced, existing clients must get new certificates, and new clients must be able to join.
+    // After the root CA was replaced, existing clients must get new certificates, and new clients
+    // must be able to join.
     let mut configuration = server.get_json("/v1/connect/ca/configuration");
-    configuration["Config"]["PrivateKey"] = json!(rcgen::KeyPair::generate().expect("a key").serialize_pem());
+    configuration["Config"]["PrivateKey"] =
+        json!(rcgen::KeyPair::generate().expect("a key").serialize_pem());
     configuration["ForceWithoutCrossSigning"] = json!(true);
     server.put("/v1/connect/ca/configuration", &configuration.to_string());
     let new = root(&server);
@@ -101,7 +114,9 @@ fn clients_get_certificates_from_servers_that_verify_everything() {
 #[test]
 fn no_certificate_is_issued_if_disabled_or_unauthorized() {
     let authority = authority();
-    let acls = format!(r#"acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#);
+    let acls = format!(
+        r#"acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#
+    );
     let strict = server(&authority, &acls);
     let refused = encrypted("c1", &authority, &strict);
     says(&refused, "it wants a certificate");
@@ -111,7 +126,9 @@ fn no_certificate_is_issued_if_disabled_or_unauthorized() {
     says(&misled, "no server gave a certificate, will retry");
     let without_token = encrypted("c1", &authority, &server);
     says(&without_token, "Permission denied");
-    let token = format!(r#"auto_encrypt {{ tls = true }} acl {{ enabled = true tokens {{ agent = "{ROOT}" }} }}"#);
+    let token = format!(
+        r#"auto_encrypt {{ tls = true }} acl {{ enabled = true tokens {{ agent = "{ROOT}" }} }}"#
+    );
     let allowed = client("c1", &authority, &server, &token);
     says(&allowed, "a server gave a certificate");
 }
@@ -158,14 +175,26 @@ fn a_client_is_configured_for_a_jwt_that_names_it() {
         ("c1", good.clone(), "datacenter = \"dc2\"", "server.dc2.consul"),
         ("c1\" or \"a\" == \"a", good.clone(), "", "only letters, digits"),
     ] {
-        let refused = configured(name, &authority, &server, &jwt, &format!("verify_server_hostname = true {more}"));
+        let refused = configured(
+            name,
+            &authority,
+            &server,
+            &jwt,
+            &format!("verify_server_hostname = true {more}"),
+        );
         says(&refused, reason);
     }
     let elsewhere = configured("c1", &authority, &server, &good, "datacenter = \"dc2\"");
     says(&elsewhere, "agent auto configuration cannot target a remote datacenter");
     let mut agent = configured("c1", &authority, &server, &good, "");
     let send_request = |path: &str| {
-        let response = http::request(server.address().port(8500), "GET", path, &[("X-Consul-Token", ROOT)], b"");
+        let response = http::request(
+            server.address().port(8500),
+            "GET",
+            path,
+            &[("X-Consul-Token", ROOT)],
+            b"",
+        );
         response.map(|response| response.text())
     };
     let is_registered = || {
@@ -173,16 +202,31 @@ fn a_client_is_configured_for_a_jwt_that_names_it() {
         if nodes.contains("\"c1\"") { Ok(()) } else { Err(format!("{nodes}\n{}", agent.log())) }
     };
     eventually("the node in the catalog, with its token", TIMEOUT, is_registered);
-    let tokens = || send_request("/v1/acl/tokens").expect("an answer").matches("Auto Config Token for Node").count();
+    let tokens = || {
+        send_request("/v1/acl/tokens")
+            .expect("an answer")
+            .matches("Auto Config Token for Node")
+            .count()
+    };
     assert_eq!(tokens(), 1);
     // The client stores the received settings, because the JWT may only be valid once.
-    let retained = std::fs::read_to_string(agent.data_dir().join("auto-config.json")).expect("kept");
+    let retained =
+        std::fs::read_to_string(agent.data_dir().join("auto-config.json")).expect("kept");
     assert!(retained.contains("PRIVATE KEY") && !retained.contains(&good), "{retained:.100}");
     agent.restart();
     eventually("its own facts after a restart", TIMEOUT, || {
-        let response =
-            http::request(agent.address().port(8500), "GET", "/v1/agent/self", &[("X-Consul-Token", ROOT)], b"")?;
-        if response.status == 200 { Ok(()) } else { Err(format!("{}\n{}", response.text(), agent.log())) }
+        let response = http::request(
+            agent.address().port(8500),
+            "GET",
+            "/v1/agent/self",
+            &[("X-Consul-Token", ROOT)],
+            b"",
+        )?;
+        if response.status == 200 {
+            Ok(())
+        } else {
+            Err(format!("{}\n{}", response.text(), agent.log()))
+        }
     });
     assert_eq!(tokens(), 1, "it was not introduced again");
 }

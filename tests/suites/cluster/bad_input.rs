@@ -1,6 +1,7 @@
-//! Tests of invalid input and failures: wrong arguments and files, unusable directories, ports in use, malformed and
-//! incomplete requests, random data on every port, SIGKILL and a full disk. The agent must return a clear error or
-//! close the connection. It must not hang, use excessive CPU time, crash, or lose an acknowledged write.
+//! Tests of invalid input and failures: wrong arguments and files, unusable directories, ports in
+//! use, malformed and incomplete requests, random data on every port, SIGKILL and a full disk. The
+//! agent must return a clear error or close the connection. It must not hang, use excessive CPU
+//! time, crash, or lose an acknowledged write.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -19,8 +20,8 @@ use tests::{Agent, Ended, LoopbackAddress, Program, Running, eventually, http};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeout for a response during and after invalid input. It is much shorter than the time after which the agent closes
-/// idle HTTP connections.
+/// Timeout for a response during and after invalid input. It is much shorter than the time after
+/// which the agent closes idle HTTP connections.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for which the CPU usage is measured, and its limit in hundredths of a second.
@@ -65,7 +66,11 @@ fn wrong_files_are_named_with_the_line() {
     let dir = tempfile::tempdir().unwrap();
     for (name, text, parts) in [
         ("key.hcl", "node_name = \"x\"\nbogus_key = 1\n", ["bogus_key", "line 2"]),
-        ("key.json", "{\n  \"node_name\": \"x\",\n  \"bogus_key\": 1\n}\n", ["bogus_key", "line 3"]),
+        (
+            "key.json",
+            "{\n  \"node_name\": \"x\",\n  \"bogus_key\": 1\n}\n",
+            ["bogus_key", "line 3"],
+        ),
         ("broken.hcl", "node_name = \"x\"\nports = {{\n", ["key expected", "At 2:"]),
         ("broken.json", "{\n  \"node_name\": oops\n}\n", ["expected", "line 2"]),
     ] {
@@ -81,9 +86,15 @@ fn wrong_files_are_named_with_the_line() {
 fn an_unusable_data_directory_is_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let as_file = argument("data-dir", file.path());
-    assert_contains(&refused(&[&as_file]), &[&file.path().display().to_string(), "is not a directory"]);
+    assert_contains(
+        &refused(&[&as_file]),
+        &[&file.path().display().to_string(), "is not a directory"],
+    );
     let below = file.path().join("data");
-    assert_contains(&refused(&[&argument("data-dir", &below)]), &[&below.display().to_string(), "not a directory"]);
+    assert_contains(
+        &refused(&[&argument("data-dir", &below)]),
+        &[&below.display().to_string(), "not a directory"],
+    );
 
     let program = Program::ours();
     let server = Agent::server(&program, &[]);
@@ -92,7 +103,10 @@ fn an_unusable_data_directory_is_named() {
     for owner in [&server, &client] {
         let (dir, in_use) = (owner.data_dir(), argument("data-dir", &owner.data_dir()));
         for arguments in [&["-server", &in_use][..], &[&in_use]] {
-            assert_contains(&refused(arguments), &[&dir.display().to_string(), "in use by another process"]);
+            assert_contains(
+                &refused(arguments),
+                &[&dir.display().to_string(), "in use by another process"],
+            );
         }
         assert_answers(owner.address());
     }
@@ -129,7 +143,8 @@ fn a_wrong_bind_address_is_named() {
 /// Checks that an agent responds in time.
 fn assert_answers(address: LoopbackAddress) {
     let started = Instant::now();
-    let response = http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"").expect("an answer");
+    let response =
+        http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"").expect("an answer");
     assert_eq!(response.status, 200, "{}", response.text());
     assert!(started.elapsed() < RESPONSE_TIMEOUT, "an answer took {:?}", started.elapsed());
 }
@@ -143,20 +158,30 @@ fn a_log_that_nobody_reads_stops_nothing() {
     fcntl(&reader, FcntlArg::F_SETPIPE_SZ(4096)).expect("a small pipe");
     let agent = Command::new(Program::ours().path())
         .args(["agent", "-server", "-bootstrap-expect=1", "-log-level=trace"])
-        .args([argument("data-dir", dir.path()), format!("-bind={address}"), format!("-client={address}")])
+        .args([
+            argument("data-dir", dir.path()),
+            format!("-bind={address}"),
+            format!("-client={address}"),
+        ])
         .stdout(writer)
         .spawn();
     let mut agent = Running(agent.expect("it starts"));
-    eventually("a write", TIMEOUT, || match http::request(address.port(8500), "PUT", "/v1/kv/a", &[], b"1")? {
-        response if response.status == 200 => Ok(()),
-        response => Err(response.text()),
+    eventually("a write", TIMEOUT, || {
+        match http::request(address.port(8500), "PUT", "/v1/kv/a", &[], b"1")? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
+        }
     });
     for _ in 0..100 {
         assert_answers(address);
     }
     kill(Pid::from_raw(agent.0.id().cast_signed()), Signal::SIGTERM).expect("it runs");
     let ended = eventually("its end", TIMEOUT, || {
-        agent.0.try_wait().map_err(|error| error.to_string())?.ok_or_else(|| "still running".to_owned())
+        agent
+            .0
+            .try_wait()
+            .map_err(|error| error.to_string())?
+            .ok_or_else(|| "still running".to_owned())
     });
     assert_eq!(ended.code(), Some(1), "a server that did not leave: {ended}");
     drop(reader);
@@ -164,7 +189,11 @@ fn a_log_that_nobody_reads_stops_nothing() {
 
 /// Checks that refused requests did not change anything.
 fn assert_nothing_written(agent: &Agent) {
-    assert_eq!(agent.request("GET", "/v1/kv/?recurse", b"").expect("an answer").status, 404, "no keys");
+    assert_eq!(
+        agent.request("GET", "/v1/kv/?recurse", b"").expect("an answer").status,
+        404,
+        "no keys"
+    );
     assert_eq!(agent.get_json("/v1/agent/services"), serde_json::json!({}));
     assert_eq!(agent.get_json("/v1/catalog/services"), serde_json::json!({"consul": []}));
     assert_eq!(agent.get_json("/v1/catalog/nodes").as_array().map(Vec::len), Some(1));
@@ -177,9 +206,17 @@ fn bad_requests_write_nothing() {
     let paths = ["/v1/catalog/register", "/v1/agent/service/register", "/v1/agent/check/register"];
     let deep = "[".repeat(100_000);
     for path in paths {
-        for body in
-            ["", "{", "[1", "\"", "{\"Name\":", "{\"Name\": \"web\"", "{\"Node\": {}, \"Name\": {}}", "\u{0}", &deep]
-        {
+        for body in [
+            "",
+            "{",
+            "[1",
+            "\"",
+            "{\"Name\":",
+            "{\"Name\": \"web\"",
+            "{\"Node\": {}, \"Name\": {}}",
+            "\u{0}",
+            &deep,
+        ] {
             let response = agent.request("PUT", path, body.as_bytes()).expect("an answer");
             let rendered = &body[..body.len().min(40)];
             assert_eq!(response.status, 400, "{path} {rendered:?}: {}", response.text());
@@ -196,10 +233,13 @@ fn bad_requests_write_nothing() {
         let body = "{\"Name\": \"cut\", \"Node\": \"cut\", \"Address\": \"127.0.0.1\"}";
         let whole = format!("PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n{body}");
         send_and_end(agent.address().port(8500), whole.as_bytes());
-        let unfinished = format!("PUT {path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nff\r\n{body}");
+        let unfinished = format!(
+            "PUT {path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nff\r\n{body}"
+        );
         send_and_end(agent.address().port(8500), unfinished.as_bytes());
         for length in ["-1", "many", "99999999999999999999", "99999999999"] {
-            let wrong = format!("PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n{body}");
+            let wrong =
+                format!("PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n{body}");
             send_and_end(agent.address().port(8500), wrong.as_bytes());
         }
     }
@@ -216,7 +256,11 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) {
     let _ = stream.shutdown(Shutdown::Write);
     let mut response = Vec::new();
     if let Err(error) = stream.read_to_end(&mut response) {
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the connection is not closed");
+        assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::ConnectionReset,
+            "the connection is not closed"
+        );
     }
     let response = String::from_utf8_lossy(&response);
     assert!(!response.starts_with("HTTP/1.1 2"), "{response}");
@@ -225,7 +269,8 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) {
 /// Returns the CPU time of a process in hundredths of a second.
 fn cpu_ticks(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process runs");
-    // User and system time are the 14th and 15th field. The process name before them can contain any characters.
+    // User and system time are the 14th and 15th field. The process name before them can contain
+    // any characters.
     let fields = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
     fields.split(' ').skip(11).take(2).map(|field| field.parse::<u64>().expect("a number")).sum()
 }
@@ -244,21 +289,28 @@ fn assert_well(agent: &Agent, memory_before: u64, after: &str) {
         let before = cpu_ticks(agent.pid());
         std::thread::sleep(WATCH);
         let used = cpu_ticks(agent.pid()) - before;
-        if used <= WATCH_TICKS_MAX { Ok(()) } else { Err(format!("{used} hundredths of a second used in {WATCH:?}")) }
+        if used <= WATCH_TICKS_MAX {
+            Ok(())
+        } else {
+            Err(format!("{used} hundredths of a second used in {WATCH:?}"))
+        }
     });
     let grown = resident_bytes(agent.pid()).saturating_sub(memory_before);
     assert!(grown < GROWTH_MAX, "{grown} bytes more after {after}");
     let members = agent.output_of(&["members"]);
-    let rows: Vec<Vec<&str>> = members.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
+    let rows: Vec<Vec<&str>> =
+        members.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
     assert!(rows.len() == 1 && rows[0].get(2) == Some(&"alive"), "after {after}: {members}");
     assert_answers(agent.address());
 }
 
-/// Opens a connection for each possible first byte, and sends that byte followed by `more` random ones.
+/// Opens a connection for each possible first byte, and sends that byte followed by `more` random
+/// ones.
 fn open_with_each_byte(address: SocketAddr, more: usize, random: &mut StdRng) -> Vec<TcpStream> {
     (0..=u8::MAX)
         .map(|first| {
-            let mut stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("byte {first}: {error}"));
+            let mut stream =
+                TcpStream::connect(address).unwrap_or_else(|error| panic!("byte {first}: {error}"));
             let mut bytes = vec![first; more + 1];
             random.fill(&mut bytes[1..]);
             // The agent may close the connection early.
@@ -305,7 +357,8 @@ fn random_data_on_every_port_does_no_harm() {
 
 /// Connects from a loopback address.
 fn connect_from(from: Ipv4Addr, to: SocketAddr) -> TcpStream {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_io().build().expect("a runtime");
     runtime.block_on(async {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(SocketAddr::new(IpAddr::V4(from), 0)).expect("loopback addresses can be bound");
@@ -320,8 +373,8 @@ fn connect_from(from: Ipv4Addr, to: SocketAddr) -> TcpStream {
 fn half_open_connections_do_not_stop_others() {
     let agent = Agent::server(&Program::ours(), &[]);
     let memory_before = resident_bytes(agent.pid());
-    // The connections exceed the limit per client address: the agent refuses the rest, and other addresses are not
-    // affected.
+    // The connections exceed the limit per client address: the agent refuses the rest, and other
+    // addresses are not affected.
     let mut open = Vec::new();
     for number in 0..300 {
         let mut stream = connect_from(Ipv4Addr::new(127, 0, 0, 9), agent.address().port(8500));
@@ -345,9 +398,14 @@ fn half_open_connections_do_not_stop_others() {
     drop(open);
 }
 
-/// Writes the keys `0..count` in order and stops after the first failure. `acknowledged` counts the successful writes.
-/// Returns the error of the failed write.
-fn write_keys(address: LoopbackAddress, count: usize, body: &[u8], acknowledged: &AtomicUsize) -> Option<String> {
+/// Writes the keys `0..count` in order and stops after the first failure. `acknowledged` counts the
+/// successful writes. Returns the error of the failed write.
+fn write_keys(
+    address: LoopbackAddress,
+    count: usize,
+    body: &[u8],
+    acknowledged: &AtomicUsize,
+) -> Option<String> {
     for number in 0..count {
         match http::request(address.port(8500), "PUT", &format!("/v1/kv/k/{number}"), &[], body) {
             Ok(response) if response.status == 200 && response.text() == "true" => {
@@ -363,8 +421,13 @@ fn write_keys(address: LoopbackAddress, count: usize, body: &[u8], acknowledged:
 /// Checks that the first `count` keys exist with their values.
 fn assert_keys(agent: &Agent, count: usize, body: &[u8]) {
     for number in 0..count {
-        let response = agent.request("GET", &format!("/v1/kv/k/{number}?raw"), b"").expect("an answer");
-        assert!(response.status == 200 && response.body == body, "key {number} of {count}: {}", response.status);
+        let response =
+            agent.request("GET", &format!("/v1/kv/k/{number}?raw"), b"").expect("an answer");
+        assert!(
+            response.status == 200 && response.body == body,
+            "key {number} of {count}: {}",
+            response.status
+        );
     }
 }
 
@@ -391,10 +454,14 @@ fn kill_9_loses_nothing_acknowledged() {
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// Mounts the file system. Prints a message and returns `None` if this process lacks the permission.
+    /// Mounts the file system. Prints a message and returns `None` if this process lacks the
+    /// permission.
     fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().expect("a folder");
-        let output = Command::new("mount").args(["-t", "tmpfs", "-o", "size=40m", "tmpfs"]).arg(dir.path()).output();
+        let output = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=40m", "tmpfs"])
+            .arg(dir.path())
+            .output();
         match output {
             Ok(output) if output.status.success() => Some(Self(dir)),
             _ => {
@@ -426,12 +493,15 @@ fn a_full_disk_loses_nothing_acknowledged() {
     std::fs::write(&ballast, vec![1; 20 * 1024 * 1024]).expect("there is room for the ballast");
     let acknowledged = AtomicUsize::new(0);
     let body = vec![b'v'; 256 * 1024];
-    let reason = write_keys(agent.address(), 400, &body, &acknowledged).expect("40 MB do not hold 100 MB");
+    let reason =
+        write_keys(agent.address(), 400, &body, &acknowledged).expect("40 MB do not hold 100 MB");
     println!("after {acknowledged:?} keys the write was refused: {reason}");
     assert!(acknowledged.load(Ordering::SeqCst) > 0, "{reason}");
     // The server waits for room. What it has acknowledged must also survive a crash in this state.
     let log = eventually("the cause is logged", Duration::from_secs(60), || {
-        Some(agent.log()).filter(|log| log.contains("No space left on device")).ok_or_else(|| agent.log())
+        Some(agent.log())
+            .filter(|log| log.contains("No space left on device"))
+            .ok_or_else(|| agent.log())
     });
     assert_contains(&log, &[&disk.path().display().to_string()]);
     agent.kill();

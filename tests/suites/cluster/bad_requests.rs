@@ -1,6 +1,6 @@
-//! Tests of invalid requests to every HTTP endpoint. The requests are generated from the routing table, so that new
-//! endpoints are covered automatically. The agent must return an error with a reason, and must neither crash nor change
-//! its state.
+//! Tests of invalid requests to every HTTP endpoint. The requests are generated from the routing
+//! table, so that new endpoints are covered automatically. The agent must return an error with a
+//! reason, and must neither crash nor change its state.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -11,7 +11,8 @@ use tests::{Agent, Program, http};
 
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 
-/// Endpoints that read no body or accept any data, with the reason. All others must refuse invalid JSON.
+/// Endpoints that read no body or accept any data, with the reason. All others must refuse invalid
+/// JSON.
 const TAKES_ANYTHING: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/kv/", "the body is the value"),
     ("PUT", "/v1/event/fire/", "the body is the payload"),
@@ -78,8 +79,11 @@ fn changing() -> Vec<Target> {
     let targets = targets.filter(|(method, pattern)| (method.as_str(), *pattern) != ENDS_THE_AGENT);
     targets
         .map(|(method, pattern)| {
-            let name = if pattern.ends_with('/') { "5e2d9bd4-0000-4000-8000-000000000000" } else { "" };
-            let excepted = TAKES_ANYTHING.iter().any(|(verb, path, _)| (method.as_str(), pattern) == (*verb, *path));
+            let name =
+                if pattern.ends_with('/') { "5e2d9bd4-0000-4000-8000-000000000000" } else { "" };
+            let excepted = TAKES_ANYTHING
+                .iter()
+                .any(|(verb, path, _)| (method.as_str(), pattern) == (*verb, *path));
             let takes_anything = excepted || method == "DELETE";
             Target { method: method.as_str(), path: format!("{pattern}{name}"), takes_anything }
         })
@@ -87,7 +91,9 @@ fn changing() -> Vec<Target> {
 }
 
 fn start() -> Agent {
-    let config = format!(r#"-hcl=acl {{ enabled = true default_policy = "allow" tokens {{ master = "{ROOT}" }} }}"#);
+    let config = format!(
+        r#"-hcl=acl {{ enabled = true default_policy = "allow" tokens {{ master = "{ROOT}" }} }}"#
+    );
     let agent = Agent::server(&Program::ours(), &["-node=n1", &config]);
     tests::eventually("the token of all rights", Duration::from_secs(60), || {
         match send_request(&agent, "GET", "/v1/acl/token/self", b"") {
@@ -105,7 +111,12 @@ fn start() -> Agent {
     agent
 }
 
-fn send_request(agent: &Agent, method: &str, path: &str, body: &[u8]) -> Result<http::Response, String> {
+fn send_request(
+    agent: &Agent,
+    method: &str,
+    path: &str,
+    body: &[u8],
+) -> Result<http::Response, String> {
     http::request(agent.address().port(8500), method, path, &[("X-Consul-Token", ROOT)], body)
 }
 
@@ -126,7 +137,12 @@ fn assert_unchanged(agent: &Agent, before: &Value) {
 
 /// Checks that a request was refused with a reason.
 fn assert_refused(response: &http::Response, what: &str) {
-    assert!((400..=599).contains(&response.status), "{what}: {} {}", response.status, response.text());
+    assert!(
+        (400..=599).contains(&response.status),
+        "{what}: {} {}",
+        response.status,
+        response.text()
+    );
     assert!(!response.text().trim().is_empty(), "{what}: {} without a reason", response.status);
 }
 
@@ -137,7 +153,10 @@ fn abbreviate(body: &[u8]) -> String {
 #[test]
 fn exceptions_are_routes() {
     for (method, pattern, reason) in TAKES_ANYTHING {
-        assert!(http_api::table().any(|(verb, path)| verb == *method && path == *pattern), "{pattern}: {reason}");
+        assert!(
+            http_api::table().any(|(verb, path)| verb == *method && path == *pattern),
+            "{pattern}: {reason}"
+        );
     }
     assert!(http_api::table().any(|(verb, path)| (verb.as_str(), path) == ENDS_THE_AGENT));
     assert!(ENDLESS.iter().all(|endless| http_api::table().any(|(_, path)| path == *endless)));
@@ -227,7 +246,12 @@ fn fields_of_the_wrong_type_and_unknown_ones_get_an_answer() {
     let agent = start();
     for target in changing().iter().filter(|target| !target.takes_anything) {
         for field in FIELDS {
-            for value in [json!([{"x": [1]}]), json!({"x": {"y": [true]}}), json!(-1e300), json!("\u{0}\u{fffd}")] {
+            for value in [
+                json!([{"x": [1]}]),
+                json!({"x": {"y": [true]}}),
+                json!(-1e300),
+                json!("\u{0}\u{fffd}"),
+            ] {
                 let body = json!({*field: value}).to_string();
                 let what = format!("{} {} {body}", target.method, target.path);
                 let response = send_request(&agent, target.method, &target.path, body.as_bytes());
@@ -239,7 +263,10 @@ fn fields_of_the_wrong_type_and_unknown_ones_get_an_answer() {
         }
     }
     assert!(!agent.log().contains("panicked"), "{}", agent.log());
-    assert_eq!(send_request(&agent, "PUT", "/v1/kv/after", b"1").expect("an answer").text(), "true");
+    assert_eq!(
+        send_request(&agent, "PUT", "/v1/kv/after", b"1").expect("an answer").text(),
+        "true"
+    );
 }
 
 /// Sends data, closes the sending side and returns the response.
@@ -251,7 +278,11 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let _ = stream.shutdown(Shutdown::Write);
     let mut response = Vec::new();
     if let Err(error) = stream.read_to_end(&mut response) {
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the connection is not closed");
+        assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::ConnectionReset,
+            "the connection is not closed"
+        );
     }
     response
 }
@@ -260,9 +291,13 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 fn lying_missing_and_huge_lengths_change_nothing() {
     let agent = start();
     let before = state(&agent);
-    let body = r#"{"Name": "cut", "Node": "cut", "Address": "127.0.0.1", "Kind": "service-defaults"}"#;
+    let body =
+        r#"{"Name": "cut", "Node": "cut", "Address": "127.0.0.1", "Kind": "service-defaults"}"#;
     for target in changing() {
-        let head = format!("{} {} HTTP/1.1\r\nHost: x\r\nX-Consul-Token: {ROOT}\r\n", target.method, target.path);
+        let head = format!(
+            "{} {} HTTP/1.1\r\nHost: x\r\nX-Consul-Token: {ROOT}\r\n",
+            target.method, target.path
+        );
         let wrong = [
             format!("{head}Content-Length: 1000\r\n\r\n{body}"),
             format!("{head}Content-Length: -1\r\n\r\n{body}"),
@@ -278,18 +313,28 @@ fn lying_missing_and_huge_lengths_change_nothing() {
             let response = send_and_end(agent.address().port(8500), request.as_bytes());
             let response = String::from_utf8_lossy(&response);
             // Endpoints that read no body do not detect an invalid one.
-            let reads =
-                !TAKES_ANYTHING.iter().any(|(_, path, reason)| target.path.starts_with(path) && *reason == "no body");
+            let reads = !TAKES_ANYTHING
+                .iter()
+                .any(|(_, path, reason)| target.path.starts_with(path) && *reason == "no body");
             assert!(
                 !reads || target.method == "DELETE" || !response.starts_with("HTTP/1.1 2"),
                 "{request}\n{response}"
             );
         }
     }
-    for target in changing().iter().filter(|target| !target.takes_anything && !target.path.contains("snapshot")) {
+    for target in changing()
+        .iter()
+        .filter(|target| !target.takes_anything && !target.path.contains("snapshot"))
+    {
         let huge = vec![b'['; 8 * 1024 * 1024];
         let response = send_request(&agent, target.method, &target.path, &huge).expect("an answer");
-        assert!(matches!(response.status, 400 | 413), "{}: {} {}", target.path, response.status, response.text());
+        assert!(
+            matches!(response.status, 400 | 413),
+            "{}: {} {}",
+            target.path,
+            response.status,
+            response.text()
+        );
     }
     assert_unchanged(&agent, &before);
 }
@@ -330,15 +375,16 @@ fn malformed_parameters_of_reads_are_refused_or_ignored() {
         "format=%ff",
         "x=%zz",
     ];
-    let reads = http_api::table().filter(|(method, pattern)| *method == "GET" && !ENDLESS.contains(pattern));
+    let reads = http_api::table()
+        .filter(|(method, pattern)| *method == "GET" && !ENDLESS.contains(pattern));
     for (_, pattern) in reads {
         let mut refused = 0;
         for query in wrong {
             for name in if pattern.ends_with('/') { &["x", "%ff%00"][..] } else { &[""] } {
                 let path = format!("{pattern}{name}?{query}");
                 let rendered = &path[..path.len().min(100)];
-                let response =
-                    send_request(&agent, "GET", &path, b"").unwrap_or_else(|reason| panic!("{rendered}: {reason}"));
+                let response = send_request(&agent, "GET", &path, b"")
+                    .unwrap_or_else(|reason| panic!("{rendered}: {reason}"));
                 if (400..600).contains(&response.status) {
                     refused += 1;
                 }
@@ -346,11 +392,16 @@ fn malformed_parameters_of_reads_are_refused_or_ignored() {
         }
         assert!(refused > 0, "{pattern}: even a broken escape in the query is taken");
     }
-    for path in ["/v1/catalog/nodes", "/v1/health/service/x", "/v1/kv/x", "/v1/query", "/v1/session/list"] {
-        for (query, says) in
-            [("index=x", "Invalid index"), ("wait=x", "Invalid wait time"), ("index=-1", "Invalid index")]
-        {
-            let response = send_request(&agent, "GET", &format!("{path}?{query}"), b"").expect("an answer");
+    for path in
+        ["/v1/catalog/nodes", "/v1/health/service/x", "/v1/kv/x", "/v1/query", "/v1/session/list"]
+    {
+        for (query, says) in [
+            ("index=x", "Invalid index"),
+            ("wait=x", "Invalid wait time"),
+            ("index=-1", "Invalid index"),
+        ] {
+            let response =
+                send_request(&agent, "GET", &format!("{path}?{query}"), b"").expect("an answer");
             assert_eq!((response.status, response.text().as_str()), (400, says), "{path}?{query}");
         }
     }

@@ -1,4 +1,5 @@
-//! Tests of the budgets for callers without credentials. `cargo xtask attacks` measures them under load.
+//! Tests of the budgets for callers without credentials. `cargo xtask attacks` measures them under
+//! load.
 
 use std::io::{ErrorKind, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
@@ -22,7 +23,10 @@ fn server(arguments: &[&str]) -> Agent {
 }
 
 fn client(server: &Agent, name: &str) -> Agent {
-    Agent::start(&Program::ours(), &[HARDENED, &format!("-node={name}"), &format!("-retry-join={}", server.address())])
+    Agent::start(
+        &Program::ours(),
+        &[HARDENED, &format!("-node={name}"), &format!("-retry-join={}", server.address())],
+    )
 }
 
 /// Writes a key with the management token.
@@ -53,14 +57,20 @@ fn call(stream: &mut (impl Read + std::io::Write), payload: &[u8]) -> String {
 fn rest(stream: &mut impl Read) -> Vec<u8> {
     let mut bytes = Vec::new();
     let ended = stream.read_to_end(&mut bytes);
-    assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the connection stays open");
+    assert!(
+        !ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
+        "the connection stays open"
+    );
     bytes
 }
 
 #[test]
 fn expensive_filters_are_refused_and_others_work() {
     let agent = server(&[]);
-    for path in [filter_path(20), filter_path(20).replace("catalog/nodes?filter=Node", "agent/members?filter=Name")] {
+    for path in [
+        filter_path(20),
+        filter_path(20).replace("catalog/nodes?filter=Node", "agent/members?filter=Name"),
+    ] {
         let response = agent.request("GET", &path, b"").expect("a response");
         assert!(response.text().contains("expression is too large"), "{}", response.text());
     }
@@ -69,8 +79,12 @@ fn expensive_filters_are_refused_and_others_work() {
         let response = agent.request("GET", &path, b"")?;
         if response.text().contains("n1") { Ok(response.index()) } else { Err(response.text()) }
     });
-    agent.put(&format!("/v1/catalog/register?token={ROOT}"), r#"{"Node": "other", "Address": "10.0.0.1"}"#);
-    let changed = agent.request("GET", &format!("{path}&index={index}"), b"").expect("a response").text();
+    agent.put(
+        &format!("/v1/catalog/register?token={ROOT}"),
+        r#"{"Node": "other", "Address": "10.0.0.1"}"#,
+    );
+    let changed =
+        agent.request("GET", &format!("{path}&index={index}"), b"").expect("a response").text();
     assert!(changed.contains("n1") && !changed.contains("other"), "{changed}");
 }
 
@@ -82,10 +96,17 @@ fn large_bodies_need_a_token() {
     let items = format!(r#"{{"Node":"a","Address":"a","Checks":[{}{{}}]}}"#, "{},".repeat(5000));
     for agent in [&server, &client] {
         for body in [items.clone(), " ".repeat(100_000)] {
-            for (query, text) in [("", NEEDS_TOKEN), ("?dc=dc1", NEEDS_TOKEN), ("?token=wrong", "ACL not found")] {
-                let response = agent.request("PUT", &format!("/v1/catalog/register{query}"), body.as_bytes());
+            for (query, text) in
+                [("", NEEDS_TOKEN), ("?dc=dc1", NEEDS_TOKEN), ("?token=wrong", "ACL not found")]
+            {
+                let response =
+                    agent.request("PUT", &format!("/v1/catalog/register{query}"), body.as_bytes());
                 let response = response.expect("a response");
-                assert!(response.status == 403 && response.text().contains(text), "{}", response.text());
+                assert!(
+                    response.status == 403 && response.text().contains(text),
+                    "{}",
+                    response.text()
+                );
             }
         }
     }
@@ -116,11 +137,16 @@ fn waiting_calls_without_a_token_have_a_budget_for_each_address() {
     let agent = server(&[]);
     let mut stream = rpc(ATTACKER, &agent, REQUESTS).expect("a connection");
     let query = blocking_query("", &"a".repeat(60_000));
-    (1..=120).for_each(|number| stream.write_all(&wire::call(number, &query)).expect("the server reads"));
+    (1..=120).for_each(|number| {
+        stream.write_all(&wire::call(number, &query)).expect("the server reads")
+    });
     let ask = |token| wire::request(token, &json!({"Cluster": "Leader"}));
     stream.write_all(&wire::call(0, &ask(""))).expect("the server reads");
     assert_eq!(wire::response(&mut stream).expect("a response").0, REFUSED);
-    assert!(call(&mut rpc(ATTACKER, &agent, REQUESTS).expect("a connection"), &ask(ROOT)).contains(":8300"));
+    assert!(
+        call(&mut rpc(ATTACKER, &agent, REQUESTS).expect("a connection"), &ask(ROOT))
+            .contains(":8300")
+    );
     let mut other = rpc(Ipv4Addr::new(127, 79, 2, 2), &agent, REQUESTS).expect("a connection");
     assert!(call(&mut other, &ask("")).contains(":8300"));
 }
@@ -160,11 +186,17 @@ fn verify_incoming_applies_to_grpc_on_servers() {
     authority.issue("server", &["localhost"], 2090);
     authority.issue("proxy", &["proxy"], 2090);
     other.issue("proxy", &["proxy"], 2090);
-    let agent = server(&[&format!("-hcl=tls {{ grpc {{ {} verify_incoming = true }} }}", authority.config("server"))]);
+    let agent = server(&[&format!(
+        "-hcl=tls {{ grpc {{ {} verify_incoming = true }} }}",
+        authority.config("server")
+    )]);
     let tls = Target::of(&agent).tls;
     let speaks_http2 = |protocols: &[&[u8]], identity| {
-        let (mut stream, mut settings) = (tls.wrap(connect(ATTACKER, &agent, 8503), protocols, identity), [0; 9]);
-        let exchanged = stream.write_all(&wire::grpc_streams(0)).and_then(|()| stream.read_exact(&mut settings));
+        let (mut stream, mut settings) =
+            (tls.wrap(connect(ATTACKER, &agent, 8503), protocols, identity), [0; 9]);
+        let exchanged = stream
+            .write_all(&wire::grpc_streams(0))
+            .and_then(|()| stream.read_exact(&mut settings));
         exchanged.is_ok() && settings[3] == 4
     };
     assert!(speaks_http2(&[b"h2"], Some((&authority, "proxy"))));
@@ -180,7 +212,11 @@ fn client_agents_cannot_use_up_the_connections_of_servers() {
     let IpAddr::V4(shared) = agent.address().ip() else { panic!("loopback addresses are IPv4") };
     for (from, is_of_server) in [(shared, true), (ATTACKER, false)] {
         let _clients: Vec<_> = (0..2)
-            .map(|_| eventually("a connection", TIMEOUT, || rpc(from, &agent, REQUESTS).ok_or_else(String::new)))
+            .map(|_| {
+                eventually("a connection", TIMEOUT, || {
+                    rpc(from, &agent, REQUESTS).ok_or_else(String::new)
+                })
+            })
             .collect();
         let _idle: Vec<_> = (0..50).map(|_| connect(from, &agent, 8300)).collect();
         assert!(rpc(from, &agent, REQUESTS).is_none());
@@ -211,7 +247,9 @@ fn a_transaction_cannot_multiply_its_results() {
     let operation = |verb: &str, key: &str| json!({"KV": {"Verb": verb, "Key": key}});
     let send = |token: &str, first: &[serde_json::Value], repeated: serde_json::Value, times| {
         let body = json!([first, &vec![repeated; times]].concat()).to_string();
-        agent.request("PUT", &format!("/v1/txn?token={token}"), body.as_bytes()).expect("a response")
+        agent
+            .request("PUT", &format!("/v1/txn?token={token}"), body.as_bytes())
+            .expect("a response")
     };
     let large = json!({"KV": {"Verb": "set", "Key": "new", "Value": "eHh4".repeat(100_000)}});
     for (first, repeated) in [
@@ -224,7 +262,10 @@ fn a_transaction_cannot_multiply_its_results() {
         assert_eq!(response.status, 409, "{repeated}");
         assert!(response.text().contains("reads the same data too often"), "{}", response.text());
     }
-    assert_eq!(agent.request("GET", &format!("/v1/kv/new?token={ROOT}"), b"").expect("a response").status, 404);
+    assert_eq!(
+        agent.request("GET", &format!("/v1/kv/new?token={ROOT}"), b"").expect("a response").status,
+        404
+    );
     assert_eq!(send(ROOT, &[], operation("get-tree", "tree/"), 3).status, 200);
     assert_eq!(
         send("", &[], operation("get-tree", "tree/"), 20).status,

@@ -12,7 +12,9 @@ const ROOT: &str = "6d1b9c5e-0000-4000-8000-000000000001";
 
 /// Starts a server with ACLs, whose default token may do everything.
 fn server_with_acls() -> Agent {
-    let acl = format!(r#"-hcl=acl {{ enabled = true tokens {{ initial_management = "{ROOT}" default = "{ROOT}" }} }}"#);
+    let acl = format!(
+        r#"-hcl=acl {{ enabled = true tokens {{ initial_management = "{ROOT}" default = "{ROOT}" }} }}"#
+    );
     let agent = Agent::server(&Program::ours(), &["-node=n1", &acl]);
     eventually("the management token", TIMEOUT, || {
         let response = agent.request("GET", "/v1/acl/tokens", b"")?;
@@ -32,13 +34,26 @@ const SPELLINGS: [Spelling; 6] = [
     |name, value| (name.to_lowercase(), value),
     |name, value| (name.to_uppercase(), value),
     |name, value| {
-        (name.chars().flat_map(|it| it.is_uppercase().then_some('_').into_iter().chain([it])).collect(), value)
+        (
+            name.chars()
+                .flat_map(|it| it.is_uppercase().then_some('_').into_iter().chain([it]))
+                .collect(),
+            value,
+        )
     },
     |name, value| {
-        (name.to_owned(), if value.is_number() || value.is_boolean() { json!(value.to_string()) } else { value })
+        (
+            name.to_owned(),
+            if value.is_number() || value.is_boolean() { json!(value.to_string()) } else { value },
+        )
     },
     |name, value| (name.to_owned(), if value.is_object() { json!([value]) } else { value }),
-    |name, value| (name.to_owned(), if value.is_array() && value.get(1).is_none() { value[0].clone() } else { value }),
+    |name, value| {
+        (
+            name.to_owned(),
+            if value.is_array() && value.get(1).is_none() { value[0].clone() } else { value },
+        )
+    },
 ];
 
 /// Applies a spelling to all fields. Names in lower case are keys of maps, which stay as they are.
@@ -56,7 +71,8 @@ fn respell(value: &Value, spelling: Spelling) -> Value {
 
 fn without_generated_values(value: &Value) -> Value {
     let is_kept = |name: &str| {
-        !name.ends_with("Index") && !["ID", "AccessorID", "SecretID", "CreateTime", "Hash"].contains(&name)
+        !name.ends_with("Index")
+            && !["ID", "AccessorID", "SecretID", "CreateTime", "Hash"].contains(&name)
     };
     match value {
         Value::Array(items) => items.iter().map(without_generated_values).collect(),
@@ -75,26 +91,52 @@ type Case = (&'static str, &'static str, Value, &'static str);
 fn cases(agent: &Agent) -> Vec<Case> {
     let proxy = json!({"DestinationServiceName": "db", "Upstreams": [{"DestinationName": "a", "LocalBindPort": 1}]});
     let service = json!({"Service": "web", "Tags": ["a"], "Port": 80, "EnableTagOverride": true, "Meta": {"a_b": "1"}});
-    let check = json!({"CheckID": "c", "Name": "c", "Definition": {"TCP": "a:1", "Interval": "5s"}});
+    let check =
+        json!({"CheckID": "c", "Name": "c", "Definition": {"TCP": "a:1", "Interval": "5s"}});
     let session = create(agent, "/v1/session/create", &json!({}));
     vec![
-        ("PUT", "catalog/register", json!({"Node": "x", "Address": "1", "Service": service}), "catalog/node/x"),
-        ("PUT", "catalog/register", json!({"Node": "y", "Address": "1", "Checks": [check]}), "health/node/y"),
+        (
+            "PUT",
+            "catalog/register",
+            json!({"Node": "x", "Address": "1", "Service": service}),
+            "catalog/node/x",
+        ),
+        (
+            "PUT",
+            "catalog/register",
+            json!({"Node": "y", "Address": "1", "Checks": [check]}),
+            "health/node/y",
+        ),
         (
             "PUT",
             "agent/service/register",
             json!({"Name": "p", "Kind": "connect-proxy", "Port": 2, "Proxy": proxy, "Weights": {"Passing": 3}}),
             "agent/service/p",
         ),
-        ("PUT", "txn", json!([{"KV": {"Verb": "set", "Key": "k", "Value": "eA==", "Flags": 7}}]), "kv/k"),
-        ("PUT", "session/create", json!({"LockDelay": "2s", "NodeChecks": ["serfHealth"]}), "session/info/$"),
+        (
+            "PUT",
+            "txn",
+            json!([{"KV": {"Verb": "set", "Key": "k", "Value": "eA==", "Flags": 7}}]),
+            "kv/k",
+        ),
+        (
+            "PUT",
+            "session/create",
+            json!({"LockDelay": "2s", "NodeChecks": ["serfHealth"]}),
+            "session/info/$",
+        ),
         (
             "POST",
             "query",
             json!({"Session": session["ID"], "Service": {"Service": "w", "OnlyPassing": true, "Failover": {"NearestN": 2}}}),
             "query/$",
         ),
-        ("PUT", "acl/token", json!({"Local": true, "ServiceIdentities": [{"ServiceName": "w"}]}), "acl/token/$"),
+        (
+            "PUT",
+            "acl/token",
+            json!({"Local": true, "ServiceIdentities": [{"ServiceName": "w"}]}),
+            "acl/token/$",
+        ),
         (
             "PUT",
             "config",
@@ -115,12 +157,13 @@ fn stored(agent: &Agent, (method, path, _, read): &Case, body: &Value) -> Result
     Ok(without_generated_values(&agent.get_json(&format!("/v1/{}", read.replace('$', id)))))
 }
 
-/// Returns whether our object has all values of Consul 1.8.7. Newer versions have more fields and another hash.
+/// Returns whether our object has all values of Consul 1.8.7. Newer versions have more fields and
+/// another hash.
 fn includes(ours: &Value, theirs: &Value) -> bool {
     match theirs {
-        Value::Object(fields) => fields
-            .iter()
-            .all(|(name, it)| ["ContentHash", "Session"].contains(&name.as_str()) || includes(&ours[name], it)),
+        Value::Object(fields) => fields.iter().all(|(name, it)| {
+            ["ContentHash", "Session"].contains(&name.as_str()) || includes(&ours[name], it)
+        }),
         Value::Array(items) => items.iter().enumerate().all(|(at, item)| includes(&ours[at], item)),
         value => ours == value || !model::protection::is_set(value),
     }
@@ -132,7 +175,8 @@ fn every_spelling_that_consul_understands_stores_what_consul_stores() {
     let acl = format!(
         r#"-hcl=primary_datacenter = "dc1" acl {{ enabled = true tokens {{ master = "{ROOT}" default = "{ROOT}" }} }}"#
     );
-    let (ours, theirs) = (server_with_acls(), Agent::server(&Program::required_oracle(), &["-node=n1", &acl]));
+    let (ours, theirs) =
+        (server_with_acls(), Agent::server(&Program::required_oracle(), &["-node=n1", &acl]));
     eventually("the ACLs of Consul", TIMEOUT, || {
         let response = theirs.request("PUT", "/v1/acl/token", b"{}")?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
@@ -142,9 +186,14 @@ fn every_spelling_that_consul_understands_stores_what_consul_stores() {
     for (our_case, their_case) in cases(&ours).iter().zip(&cases(&theirs)) {
         let expected = stored(&theirs, their_case, &their_case.2).expect("the usual spelling");
         for spelling in SPELLINGS {
-            if stored(&theirs, their_case, &respell(&their_case.2, spelling)).as_ref() == Ok(&expected) {
+            if stored(&theirs, their_case, &respell(&their_case.2, spelling)).as_ref()
+                == Ok(&expected)
+            {
                 let found = stored(&ours, our_case, &respell(&our_case.2, spelling));
-                assert!(found.as_ref().is_ok_and(|found| includes(found, &expected)), "{found:?}\n{expected}");
+                assert!(
+                    found.as_ref().is_ok_and(|found| includes(found, &expected)),
+                    "{found:?}\n{expected}"
+                );
                 compared += 1;
             }
         }
@@ -163,8 +212,14 @@ fn every_spelling_of_a_body_stores_the_same() {
             assert_eq!(stored(&agent, case, &body).as_ref(), Ok(&expected), "{body}");
         }
     }
-    let refused = agent.request("PUT", "/v1/acl/token", br#"{"ServiceIdentities":[{"Datacentres":["a"]}]}"#).unwrap();
-    assert!(refused.status == 400 && refused.text().contains("ServiceIdentities[0].Datacentres"), "{}", refused.text());
+    let refused = agent
+        .request("PUT", "/v1/acl/token", br#"{"ServiceIdentities":[{"Datacentres":["a"]}]}"#)
+        .unwrap();
+    assert!(
+        refused.status == 400 && refused.text().contains("ServiceIdentities[0].Datacentres"),
+        "{}",
+        refused.text()
+    );
 }
 
 #[test]
@@ -175,13 +230,26 @@ fn auth_methods_accept_any_spelling_and_still_hide_their_secrets() {
     create(&agent, "/v1/acl/auth-method", &json!({"Name": "jwt", "Type": "jwt", "Config": config}));
     let twice = json!({"JWTValidationPubKeys": key, "BoundIssuer": "me", "bound_issuer": ""});
     let twice = json!({"Name": "twice", "Type": "jwt", "Config": twice}).to_string();
-    assert!(agent.request("PUT", "/v1/acl/auth-method", twice.as_bytes()).unwrap().text().contains("repeated field"));
+    assert!(
+        agent
+            .request("PUT", "/v1/acl/auth-method", twice.as_bytes())
+            .unwrap()
+            .text()
+            .contains("repeated field")
+    );
     let account = tests::jwt::Signer::new().sign(&json!({}));
     let config = json!({"host": "https://127.0.0.1:1", "ca_cert": "-----BEGIN CERTIFICATE-----", "service_account_jwt": account});
-    create(&agent, "/v1/acl/auth-method", &json!({"Name": "k8s", "Type": "kubernetes", "Config": config}));
+    create(
+        &agent,
+        "/v1/acl/auth-method",
+        &json!({"Name": "k8s", "Type": "kubernetes", "Config": config}),
+    );
     create(&agent, "/v1/acl/policy", &json!({"Name": "reader", "Rules": "acl = \"READ\""}));
     let reader = create(&agent, "/v1/acl/token", &json!({"Policies": [{"Name": "reader"}]}));
-    let shown = agent.get_json(&format!("/v1/acl/auth-method/k8s?token={}", reader["SecretID"].as_str().unwrap()));
+    let shown = agent.get_json(&format!(
+        "/v1/acl/auth-method/k8s?token={}",
+        reader["SecretID"].as_str().unwrap()
+    ));
     assert_eq!(shown["Config"]["service_account_jwt"], "<hidden>");
 }
 
@@ -196,10 +264,12 @@ fn token_commands_append_and_keep_what_is_not_named() {
     let accessor = token["AccessorID"].as_str().unwrap();
     let (flag, path) = (format!("-accessor-id={accessor}"), format!("/v1/acl/token/{accessor}"));
     let update = |flags: &[&str]| {
-        let is_done = agent.command(&[&["acl", "token", "update", &flag], flags].concat()).status.success();
+        let is_done =
+            agent.command(&[&["acl", "token", "update", &flag], flags].concat()).status.success();
         let token = agent.get_json(&path);
         assert_eq!(token["ServiceIdentities"][0]["ServiceName"], "web");
-        let names = token["Policies"].as_array().unwrap().iter().map(|it| it["Name"].as_str().unwrap());
+        let names =
+            token["Policies"].as_array().unwrap().iter().map(|it| it["Name"].as_str().unwrap());
         (is_done, names.collect::<String>())
     };
     assert_eq!(update(&["-append-policy-name=b"]), (true, "ab".to_owned()));
@@ -233,7 +303,10 @@ fn newer_commands_work() {
     let file = dir.path().join("file").display().to_string();
     agent.put_with_retry("/v1/kv/app/a?flags=3", "x");
     std::fs::write(&file, agent.get_json("/v1/kv/app?recurse").to_string()).unwrap();
-    assert_eq!(agent.output_of(&["kv", "import", "-prefix=copy/", &format!("@{file}")]), "Imported: copy/app/a\n");
+    assert_eq!(
+        agent.output_of(&["kv", "import", "-prefix=copy/", &format!("@{file}")]),
+        "Imported: copy/app/a\n"
+    );
     assert_eq!(agent.get_json("/v1/kv/copy/app/a")[0]["Flags"], 3);
 
     assert_eq!(agent.command(&["intention", "list"]).status.code(), Some(2));
@@ -242,20 +315,34 @@ fn newer_commands_work() {
     assert!(agent.output_of(&["members", "-filter=Name == n1"]).contains("n1"));
     assert_eq!(agent.command(&["members", "-filter=Name == n2"]).status.code(), Some(2));
     for (name, protocol) in [("a", "http"), ("b", "tcp")] {
-        create(&agent, "/v1/config", &json!({"Kind": "service-defaults", "Name": name, "Protocol": protocol}));
+        create(
+            &agent,
+            "/v1/config",
+            &json!({"Kind": "service-defaults", "Name": name, "Protocol": protocol}),
+        );
     }
-    assert_eq!(agent.output_of(&["config", "list", "-kind=service-defaults", "-filter=Protocol == tcp"]), "b\n");
+    assert_eq!(
+        agent.output_of(&["config", "list", "-kind=service-defaults", "-filter=Protocol == tcp"]),
+        "b\n"
+    );
     assert_eq!(agent.get_json("/v1/config/service-defaults/a")["TransparentProxy"], json!({}));
     let unknown = String::from_utf8(agent.command(&["force-leave", "-wan", "n1"]).stderr).unwrap();
     assert!(unknown.contains("No node found with name 'n1'"), "{unknown}");
 
     assert!(agent.command(&["snapshot", "save", &file]).status.success());
     let decoded = agent.output_of(&["snapshot", "decode", &file]);
-    let records: Vec<Value> = decoded.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(records.iter().any(|it| it["Type"] == "KVS" && it["Data"]["Key"] == "app/a"), "{decoded}");
+    let records: Vec<Value> =
+        decoded.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert!(
+        records.iter().any(|it| it["Type"] == "KVS" && it["Data"]["Key"] == "app/a"),
+        "{decoded}"
+    );
 
     let own = agent.get_json("/v1/agent/self");
-    assert_eq!((&own["DebugConfig"]["GRPCTLSPort"], &own["xDS"]["Ports"]["TLS"]), (&json!(8503), &json!(8503)));
+    assert_eq!(
+        (&own["DebugConfig"]["GRPCTLSPort"], &own["xDS"]["Ports"]["TLS"]),
+        (&json!(8503), &json!(8503))
+    );
 }
 
 #[test]
@@ -266,8 +353,11 @@ fn a_lock_is_released_although_the_reader_has_gone() {
     drop(reader);
     let address = format!("-http-addr={}", agent.address().port(8500));
     let mut command = Command::new(Program::ours().path());
-    let ended =
-        command.args(["lock", &address, "-verbose", "job", "true"]).stdin(Stdio::null()).stdout(writer).output();
+    let ended = command
+        .args(["lock", &address, "-verbose", "job", "true"])
+        .stdin(Stdio::null())
+        .stdout(writer)
+        .output();
     let ended = ended.unwrap();
     assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
     assert_eq!(agent.request("GET", "/v1/kv/job/.lock", b"").unwrap().status, 404);
@@ -277,16 +367,25 @@ fn a_lock_is_released_although_the_reader_has_gone() {
 fn watches_run_without_a_plain_http_port() {
     let ca = TestCa::new("watches");
     let dir = tempfile::tempdir().unwrap();
-    let socket = format!(r#"addresses {{ http = "unix://{}" }}"#, dir.path().join("http.sock").display());
+    let socket =
+        format!(r#"addresses {{ http = "unix://{}" }}"#, dir.path().join("http.sock").display());
     let address = tests::LoopbackAddress::free();
     ca.issue("own", &[&address.to_string()], 2100);
-    let https = format!("{}\nports {{ http = -1 https = 8501 }}\nverify_incoming_https = true", ca.config("own"));
+    let https = format!(
+        "{}\nports {{ http = -1 https = 8501 }}\nverify_incoming_https = true",
+        ca.config("own")
+    );
     for (name, interface) in [("socket", socket), ("https", https)] {
         let seen = dir.path().join(name);
-        let watch = format!(r#"-hcl=watches = [{{ type = "nodes" args = ["touch", "{}"] }}]"#, seen.display());
+        let watch = format!(
+            r#"-hcl=watches = [{{ type = "nodes" args = ["touch", "{}"] }}]"#,
+            seen.display()
+        );
         let arguments = ["-server", "-bootstrap-expect=1", &format!("-hcl={interface}"), &watch];
         let agent = Agent::start_at(&Program::ours(), address, &arguments);
-        eventually("the handler of the watch", TIMEOUT, || if seen.exists() { Ok(()) } else { Err(agent.log()) });
+        eventually("the handler of the watch", TIMEOUT, || {
+            if seen.exists() { Ok(()) } else { Err(agent.log()) }
+        });
     }
 }
 
@@ -300,7 +399,11 @@ fn wildcard_addresses_serve_both_families() {
         let _agent = Agent::server(&Program::ours(), &[client, r#"-hcl=ports { grpc = 8502 }"#]);
         for ip in std::iter::once("127.0.0.1").chain(has_ipv6.then_some("[::1]")) {
             let at = |port: u16| format!("{ip}:{port}").parse::<std::net::SocketAddr>().unwrap();
-            assert_eq!(http::request(at(8500), "GET", "/v1/status/leader", &[], b"").unwrap().status, 200, "{client}");
+            assert_eq!(
+                http::request(at(8500), "GET", "/v1/status/leader", &[], b"").unwrap().status,
+                200,
+                "{client}"
+            );
             for port in [8502, 8503, 8600] {
                 assert!(std::net::TcpStream::connect(at(port)).is_ok(), "{client}: {}", at(port));
             }
@@ -310,14 +413,16 @@ fn wildcard_addresses_serve_both_families() {
 
 #[test]
 fn the_metrics_of_public_alert_rules_exist() {
-    let telemetry = r#"-hcl=telemetry { prometheus_retention_time = "10m" disable_hostname = true }"#;
+    let telemetry =
+        r#"-hcl=telemetry { prometheus_retention_time = "10m" disable_hostname = true }"#;
     let agent = Agent::server(&Program::ours(), &[telemetry]);
     agent.put_with_retry("/v1/kv/a", "x");
     eventually("the gauges", TIMEOUT, || {
         agent.request("GET", "/v1/agent/connect/ca/leaf/web", b"")?;
         let text = agent.request("GET", "/v1/agent/metrics?format=prometheus", b"")?.text();
-        let value =
-            |start: &str| text.lines().find(|it| it.starts_with(start))?.rsplit(' ').next()?.parse::<f64>().ok();
+        let value = |start: &str| {
+            text.lines().find(|it| it.starts_with(start))?.rsplit(' ').next()?.parse::<f64>().ok()
+        };
         let days = |days: f64| (days - 1.0) * 86_400.0..=(days + 1.0) * 86_400.0;
         let expected = [
             ("consul_state_kv_entries{datacenter=\"dc1\"}", 1.0..=1.0),
@@ -327,7 +432,9 @@ fn the_metrics_of_public_alert_rules_exist() {
             ("consul_leaf_certs_cert_expiry", days(3.0)),
             ("consul_raft_leader_oldestLogAge", 0.0..=f64::MAX),
         ];
-        let wrong = expected.into_iter().find(|(name, range)| !value(name).is_some_and(|it| range.contains(&it)));
+        let wrong = expected
+            .into_iter()
+            .find(|(name, range)| !value(name).is_some_and(|it| range.contains(&it)));
         wrong.map_or(Ok(()), |(name, _)| Err(format!("{name} is {:?}", value(name))))
     });
 }

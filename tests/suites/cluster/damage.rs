@@ -1,4 +1,5 @@
-//! Tests of servers with damaged Raft files. A server must never start with less than it has acknowledged.
+//! Tests of servers with damaged Raft files. A server must never start with less than it has
+//! acknowledged.
 //!
 //! `DAMAGE_TRIALS` sets the number of random damages, and `DAMAGE_SEED` their seed.
 
@@ -85,11 +86,14 @@ fn damage_randomly(random: &mut StdRng, data: &Path, older: &Path) -> String {
 
 #[test]
 fn random_damage_of_a_single_server_is_harmless_or_refused() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
+    let number =
+        |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     let (trials, seed): (u64, u64) = (number("DAMAGE_TRIALS", 30), number("DAMAGE_SEED", 1));
-    let settings = "-hcl=raft_snapshot_threshold=120 raft_snapshot_interval=\"10ms\" raft_trailing_logs=5";
+    let settings =
+        "-hcl=raft_snapshot_threshold=120 raft_snapshot_interval=\"10ms\" raft_trailing_logs=5";
     let mut agent = Agent::server(&Program::ours(), &[settings]);
-    let (data, older, intact) = (agent.data_dir(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (data, older, intact) =
+        (agent.data_dir(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     write_keys(&agent, 0..KEYS * 3 / 4);
     eventually("a snapshot", TIMEOUT, || {
         fs::metadata(data.join("raft/snapshots/current.snap")).map_err(|it| it.to_string())
@@ -123,13 +127,24 @@ fn random_damage_of_a_single_server_is_harmless_or_refused() {
             Ok(found) => lost.push(format!("{damage}: {} keys", found.len())),
             Err(log) => {
                 refused += 1;
-                let parts = [&*format!("{}/raft", data.display()), " at byte ", "consul operator raft repair"];
-                unexplained.extend((!parts.iter().all(|part| log.contains(part))).then_some(damage));
+                let parts = [
+                    &*format!("{}/raft", data.display()),
+                    " at byte ",
+                    "consul operator raft repair",
+                ];
+                unexplained
+                    .extend((!parts.iter().all(|part| log.contains(part))).then_some(damage));
             }
         }
     }
-    println!("measured: {trials} damages, seed {seed}: {kept} intact, {refused} refused, {} silently lost", lost.len());
-    assert!(lost.is_empty() && unexplained.is_empty(), "lost: {lost:#?}\nrefused without advice: {unexplained:#?}");
+    println!(
+        "measured: {trials} damages, seed {seed}: {kept} intact, {refused} refused, {} silently lost",
+        lost.len()
+    );
+    assert!(
+        lost.is_empty() && unexplained.is_empty(),
+        "lost: {lost:#?}\nrefused without advice: {unexplained:#?}"
+    );
 }
 
 #[test]
@@ -149,14 +164,20 @@ fn the_repair_command_keeps_everything_but_the_damaged_entry() {
     agent.restart();
     assert!(!agent.wait_until_ended().status.success(), "the preview changes nothing");
 
-    assert!(agent.output_of(&["operator", "raft", "repair", &dir, "-yes"]).contains("raft.damaged-1"));
+    assert!(
+        agent.output_of(&["operator", "raft", "repair", &dir, "-yes"]).contains("raft.damaged-1")
+    );
     agent.restart();
     assert_eq!(eventually("the keys", TIMEOUT, || keys(&agent, "consistent")), written);
     write_keys(&agent, 20..21);
 }
 
 fn wait_for_log(agent: &Agent, text: &str) {
-    eventually(text, TIMEOUT, || if agent.log().contains(text) { Ok(()) } else { Err(agent.log()) });
+    eventually(
+        text,
+        TIMEOUT,
+        || if agent.log().contains(text) { Ok(()) } else { Err(agent.log()) },
+    );
 }
 
 #[test]
@@ -174,15 +195,26 @@ fn a_damaged_leader_returns_by_itself_and_votes_again() {
     let started = std::time::Instant::now();
     cluster.servers[damaged].restart();
     wait_for_log(&cluster.servers[damaged], "votes again");
-    println!("measured: a damaged server votes again {} ms after its start", started.elapsed().as_millis());
+    println!(
+        "measured: a damaged server votes again {} ms after its start",
+        started.elapsed().as_millis()
+    );
     assert!(cluster.servers[damaged].data_dir().join("raft.damaged-1/raft/wal").is_dir());
-    assert!(cluster.servers[damaged].get_json("/v1/agent/members?wan=1").to_string().contains("\"repaired\""));
+    assert!(
+        cluster.servers[damaged]
+            .get_json("/v1/agent/members?wan=1")
+            .to_string()
+            .contains("\"repaired\"")
+    );
 
     // Without this server, there is now no majority.
     let leader = cluster.leader();
     cluster.servers[if leader == damaged { (damaged + 1) % 3 } else { leader }].kill();
     write_keys(&cluster.servers[damaged], 30..31);
-    assert_eq!(eventually("the keys", TIMEOUT, || keys(&cluster.servers[damaged], "consistent")).len(), 31);
+    assert_eq!(
+        eventually("the keys", TIMEOUT, || keys(&cluster.servers[damaged], "consistent")).len(),
+        31
+    );
 }
 
 /// Two servers have a write. One of them fails, and the other one forgets it.
@@ -191,7 +223,9 @@ fn a_damaged_server_does_not_elect_one_that_lacks_its_writes() {
     let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
     let (intact, damaged, behind) = (0, 1, 2);
     write_keys(&cluster.servers[behind], 0..1);
-    eventually("its copy", TIMEOUT, || keys(&cluster.servers[behind], "stale")?.pop().ok_or_else(String::new));
+    eventually("its copy", TIMEOUT, || {
+        keys(&cluster.servers[behind], "stale")?.pop().ok_or_else(String::new)
+    });
     cluster.servers[behind].kill();
     write_keys(&cluster.servers[intact], 1..5);
     cluster.servers[intact].kill();
@@ -204,11 +238,19 @@ fn a_damaged_server_does_not_elect_one_that_lacks_its_writes() {
         let answer = eventually("an answer", TIMEOUT, || {
             cluster.servers[server].request("GET", &format!("/v1/kv/key/004?{query}"), b"")
         });
-        assert!(answer.text().contains("No cluster leader"), "{}: {}", answer.status, answer.text());
+        assert!(
+            answer.text().contains("No cluster leader"),
+            "{}: {}",
+            answer.status,
+            answer.text()
+        );
     }
     cluster.servers[intact].restart();
     wait_for_log(&cluster.servers[damaged], "votes again");
-    assert_eq!(eventually("the keys", TIMEOUT, || keys(&cluster.servers[damaged], "consistent")).len(), 5);
+    assert_eq!(
+        eventually("the keys", TIMEOUT, || keys(&cluster.servers[damaged], "consistent")).len(),
+        5
+    );
 }
 
 #[test]
@@ -221,11 +263,16 @@ fn the_other_files_of_an_agent_are_repaired() {
             response => Err(response.text()),
         }
     });
-    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8080, "Check": {"TTL": "1h"}}"#);
+    agent.put(
+        "/v1/agent/service/register",
+        r#"{"Name": "web", "Port": 8080, "Check": {"TTL": "1h"}}"#,
+    );
     agent.kill();
     let data = agent.data_dir();
-    let files_in = |folder| fs::read_dir(data.join(folder)).unwrap().map(|entry| entry.unwrap().path());
-    let mut files = ["node-id", "acl-tokens.json", "serf/local.keyring"].map(|name| data.join(name)).to_vec();
+    let files_in =
+        |folder| fs::read_dir(data.join(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let mut files =
+        ["node-id", "acl-tokens.json", "serf/local.keyring"].map(|name| data.join(name)).to_vec();
     files.extend(files_in("services").chain(files_in("checks")).filter(|path| path.is_file()));
     let intact: Vec<Vec<u8>> = files.iter().map(|path| fs::read(path).unwrap()).collect();
     assert_eq!(intact.len(), 5);

@@ -1,5 +1,5 @@
-//! Tests of the data directory: its lock, its layout version, the addresses that a restarted agent joins, and the
-//! restore of an older copy.
+//! Tests of the data directory: its lock, its layout version, the addresses that a restarted agent
+//! joins, and the restore of an older copy.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,9 +9,14 @@ use tests::{Agent, Cluster, Program, eventually};
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 fn members(agent: &Agent) -> usize {
-    let response = agent.request("GET", "/v1/agent/members", b"").ok().filter(|response| response.status == 200);
+    let response = agent
+        .request("GET", "/v1/agent/members", b"")
+        .ok()
+        .filter(|response| response.status == 200);
     let alive = |member: &&serde_json::Value| member["Status"] == 1;
-    response.map_or(0, |response| response.json().as_array().map_or(0, |all| all.iter().filter(alive).count()))
+    response.map_or(0, |response| {
+        response.json().as_array().map_or(0, |all| all.iter().filter(alive).count())
+    })
 }
 
 fn wait_for_members(agent: &Agent, wanted: usize) {
@@ -31,7 +36,11 @@ fn a_directory_has_one_agent_at_a_time() {
         arguments.push(&same);
         let ended = Agent::start(&Program::ours(), &arguments).wait_until_ended();
         assert!(!ended.status.success());
-        assert!(ended.log.contains("in use by another process: stop it or set another -data-dir"), "{}", ended.log);
+        assert!(
+            ended.log.contains("in use by another process: stop it or set another -data-dir"),
+            "{}",
+            ended.log
+        );
         assert!(first.request("GET", "/v1/agent/self", b"").is_ok(), "the first goes on");
     }
 }
@@ -48,14 +57,19 @@ fn a_newer_layout_is_refused_with_what_to_do_and_left_alone() {
     let ended = agent.wait_until_ended();
     assert!(!ended.status.success());
     assert!(ended.log.contains("has layout 7, written by Concord 99.0.0"), "{}", ended.log);
-    assert!(ended.log.contains("Start 99.0.0 or newer again; to go back, take a snapshot there"), "{}", ended.log);
+    assert!(
+        ended.log.contains("Start 99.0.0 or newer again; to go back, take a snapshot there"),
+        "{}",
+        ended.log
+    );
     std::fs::write(&file, written).unwrap();
     agent.restart();
     agent.wait_for_leader();
-    let retained = eventually("the key", TIMEOUT, || match agent.request("GET", "/v1/kv/kept?raw", b"") {
-        Ok(response) if response.status == 200 => Ok(response.text()),
-        other => Err(format!("{other:?}")),
-    });
+    let retained =
+        eventually("the key", TIMEOUT, || match agent.request("GET", "/v1/kv/kept?raw", b"") {
+            Ok(response) if response.status == 200 => Ok(response.text()),
+            other => Err(format!("{other:?}")),
+        });
     assert_eq!(retained, "value");
 }
 
@@ -78,9 +92,14 @@ fn the_data_directory_of_a_consul_server_is_refused_and_left_alone() {
         std::fs::create_dir_all(dir.path().join(log).parent().unwrap()).unwrap();
         std::fs::write(dir.path().join(log), "the state of Consul").unwrap();
         let data_dir = format!("-data-dir={}", dir.path().display());
-        let ended = Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=1", &data_dir]).wait_until_ended();
+        let ended = Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=1", &data_dir])
+            .wait_until_ended();
         assert!(!ended.status.success());
-        assert!(ended.log.contains(log) && ended.log.contains("docs/migrating.md"), "{}", ended.log);
+        assert!(
+            ended.log.contains(log) && ended.log.contains("docs/migrating.md"),
+            "{}",
+            ended.log
+        );
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was added");
     }
 }
@@ -92,14 +111,17 @@ fn a_server_restored_from_an_older_copy_catches_up() {
     let (leader, server) = (cluster.leader(), cluster.follower());
     let write_and_wait = |cluster: &Cluster, value: &str| {
         cluster.servers[leader].put_with_retry("/v1/kv/key", value);
-        eventually(value, TIMEOUT, || match cluster.servers[server].request("GET", "/v1/kv/key?stale&raw", b"")? {
-            response if response.text() == value => Ok(()),
-            response => Err(response.text()),
+        eventually(value, TIMEOUT, || {
+            match cluster.servers[server].request("GET", "/v1/kv/key?stale&raw", b"")? {
+                response if response.text() == value => Ok(()),
+                response => Err(response.text()),
+            }
         });
     };
     write_and_wait(&cluster, "old");
     cluster.servers[server].kill();
-    let (retained, data) = (tempfile::tempdir().expect("a folder"), cluster.servers[server].data_dir());
+    let (retained, data) =
+        (tempfile::tempdir().expect("a folder"), cluster.servers[server].data_dir());
     copy(&data, retained.path());
     cluster.servers[server].restart();
     write_and_wait(&cluster, "new");
@@ -108,19 +130,26 @@ fn a_server_restored_from_an_older_copy_catches_up() {
     copy(retained.path(), &data);
     cluster.servers[server].restart();
     write_and_wait(&cluster, "newest");
-    assert!(!cluster.servers[leader].log().contains("panicked"), "{}", cluster.servers[leader].log());
+    assert!(
+        !cluster.servers[leader].log().contains("panicked"),
+        "{}",
+        cluster.servers[leader].log()
+    );
 }
 
-/// After a graceful leave, an agent does not rejoin unless it has addresses to join or `rejoin_after_leave` is set.
-/// After a stop, it always rejoins.
+/// After a graceful leave, an agent does not rejoin unless it has addresses to join or
+/// `rejoin_after_leave` is set. After a stop, it always rejoins.
 #[test]
 fn an_agent_that_left_rejoins_only_if_configured() {
     let server = Agent::server(&Program::ours(), &[]);
     let join = format!("-retry-join={}", server.address());
-    for (flags, leaves, members_after) in
-        [(&["-rejoin"][..], true, 2), (&[][..], true, 1), (&["-hcl=leave_on_terminate=false"][..], false, 2)]
-    {
-        let mut agent = Agent::start(&Program::ours(), &[&[join.as_str(), "-node=other"], flags].concat());
+    for (flags, leaves, members_after) in [
+        (&["-rejoin"][..], true, 2),
+        (&[][..], true, 1),
+        (&["-hcl=leave_on_terminate=false"][..], false, 2),
+    ] {
+        let mut agent =
+            Agent::start(&Program::ours(), &[&[join.as_str(), "-node=other"], flags].concat());
         wait_for_members(&agent, 2);
         let ended = agent.terminate();
         assert_eq!(ended.log.contains("Gracefully shutting down"), leaves, "{}", ended.log);
@@ -128,8 +157,11 @@ fn an_agent_that_left_rejoins_only_if_configured() {
         assert!(known > 0);
         // The same data directory, without addresses to join.
         let own = format!("-data-dir={}", agent.data_dir().display());
-        let again =
-            Agent::start_at(&Program::ours(), agent.address(), &[&[own.as_str(), "-node=other"], flags].concat());
+        let again = Agent::start_at(
+            &Program::ours(),
+            agent.address(),
+            &[&[own.as_str(), "-node=other"], flags].concat(),
+        );
         wait_for_members(&again, members_after);
         if members_after == 1 {
             // The agent has tried the remembered addresses before it reports that it is running.
@@ -155,7 +187,9 @@ fn a_clone_stops_and_its_original_stays() {
         let arguments = [role, &[join.as_str()]].concat();
         let original = Agent::start(&Program::ours(), &[&arguments[..], &[name]].concat());
         let peers = original.data_dir().join("serf/local.snapshot");
-        eventually("its peers", TIMEOUT, || std::fs::metadata(&peers).map_err(|error| error.to_string()));
+        eventually("its peers", TIMEOUT, || {
+            std::fs::metadata(&peers).map_err(|error| error.to_string())
+        });
         let image = tempfile::tempdir().unwrap();
         std::fs::create_dir(image.path().join("serf")).unwrap();
         for file in ["node-id", "serf/local.snapshot"] {
@@ -164,10 +198,16 @@ fn a_clone_stops_and_its_original_stays() {
         let data_dir = format!("-data-dir={}", image.path().display());
         // The original must answer within the timeout, also on a busy machine.
         let patient = "-hcl=gossip_lan { probe_timeout = \"20s\" probe_interval = \"40s\" }";
-        let mut clone =
-            Agent::start(&Program::ours(), &[&arguments[..], &[name_of_clone, &data_dir, patient]].concat());
+        let mut clone = Agent::start(
+            &Program::ours(),
+            &[&arguments[..], &[name_of_clone, &data_dir, patient]].concat(),
+        );
         let ended = clone.wait_until_ended();
-        assert!(!ended.status.success() && ended.log.contains("this one is a clone"), "{}", ended.log);
+        assert!(
+            !ended.status.success() && ended.log.contains("this one is a clone"),
+            "{}",
+            ended.log
+        );
         let known = server.get_json("/v1/agent/members");
         assert_eq!(known.as_array().map(Vec::len), Some(count), "{known}");
         assert!(!known.to_string().contains(&format!("\"{}\"", clone.address())), "{known}");
@@ -181,8 +221,13 @@ fn a_server_does_not_join_the_servers_of_consul() {
     let theirs = Agent::server(&oracle, &["-node=theirs"]);
     let ours = Agent::server(&Program::ours(), &["-node=ours"]);
     for (from, to) in [(&ours, &theirs), (&theirs, &ours)] {
-        let refused = from.request("PUT", &format!("/v1/agent/join/{}", to.address()), b"").unwrap();
-        assert!(refused.status == 500 && refused.text().contains("docs/migrating.md"), "{}", refused.text());
+        let refused =
+            from.request("PUT", &format!("/v1/agent/join/{}", to.address()), b"").unwrap();
+        assert!(
+            refused.status == 500 && refused.text().contains("docs/migrating.md"),
+            "{}",
+            refused.text()
+        );
         assert_eq!((members(&ours), members(&theirs)), (1, 1));
     }
 }

@@ -16,8 +16,8 @@ fn client(datacenters: &Datacenters) -> Agent {
     client
 }
 
-/// Sends reads, blocking queries, writes, sessions, transactions, events and snapshots for `dc2` through a server and a
-/// client of `dc1`.
+/// Sends reads, blocking queries, writes, sessions, transactions, events and snapshots for `dc2`
+/// through a server and a client of `dc1`.
 #[test]
 fn every_agent_reaches_every_datacenter() {
     let datacenters = Datacenters::start(&Program::ours(), &[1, 3], &[]);
@@ -27,7 +27,10 @@ fn every_agent_reaches_every_datacenter() {
     far.wait_until_registered("n2");
     for (agent, key) in [(near, "by-server"), (&client, "by-client")] {
         assert_eq!(agent.put_with_retry(&format!("/v1/kv/{key}?dc=dc2"), "one"), "true");
-        assert_eq!(agent.request("GET", &format!("/v1/kv/{key}?dc=dc1"), b"").expect("an answer").status, 404);
+        assert_eq!(
+            agent.request("GET", &format!("/v1/kv/{key}?dc=dc1"), b"").expect("an answer").status,
+            404
+        );
         let found = agent.request("GET", &format!("/v1/kv/{key}?dc=dc2"), b"").expect("an answer");
         assert_eq!((found.status, &found.json()[0]["Value"]), (200, &json!("b25l")));
 
@@ -42,9 +45,15 @@ fn every_agent_reaches_every_datacenter() {
         let session = agent.put_with_retry("/v1/session/create?dc=dc2", r#"{"Node": "n2"}"#);
         let session: serde_json::Value = serde_json::from_str(&session).expect("JSON");
         let id = session["ID"].as_str().expect("an id");
-        assert_eq!(agent.put_with_retry(&format!("/v1/kv/{key}?dc=dc2&acquire={id}"), "three"), "true");
+        assert_eq!(
+            agent.put_with_retry(&format!("/v1/kv/{key}?dc=dc2&acquire={id}"), "three"),
+            "true"
+        );
         assert_eq!(far.get_json(&format!("/v1/session/info/{id}"))[0]["Node"], "n2");
-        let txn = agent.put_with_retry("/v1/txn?dc=dc2", &json!([{"KV": {"Verb": "get", "Key": key}}]).to_string());
+        let txn = agent.put_with_retry(
+            "/v1/txn?dc=dc2",
+            &json!([{"KV": {"Verb": "get", "Key": key}}]).to_string(),
+        );
         assert!(txn.contains(id), "{txn}");
 
         agent.put(&format!("/v1/event/fire/{key}?dc=dc2"), "payload");
@@ -57,14 +66,20 @@ fn every_agent_reaches_every_datacenter() {
         let saved = agent.request_with_retry("GET", "/v1/snapshot?dc=dc2", b"");
         far.put_with_retry(&format!("/v1/kv/{key}"), "four");
         agent.request_with_retry("PUT", "/v1/snapshot?dc=dc2", &saved.body);
-        assert_eq!(agent.request("GET", &format!("/v1/kv/{key}?raw&dc=dc2"), b"").expect("an answer").text(), "three");
+        assert_eq!(
+            agent
+                .request("GET", &format!("/v1/kv/{key}?raw&dc=dc2"), b"")
+                .expect("an answer")
+                .text(),
+            "three"
+        );
         let servers = agent.get_json("/v1/operator/raft/configuration?dc=dc2");
         assert_eq!(servers["Servers"].as_array().map(Vec::len), Some(3));
     }
 }
 
-/// The leader of the other datacenter fails, then the whole datacenter, and then it returns. Requests must recover
-/// without intervention.
+/// The leader of the other datacenter fails, then the whole datacenter, and then it returns.
+/// Requests must recover without intervention.
 #[test]
 fn another_server_answers_and_a_dead_datacenter_is_named() {
     let mut datacenters = Datacenters::start(&Program::ours(), &[1, 3], &[]);
@@ -84,8 +99,7 @@ fn another_server_answers_and_a_dead_datacenter_is_named() {
     });
     assert_eq!(lost.status, 500);
     let text = lost.text();
-    let start =
-        "rpc error making call: No path to datacenter dc2: server n1 of dc1 reaches none of its servers: n1.dc2: ";
+    let start = "rpc error making call: No path to datacenter dc2: server n1 of dc1 reaches none of its servers: n1.dc2: ";
     assert!(text.starts_with(start) && text.contains("; n3.dc2: "), "{text}");
     for server in &mut datacenters.clusters[1].servers {
         server.restart();
@@ -122,7 +136,8 @@ const QUESTIONS: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/operator/raft/peer?dc=dc2&address=10.9.9.9:8300", ""),
 ];
 
-/// Requests about the unknown datacenter `dc9`, and about `dc2`, for which only the status is compared.
+/// Requests about the unknown datacenter `dc9`, and about `dc2`, for which only the status is
+/// compared.
 const PATHS: &[&str] = &[
     "/v1/catalog/nodes",
     "/v1/catalog/services",
@@ -178,7 +193,8 @@ const NAMES: &[&str] = &[
     "server-none-1.query.consul A",
 ];
 
-/// Failover settings of a prepared query for the service `web` in `dc2`, and for a service that does not exist.
+/// Failover settings of a prepared query for the service `web` in `dc2`, and for a service that
+/// does not exist.
 const FAILOVERS: &[&str] = &[
     "{}",
     r#"{"Datacenters": ["dc9", "dc1", "dc2"]}"#,
@@ -188,8 +204,11 @@ const FAILOVERS: &[&str] = &[
 
 /// Returns the responses of a program, through a server and through a client agent.
 fn answers(program: &Program) -> Vec<String> {
-    let datacenters =
-        Datacenters::start(program, &[1, 1], &["-hcl=performance { raft_multiplier = 1 } connect { enabled = true }"]);
+    let datacenters = Datacenters::start(
+        program,
+        &[1, 1],
+        &["-hcl=performance { raft_multiplier = 1 } connect { enabled = true }"],
+    );
     let server = datacenters.server(1);
     let join = format!("-retry-join={}", server.address());
     let client = Agent::start(program, &["-datacenter=dc1", "-node=client", &join]);
@@ -200,12 +219,18 @@ fn answers(program: &Program) -> Vec<String> {
     for (name, agent) in [("server", server), ("client", &client)] {
         for (method, path, body) in QUESTIONS {
             let response = agent.request(method, path, body.as_bytes()).expect("an answer");
-            all.push(format!("{name} {method} {path}: {} {}", response.status, response.text().trim()));
+            all.push(format!(
+                "{name} {method} {path}: {} {}",
+                response.status,
+                response.text().trim()
+            ));
         }
         for path in PATHS {
             let sign = if path.contains('?') { '&' } else { '?' };
             let send_request = |datacenter: &str| {
-                agent.request("GET", &format!("{path}{sign}dc={datacenter}"), b"").expect("an answer")
+                agent
+                    .request("GET", &format!("{path}{sign}dc={datacenter}"), b"")
+                    .expect("an answer")
             };
             let (unknown, known) = (send_request("dc9"), send_request("dc2"));
             // Requests about the agent itself and its cache are not forwarded.
@@ -215,16 +240,22 @@ fn answers(program: &Program) -> Vec<String> {
         for (number, failover) in FAILOVERS.iter().enumerate() {
             for service in ["web", "none"] {
                 let query = format!("{name}-{service}-{number}");
-                let body =
-                    format!(r#"{{"Name": "{query}", "Service": {{"Service": "{service}", "Failover": {failover}}}}}"#);
+                let body = format!(
+                    r#"{{"Name": "{query}", "Service": {{"Service": "{service}", "Failover": {failover}}}}}"#
+                );
                 agent.request("POST", "/v1/query", body.as_bytes()).expect("an answer");
                 let found = agent.get_json(&format!("/v1/query/{query}/execute"));
                 let nodes = found["Nodes"].as_array().map(Vec::len);
-                all.push(format!("{query}: {nodes:?} of {} after {}", found["Datacenter"], found["Failovers"]));
+                all.push(format!(
+                    "{query}: {nodes:?} of {} after {}",
+                    found["Datacenter"], found["Failovers"]
+                ));
             }
         }
         for question in NAMES {
-            let response = Question::parse(question).send_request(agent.address().port(8600)).expect("an answer");
+            let response = Question::parse(question)
+                .send_request(agent.address().port(8600))
+                .expect("an answer");
             all.push(format!("{name} {question}: {response}"));
         }
     }
@@ -236,22 +267,28 @@ fn answers(program: &Program) -> Vec<String> {
 fn errors_and_failovers_are_those_of_consul() {
     let oracle = Program::required_oracle();
     let (theirs, ours) = (answers(&oracle), answers(&Program::ours()));
-    let different: Vec<_> = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours).collect();
+    let different: Vec<_> =
+        theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours).collect();
     assert!(different.is_empty(), "theirs and ours: {different:#?}");
 }
 
-/// A local token is only valid in its datacenter. Elsewhere it grants nothing, whatever its permissions.
+/// A local token is only valid in its datacenter. Elsewhere it grants nothing, whatever its
+/// permissions.
 #[test]
 fn a_token_counts_in_its_own_datacenter_alone() {
     let acl = r#"-hcl=acl { enabled = true, default_policy = "deny", tokens { initial_management = "SECRET" } }"#;
     let secrets = ["4d1b7c0e-7e0b-4b6a-9a3e-000000000001", "4d1b7c0e-7e0b-4b6a-9a3e-000000000002"];
     let send_request = |server: &Agent, secret: &str, path: &str| {
         let headers = [("X-Consul-Token", secret)];
-        tests::http::request(server.address().port(8500), "GET", path, &headers, b"").expect("an answer")
+        tests::http::request(server.address().port(8500), "GET", path, &headers, b"")
+            .expect("an answer")
     };
     let start = |number: usize| {
         let datacenter = format!("-datacenter=dc{}", number + 1);
-        let server = Agent::server(&Program::ours(), &[&datacenter, &acl.replace("SECRET", secrets[number])]);
+        let server = Agent::server(
+            &Program::ours(),
+            &[&datacenter, &acl.replace("SECRET", secrets[number])],
+        );
         eventually("the token that the new leader makes", TIMEOUT, || {
             let response = send_request(&server, secrets[number], "/v1/acl/token/self");
             if response.status == 200 { Ok(()) } else { Err(response.text()) }
@@ -273,7 +310,8 @@ fn a_token_counts_in_its_own_datacenter_alone() {
     }
 }
 
-/// Servers of Consul 1.8.7 and Concord join the same WAN pool and must observe each other's joins and departures.
+/// Servers of Consul 1.8.7 and Concord join the same WAN pool and must observe each other's joins
+/// and departures.
 #[test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_wan_pool_is_shared_with_consul() {
@@ -284,19 +322,29 @@ fn the_wan_pool_is_shared_with_consul() {
     let sees = |agent: &Agent, name: &str, status: u64| {
         eventually(&format!("{name} with status {status}"), TIMEOUT, || {
             let members = agent.get_json("/v1/agent/members?wan=1");
-            let found = members.as_array().into_iter().flatten().find(|member| member["Name"] == name);
-            if found.is_some_and(|member| member["Status"] == status) { Ok(()) } else { Err(members.to_string()) }
+            let found =
+                members.as_array().into_iter().flatten().find(|member| member["Name"] == name);
+            if found.is_some_and(|member| member["Status"] == status) {
+                Ok(())
+            } else {
+                Err(members.to_string())
+            }
         });
     };
     sees(&ours, "theirs.dc2", 1);
     sees(&theirs, "ours.dc1", 1);
     for server in [&ours, &theirs] {
-        let mut names = server.get_json("/v1/catalog/datacenters").as_array().cloned().unwrap_or_default();
+        let mut names =
+            server.get_json("/v1/catalog/datacenters").as_array().cloned().unwrap_or_default();
         names.sort_by_key(ToString::to_string);
         assert_eq!(names, ["dc1", "dc2"]);
     }
     let refused = ours.request("GET", "/v1/kv/a?dc=dc2", b"").expect("an answer");
-    assert!(refused.text().starts_with("No path to datacenter dc2: server ours of dc1"), "{}", refused.text());
+    assert!(
+        refused.text().starts_with("No path to datacenter dc2: server ours of dc1"),
+        "{}",
+        refused.text()
+    );
     let left = theirs.output_of(&["leave"]);
     assert!(left.contains("Graceful leave complete"), "{left}");
     sees(&ours, "theirs.dc2", 3);

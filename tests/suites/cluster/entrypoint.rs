@@ -22,12 +22,14 @@ fn entrypoint(dir: &Path) -> Command {
     command
 }
 
-/// Creates a directory with the permissions of `/consul` in the image, which every user can write to.
+/// Creates a directory with the permissions of `/consul` in the image, which every user can write
+/// to.
 fn dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a folder");
     for path in ["", "data", "config"].map(|name| dir.path().join(name)) {
         std::fs::create_dir_all(&path).expect("a folder");
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("it can be opened");
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))
+            .expect("it can be opened");
     }
     dir
 }
@@ -35,8 +37,11 @@ fn dir() -> tempfile::TempDir {
 #[test]
 fn an_agent_gets_dirs_and_configuration_from_the_environment() {
     let (dir, address) = (dir(), LoopbackAddress::free());
-    std::fs::write(dir.path().join("config/a.hcl"), "node_name = \"from-file\" datacenter = \"file\"")
-        .expect("written");
+    std::fs::write(
+        dir.path().join("config/a.hcl"),
+        "node_name = \"from-file\" datacenter = \"file\"",
+    )
+    .expect("written");
     let local = json!({"datacenter": "local", "services": [{"name": "web", "port": 80}]});
     let agent = entrypoint(dir.path())
         .args(["agent", "-dev", &format!("-client={address}"), &format!("-bind={address}")])
@@ -50,7 +55,10 @@ fn an_agent_gets_dirs_and_configuration_from_the_environment() {
         if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
     };
     let own = eventually("the agent", TIMEOUT, || get("/v1/agent/self"));
-    assert_eq!((&own["Config"]["NodeName"], &own["Config"]["Datacenter"]), (&json!("from-file"), &json!("local")));
+    assert_eq!(
+        (&own["Config"]["NodeName"], &own["Config"]["Datacenter"]),
+        (&json!("from-file"), &json!("local"))
+    );
     assert_eq!(get("/v1/agent/services").expect("services")["web"]["Port"], 80);
     let owner = |path: &Path| std::fs::metadata(path).expect("it is there").uid();
     let process = owner(Path::new(&format!("/proc/{}", agent.0.id())));
@@ -68,7 +76,8 @@ fn other_commands_run_as_they_are() {
         let text = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8_lossy(&text).into_owned())
     };
-    for words in [&["version"][..], &["--version"], &["consul", "version"], &["/bin/consul", "-v"]] {
+    for words in [&["version"][..], &["--version"], &["consul", "version"], &["/bin/consul", "-v"]]
+    {
         let (code, text) = run(words);
         assert!(code == Some(0) && text.starts_with("Consul v"), "{words:?}: {text}");
     }
@@ -76,7 +85,10 @@ fn other_commands_run_as_they_are() {
     assert!(code == Some(1) && text.contains("connection refused"), "{text}");
     assert_eq!(run(&["/bin/echo", "hello"]), (Some(0), "hello\n".to_owned()));
     let (code, text) = run(&["no-such-program"]);
-    assert!(code == Some(1) && text.contains("neither a command of consul nor a program"), "{text}");
+    assert!(
+        code == Some(1) && text.contains("neither a command of consul nor a program"),
+        "{text}"
+    );
     let (code, text) = run(&["agent", "-help"]);
     assert!(code == Some(0) && text.contains("Usage: consul agent"), "{text}");
 }

@@ -1,4 +1,5 @@
-//! Tests of keys with an expiration time: they are deleted without a request, even after a change of the leader.
+//! Tests of keys with an expiration time: they are deleted without a request, even after a change
+//! of the leader.
 
 use std::time::{Duration, SystemTime};
 
@@ -25,7 +26,10 @@ fn keys_expire_after_a_change_of_the_leader() {
         agent.wait_for_leader();
     }
     let leader = servers[0].wait_for_leader();
-    let at = servers.iter().position(|agent| leader.starts_with(&format!("{}:", agent.address()))).expect("one leads");
+    let at = servers
+        .iter()
+        .position(|agent| leader.starts_with(&format!("{}:", agent.address())))
+        .expect("one leads");
     let survivor = (at + 1) % servers.len();
     let agent = &servers[survivor];
     put(agent, "/v1/kv/long?ttl=1h");
@@ -39,7 +43,9 @@ fn keys_expire_after_a_change_of_the_leader() {
     });
     let expires = entry.json()[0]["ExpireTime"].as_str().expect("it expires").to_owned();
     // The automatic deletion must wake this blocking query.
-    let gone = agent.request("GET", &format!("/v1/kv/first?wait=60s&index={}", entry.index()), b"").expect("an answer");
+    let gone = agent
+        .request("GET", &format!("/v1/kv/first?wait=60s&index={}", entry.index()), b"")
+        .expect("an answer");
     assert_eq!(gone.status, 404);
     let expires = humantime::parse_rfc3339(&expires).expect("a time");
     assert!(SystemTime::now() >= expires, "not before its time");
@@ -53,15 +59,23 @@ fn keys_expire_after_a_change_of_the_leader() {
     });
     assert_eq!(agent.get_json("/v1/kv/?keys"), serde_json::json!(["kept", "long"]));
     let retained = agent.get_json("/v1/kv/kept?times");
-    assert!(retained[0]["ExpireTime"].is_null() && retained[0]["CreateTime"].is_string(), "{retained}");
+    assert!(
+        retained[0]["ExpireTime"].is_null() && retained[0]["CreateTime"].is_string(),
+        "{retained}"
+    );
 }
 
 #[test]
 fn a_ttl_can_be_set_in_transactions_and_on_the_command_line() {
     let agent = Agent::server(&Program::ours(), &[]);
-    assert_eq!(agent.output_of(&["kv", "put", "-ttl=1h", "line", "x"]).trim(), "Success! Data written to: line");
+    assert_eq!(
+        agent.output_of(&["kv", "put", "-ttl=1h", "line", "x"]).trim(),
+        "Success! Data written to: line"
+    );
     let txn = |verb: &str, ttl: &str| {
-        let body = serde_json::json!([{"KV": {"Verb": verb, "Key": "txn", "Value": "eA==", "TTL": ttl}}]).to_string();
+        let body =
+            serde_json::json!([{"KV": {"Verb": verb, "Key": "txn", "Value": "eA==", "TTL": ttl}}])
+                .to_string();
         agent.request("PUT", "/v1/txn", body.as_bytes()).expect("an answer")
     };
     assert_eq!(txn("set", "1h").status, 200);
@@ -79,7 +93,10 @@ fn a_ttl_can_be_set_in_transactions_and_on_the_command_line() {
         assert!(refused.text().contains(text), "{}", refused.text());
     }
     assert_eq!(txn("set", "").status, 200);
-    assert!(agent.get_json("/v1/kv/txn?times")[0]["ExpireTime"].is_null(), "a write without one ends the time");
+    assert!(
+        agent.get_json("/v1/kv/txn?times")[0]["ExpireTime"].is_null(),
+        "a write without one ends the time"
+    );
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests of overload: thousands of idle connections with incomplete requests, and invalid TLS records. The agent's
-//! memory must stay limited, and other clients must get responses.
+//! Tests of overload: thousands of idle connections with incomplete requests, and invalid TLS
+//! records. The agent's memory must stay limited, and other clients must get responses.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -19,16 +19,21 @@ fn server() -> (Agent, TestCa, tempfile::TempDir) {
     authority.issue("server", &["localhost"], 2090);
     let dir = tempfile::tempdir().expect("a temporary folder");
     let config = dir.path().join("tls.hcl");
-    let text = format!("{}ports {{ https = 8501 }}\nlog_level = \"warn\"\n", authority.config("server"));
+    let text =
+        format!("{}ports {{ https = 8501 }}\nlog_level = \"warn\"\n", authority.config("server"));
     std::fs::write(&config, text).expect("written");
-    let agent = Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", config.display())]);
+    let agent = Agent::server(
+        &Program::ours(),
+        &["-node=n1", &format!("-config-file={}", config.display())],
+    );
     (agent, authority, dir)
 }
 
 /// Returns the resident memory of a process in MB.
 fn resident(agent: &Agent) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{}/statm", agent.pid())).expect("it runs");
-    let pages: u64 = text.split_whitespace().nth(1).and_then(|pages| pages.parse().ok()).expect("a number");
+    let pages: u64 =
+        text.split_whitespace().nth(1).and_then(|pages| pages.parse().ok()).expect("a number");
     pages * 4096 / 1_000_000
 }
 
@@ -40,7 +45,8 @@ fn other_clients_are_served(agent: &Agent) {
     });
     eventually("an answer over DNS and TCP", TIMEOUT, || {
         let packet = dns::Question::parse("n1.node.consul A").packet(7);
-        let mut stream = TcpStream::connect(agent.address().port(8600)).map_err(|error| error.to_string())?;
+        let mut stream =
+            TcpStream::connect(agent.address().port(8600)).map_err(|error| error.to_string())?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).map_err(|error| error.to_string())?;
         let length = u16::try_from(packet.len()).expect("short").to_be_bytes();
         stream.write_all(&[&length[..], &packet].concat()).map_err(|error| error.to_string())?;
@@ -49,9 +55,12 @@ fn other_clients_are_served(agent: &Agent) {
         if response[2..] == [0, 7] { Ok(()) } else { Err(format!("{response:?}")) }
     });
     eventually("an answer over RPC", TIMEOUT, || {
-        let mut stream = TcpStream::connect(agent.address().port(8300)).map_err(|error| error.to_string())?;
+        let mut stream =
+            TcpStream::connect(agent.address().port(8300)).map_err(|error| error.to_string())?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).map_err(|error| error.to_string())?;
-        stream.write_all(&[&[0xC0, 1, 0, 0][..], &[0; 16]].concat()).map_err(|error| error.to_string())?;
+        stream
+            .write_all(&[&[0xC0, 1, 0, 0][..], &[0; 16]].concat())
+            .map_err(|error| error.to_string())?;
         let mut response = [0; 4];
         stream.read_exact(&mut response).map_err(|error| error.to_string())?;
         if response == [0xC0, 0, 0, 0] { Ok(()) } else { Err(format!("{response:?}")) }
@@ -72,7 +81,11 @@ fn connect_from(client: IpAddr, server: SocketAddr) -> Option<TcpStream> {
 /// Returns the incomplete request of an idle client.
 fn half(port: u16, number: usize) -> &'static [u8] {
     let printed: [&[u8]; 3] = match port {
-        8500 => [b"", b"GET / HTTP/1.1\r\nX: ", b"PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 500000\r\n\r\nx"],
+        8500 => [
+            b"",
+            b"GET / HTTP/1.1\r\nX: ",
+            b"PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 500000\r\n\r\nx",
+        ],
         8600 => [b"", b"\0", b"\xff\xff\0\x01"],
         8300 => [b"", b"\xc0\x01", b"\x16\x03\x01\x40\0\x01"],
         _ => [b"", b"\x16\x03\x01\x40\0\x01", b"\x16"],
@@ -86,9 +99,10 @@ fn ten_thousand_idle_connections_leave_the_agent_well() {
     other_clients_are_served(&agent);
     let before = resident(&agent);
     let mut open = Vec::new();
-    // Port, number of clients and connections per client. Each client stays below its limit; there are 10,000
-    // connections in total.
-    for (port, clients, each) in [(8500, 24, 200), (8501, 10, 200), (8300, 24, 100), (8600, 8, 100)] {
+    // Port, number of clients and connections per client. Each client stays below its limit; there
+    // are 10,000 connections in total.
+    for (port, clients, each) in [(8500, 24, 200), (8501, 10, 200), (8300, 24, 100), (8600, 8, 100)]
+    {
         for client in 0..clients {
             let ip = IpAddr::V4(Ipv4Addr::new(127, 77, (port % 251) as u8, client + 1));
             for number in 0..each {
@@ -114,8 +128,9 @@ fn one_client_cannot_take_all_connections() {
     let (agent, _authority, _dir) = server();
     for (port, max) in [(8500, 200), (8300, 100), (8600, 128)] {
         let client = IpAddr::V4(Ipv4Addr::new(127, 78, 1, 1));
-        let open: Vec<TcpStream> =
-            (0..max + 50).filter_map(|_| connect_from(client, agent.address().port(port))).collect();
+        let open: Vec<TcpStream> = (0..max + 50)
+            .filter_map(|_| connect_from(client, agent.address().port(port)))
+            .collect();
         eventually("the ones too many are closed", TIMEOUT, || {
             let closed = open.iter().filter(|stream| is_closed(stream)).count();
             if closed >= 50 { Ok(()) } else { Err(format!("{closed} of {} on {port}", open.len())) }
@@ -126,7 +141,8 @@ fn one_client_cannot_take_all_connections() {
     assert!(log.contains("too many connections"), "{log}");
 }
 
-/// Reports whether the agent has sent data or closed the connection. Idle connections that it keeps receive nothing.
+/// Reports whether the agent has sent data or closed the connection. Idle connections that it keeps
+/// receive nothing.
 fn is_closed(mut stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).expect("a socket");
     let mut bytes = [0; 512];
@@ -150,8 +166,8 @@ fn invalid_tls_records_do_no_harm_on_any_port() {
                     break;
                 }
             }
-            // The agent must close the connections of the last round. Those of earlier rounds are closed immediately by
-            // the client.
+            // The agent must close the connections of the last round. Those of earlier rounds are
+            // closed immediately by the client.
             if round == 199 && port != 8500 {
                 stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
                 let _ = stream.read_to_end(&mut Vec::new());
@@ -166,12 +182,14 @@ fn invalid_tls_records_do_no_harm_on_any_port() {
     assert!(!log.contains("panicked"), "{log}");
 }
 
-/// Returns records with a TLS header of any type, version, length and content. Some are truncated, some contain a
-/// plausible ClientHello.
+/// Returns records with a TLS header of any type, version, length and content. Some are truncated,
+/// some contain a plausible ClientHello.
 fn garbage(random: &mut SmallRng) -> Vec<Vec<u8>> {
     (0..random.random_range(1..4))
         .map(|_| {
-            let kind = *[0x16, 0x16, 0x16, 0x14, 0x15, 0x17, 0x18, 0x80].get(random.random_range(0..8)).expect("in it");
+            let kind = *[0x16, 0x16, 0x16, 0x14, 0x15, 0x17, 0x18, 0x80]
+                .get(random.random_range(0..8))
+                .expect("in it");
             let claimed: u16 = [0, 1, 4, 512, 16_384, 16_385, 0xFFFF][random.random_range(0..7)];
             let mut record = vec![kind, 3, random.random_range(0..5)];
             record.extend(claimed.to_be_bytes());

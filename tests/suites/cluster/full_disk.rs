@@ -17,7 +17,9 @@ impl Disk {
         unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
         let dir = tempfile::tempdir().unwrap();
         let script = "mount --make-rprivate / && mount -t tmpfs -o size=4m disk \"$0\"";
-        assert!(Command::new("sh").args(["-c", script]).arg(dir.path()).status().unwrap().success());
+        assert!(
+            Command::new("sh").args(["-c", script]).arg(dir.path()).status().unwrap().success()
+        );
         Self(dir)
     }
 
@@ -48,9 +50,11 @@ fn wait_for_value(agent: &Agent, path: &str, value: &str) {
 }
 
 fn write_when_possible(agent: &Agent, value: &str) {
-    eventually("a write", TIMEOUT, || match agent.request("PUT", "/v1/kv/key", value.as_bytes())? {
-        response if response.status == 200 => Ok(()),
-        response => Err(response.text()),
+    eventually("a write", TIMEOUT, || {
+        match agent.request("PUT", "/v1/kv/key", value.as_bytes())? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
+        }
     });
 }
 
@@ -89,12 +93,16 @@ fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
     let id = std::fs::read_to_string(disk.0.path().join("data/node-id")).unwrap();
     eventually("its leadership", TIMEOUT, || match cluster.leader() {
         0 => Ok(()),
-        _ => Err(other.request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"")?.text()),
+        _ => Err(other
+            .request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"")?
+            .text()),
     });
     let filler = disk.fill();
     // The result depends on when the leader changes.
     other.request("PUT", "/v1/kv/large", &[1; 100_000]).unwrap();
-    eventually("another leader", TIMEOUT, || if cluster.leader() == 0 { Err(full.log()) } else { Ok(()) });
+    eventually("another leader", TIMEOUT, || {
+        if cluster.leader() == 0 { Err(full.log()) } else { Ok(()) }
+    });
     wait_for_value(full, "/v1/kv/key?raw&stale", "before");
     write_when_possible(full, "during");
     std::fs::remove_file(filler).unwrap();
@@ -105,7 +113,10 @@ fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
 fn a_server_starts_on_a_full_disk_and_answers_stale_reads() {
     let disk = Disk::mount();
     let pid_file = format!("-pid-file={}/pid", disk.0.path().display());
-    let mut agent = Agent::server(&Program::ours(), &[&disk.flag(), &pid_file, "-encrypt=AAECAwQFBgcICQoLDA0ODw=="]);
+    let mut agent = Agent::server(
+        &Program::ours(),
+        &[&disk.flag(), &pid_file, "-encrypt=AAECAwQFBgcICQoLDA0ODw=="],
+    );
     agent.put_with_retry("/v1/kv/key", "before");
     agent.terminate();
     let filler = disk.fill();

@@ -19,9 +19,11 @@ fn delete(agent: &Agent, path: &str) {
 
 /// Waits until the leader has announced the retention settings.
 fn wait_until_stored(agent: &Agent) {
-    eventually("a history", TIMEOUT, || match agent.request("GET", "/v1/kv/none?history", b"")? {
-        response if response.status == 404 => Ok(()),
-        response => Err(response.text()),
+    eventually("a history", TIMEOUT, || {
+        match agent.request("GET", "/v1/kv/none?history", b"")? {
+            response if response.status == 404 => Ok(()),
+            response => Err(response.text()),
+        }
     });
 }
 
@@ -32,7 +34,10 @@ fn versions(agent: &Agent, key: &str) -> Value {
         true => json!([row["ModifyIndex"], null]),
         false => json!([row["ModifyIndex"], row["Value"]]),
     };
-    assert!(rows.as_array().expect("rows").iter().all(|row| row["ModifyTime"].is_string()), "{rows}");
+    assert!(
+        rows.as_array().expect("rows").iter().all(|row| row["ModifyTime"].is_string()),
+        "{rows}"
+    );
     rows.as_array().expect("rows").iter().map(row).collect()
 }
 
@@ -62,9 +67,12 @@ fn past_versions_are_returned_if_they_are_kept() {
     };
     assert_eq!(keys(format!("/v1/kv/a/?recurse&at-index={other}")), json!(["a/k", "a/other"]));
     assert_eq!(keys(format!("/v1/kv/a/k?at-index={second}")), json!(["a/k"]));
-    let raw = agent.request("GET", &format!("/v1/kv/a/k?raw&at-index={first}"), b"").expect("an answer");
+    let raw =
+        agent.request("GET", &format!("/v1/kv/a/k?raw&at-index={first}"), b"").expect("an answer");
     assert_eq!(raw.text(), "1");
-    for path in [format!("/v1/kv/a/k?at-index={gone}"), format!("/v1/kv/a/?recurse&at-index={gone}")] {
+    for path in
+        [format!("/v1/kv/a/k?at-index={gone}"), format!("/v1/kv/a/?recurse&at-index={gone}")]
+    {
         assert_eq!(agent.request("GET", &path, b"").expect("an answer").status, 404, "{path}");
     }
     let future = refusal(&agent, "/v1/kv/a/k?at-index=1000000");
@@ -81,7 +89,8 @@ fn past_versions_are_returned_if_they_are_kept() {
     assert_eq!(versions(&agent, "a/k"), retained, "after a restart");
 
     let listed = agent.output_of(&["kv", "history", "a/k"]);
-    let lines: Vec<Vec<&str>> = listed.lines().map(|line| line.split_whitespace().collect()).collect();
+    let lines: Vec<Vec<&str>> =
+        listed.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(lines[0], ["ModifyIndex", "ModifyTime", "Session", "Value"]);
     let (index, gone) = (fourth.to_string(), gone.to_string());
     assert_eq!([lines[1][0], lines[1][2], lines[1][3]], [&index, "-", "4"]);

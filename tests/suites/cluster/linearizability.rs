@@ -1,8 +1,9 @@
-//! Test of consistency guarantees with three servers, clients of all of them, and leaders that are killed with SIGKILL.
+//! Test of consistency guarantees with three servers, clients of all of them, and leaders that are
+//! killed with SIGKILL.
 //!
-//! Writes, reads (default and consistent), check-and-set operations and transactions on pairs of keys must be
-//! linearizable. A lock must never have two holders, and its fencing tokens must increase. `SEED` repeats the random
-//! choices of a run, but not its timing.
+//! Writes, reads (default and consistent), check-and-set operations and transactions on pairs of
+//! keys must be linearizable. A lock must never have two holders, and its fencing tokens must
+//! increase. `SEED` repeats the random choices of a run, but not its timing.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -20,8 +21,9 @@ use tests::{Agent, Program, eventually};
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum duration of the test.
 const RUN: Duration = Duration::from_secs(14);
-/// Number of times that the lock must be acquired after the last kill. If the leader's failure affected its holder, the
-/// lock is only released when the session expires, which can take long on a busy machine.
+/// Number of times that the lock must be acquired after the last kill. If the leader's failure
+/// affected its holder, the lock is only released when the session expires, which can take long on
+/// a busy machine.
 const HOLDERS_AFTERWARDS: usize = 3;
 /// Times at which leaders are killed and restarted, in seconds from the start.
 const KILLS: [(u64, u64); 3] = [(2, 3), (6, 7), (10, 11)];
@@ -29,7 +31,8 @@ const KILLS: [(u64, u64); 3] = [(2, 3), (6, 7), (10, 11)];
 const PAIR_TIME: Duration = Duration::from_millis(2500);
 /// Number of pairs in use at the same time.
 const PAIRS: u64 = 2;
-/// TTL of the sessions in the lock test. It is below the default minimum, which the servers override.
+/// TTL of the sessions in the lock test. It is below the default minimum, which the servers
+/// override.
 const TTL: Duration = Duration::from_secs(2);
 
 /// Operation of a client on a pair of keys, with its result. Every value is written only once.
@@ -94,7 +97,8 @@ impl Cluster {
         let mut servers: Vec<Agent> = Vec::new();
         for name in ["n1", "n2", "n3"] {
             let node = format!("-node={name}");
-            let join = servers.first().map(|seed: &Agent| format!("-retry-join={}", seed.address()));
+            let join =
+                servers.first().map(|seed: &Agent| format!("-retry-join={}", seed.address()));
             let mut arguments = vec!["-server", "-bootstrap-expect=3", setting, &node];
             arguments.extend(join.as_deref());
             servers.push(Agent::start(program, &arguments));
@@ -144,7 +148,11 @@ impl Cluster {
         eventually("the lock to be used after the last kill", TIMEOUT, || {
             let held = held.lock().expect("no thread panicked");
             let since = held.iter().filter(|held| held.from > last_kill).count();
-            if since >= HOLDERS_AFTERWARDS { Ok(()) } else { Err(format!("{since} of {} holders", held.len())) }
+            if since >= HOLDERS_AFTERWARDS {
+                Ok(())
+            } else {
+                Err(format!("{since} of {} holders", held.len()))
+            }
         });
     }
 
@@ -152,12 +160,17 @@ impl Cluster {
     fn leader(&self) -> usize {
         eventually("a leader that lives", TIMEOUT, || {
             let alive = |at: &usize| {
-                let response = tests::http::request(self.addresses[*at], "GET", "/v1/status/leader", &[], b"").ok()?;
+                let response =
+                    tests::http::request(self.addresses[*at], "GET", "/v1/status/leader", &[], b"")
+                        .ok()?;
                 Some(response.text().trim().trim_matches('"').rsplit_once(':')?.0.to_owned())
             };
-            let names: Vec<String> = (0..self.addresses.len()).filter_map(|at| alive(&at)).collect();
-            let is_agreed = names.len() == self.addresses.len() && names.iter().all(|name| *name == names[0]);
-            let found = self.addresses.iter().position(|it| is_agreed && it.ip().to_string() == names[0]);
+            let names: Vec<String> =
+                (0..self.addresses.len()).filter_map(|at| alive(&at)).collect();
+            let is_agreed =
+                names.len() == self.addresses.len() && names.iter().all(|name| *name == names[0]);
+            let found =
+                self.addresses.iter().position(|it| is_agreed && it.ip().to_string() == names[0]);
             found.ok_or_else(|| format!("{names:?}"))
         })
     }
@@ -180,7 +193,8 @@ fn wait_until_registered(agent: &Agent) {
     });
 }
 
-/// Returns the shortest prefix of a history that is not linearizable; its last operation is the anomaly.
+/// Returns the shortest prefix of a history that is not linearizable; its last operation is the
+/// anomaly.
 fn shortest(calls: &[Call<Op>]) -> String {
     let mut ends: Vec<Duration> = calls.iter().filter_map(|call| call.ended).collect();
     ends.sort();
@@ -192,7 +206,9 @@ fn shortest(calls: &[Call<Op>]) -> String {
     let first = ends.partition_point(|end| is_linearizable(&until(*end), [None, None], step));
     let mut part = until(ends.get(first).copied().unwrap_or(Duration::MAX));
     part.sort_by_key(|call| call.started);
-    let lines = part.iter().map(|call| format!("{:?} to {:?}: {:?}", call.started, call.ended, call.operation));
+    let lines = part
+        .iter()
+        .map(|call| format!("{:?} to {:?}: {:?}", call.started, call.ended, call.operation));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -231,10 +247,15 @@ fn one_turn(cluster: &Cluster, random: &mut StdRng, pair: u64, values: &AtomicU3
             Some((started, Some(cluster.now()), Op::Get { slot, seen: entry(&response)?.0 }))
         }
         6..8 => {
-            let (expected, index) = entry(&cluster.send_request(random, "GET", &format!("{path}{mode}"), b"")?)?;
+            let (expected, index) =
+                entry(&cluster.send_request(random, "GET", &format!("{path}{mode}"), b"")?)?;
             let (value, started) = (fresh(), cluster.now());
-            let response =
-                cluster.send_request(random, "PUT", &format!("{path}?cas={index}"), value.to_string().as_bytes());
+            let response = cluster.send_request(
+                random,
+                "PUT",
+                &format!("{path}?cas={index}"),
+                value.to_string().as_bytes(),
+            );
             let done = response.map(|response| response.text().trim() == "true");
             Some((started, done.map(|_| cluster.now()), Op::Cas { slot, expected, value, done }))
         }
@@ -249,7 +270,8 @@ fn one_turn(cluster: &Cluster, random: &mut StdRng, pair: u64, values: &AtomicU3
             Some((started, response.map(|_| cluster.now()), Op::SetBoth { values }))
         }
         _ => {
-            let body = json!([{"KV": {"Verb": "get-tree", "Key": format!("pair/{pair}/")}}]).to_string();
+            let body =
+                json!([{"KV": {"Verb": "get-tree", "Key": format!("pair/{pair}/")}}]).to_string();
             let response = cluster.send_request(random, "PUT", "/v1/txn", body.as_bytes())?;
             let mut seen = [None, None];
             for result in response.json()["Results"].as_array()? {
@@ -261,7 +283,8 @@ fn one_turn(cluster: &Cluster, random: &mut StdRng, pair: u64, values: &AtomicU3
     }
 }
 
-/// Returns the value and the `ModifyIndex` of the only entry in a response; the index is 0 if there is no entry.
+/// Returns the value and the `ModifyIndex` of the only entry in a response; the index is 0 if there
+/// is no entry.
 fn entry(response: &tests::http::Response) -> Option<(Option<u32>, u64)> {
     if response.status == 404 {
         return Some((None, 0));
@@ -282,19 +305,22 @@ struct Held {
     token: u64,
 }
 
-/// Runs one client of the lock. It acquires the lock, renews the session for a while, and then releases the lock,
-/// destroys the session, or stops responding.
+/// Runs one client of the lock. It acquires the lock, renews the session for a while, and then
+/// releases the lock, destroys the session, or stops responding.
 fn use_lock(cluster: &Cluster, held: &Mutex<Vec<Held>>, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let body = json!({"TTL": "2s", "LockDelay": "500ms"}).to_string();
     while cluster.is_running() {
         let mut renewed = cluster.now();
-        let Some(created) = cluster.send_request(&mut random, "PUT", "/v1/session/create", body.as_bytes()) else {
+        let Some(created) =
+            cluster.send_request(&mut random, "PUT", "/v1/session/create", body.as_bytes())
+        else {
             continue;
         };
         let Some(id) = created.json()["ID"].as_str().map(str::to_owned) else { continue };
         let Some((from, token)) = take_lock(cluster, &mut random, &id, &mut renewed) else {
-            // The session may hold the lock. Destroying it saves the others from waiting for its TTL.
+            // The session may hold the lock. Destroying it saves the others from waiting for its
+            // TTL.
             cluster.send_request(&mut random, "PUT", &format!("/v1/session/destroy/{id}"), b"");
             continue;
         };
@@ -312,7 +338,11 @@ fn use_lock(cluster: &Cluster, held: &Mutex<Vec<Held>>, seed: u64) {
             }
             // The client stops responding; it can rely on the lock until its TTL has expired.
             _ => {
-                held.lock().expect("no thread panicked").push(Held { from, until: renewed + TTL, token });
+                held.lock().expect("no thread panicked").push(Held {
+                    from,
+                    until: renewed + TTL,
+                    token,
+                });
                 continue;
             }
         }
@@ -321,14 +351,22 @@ fn use_lock(cluster: &Cluster, held: &Mutex<Vec<Held>>, seed: u64) {
 }
 
 /// Retries until the lock is acquired or the session may have expired.
-fn take_lock(cluster: &Cluster, random: &mut StdRng, id: &str, renewed: &mut Duration) -> Option<(Duration, u64)> {
+fn take_lock(
+    cluster: &Cluster,
+    random: &mut StdRng,
+    id: &str,
+    renewed: &mut Duration,
+) -> Option<(Duration, u64)> {
     while cluster.is_running() && cluster.now() < *renewed + TTL {
         let path = format!("/v1/kv/lock?acquire={id}");
-        // After an error, the lock may have been acquired. No client relies on it then, and the session expires.
+        // After an error, the lock may have been acquired. No client relies on it then, and the
+        // session expires.
         let response = cluster.send_request(random, "PUT", &path, b"")?;
         if response.text().trim() == "true" {
-            let token = response.header("X-Concord-Fencing-Token").and_then(|token| token.parse().ok());
-            let token = token.unwrap_or_else(|| panic!("a lock without a fencing token: {response:?}"));
+            let token =
+                response.header("X-Concord-Fencing-Token").and_then(|token| token.parse().ok());
+            let token =
+                token.unwrap_or_else(|| panic!("a lock without a fencing token: {response:?}"));
             return (cluster.now() < *renewed + TTL).then(|| (cluster.now(), token));
         }
         std::thread::sleep(Duration::from_millis(random.random_range(10..60)));
@@ -358,7 +396,10 @@ fn check_locks(mut held: Vec<Held>) {
 
 #[test]
 fn guarantees_hold_when_leaders_are_killed() {
-    let seed = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or_else(rand::random::<u64>);
+    let seed = std::env::var("SEED")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or_else(rand::random::<u64>);
     println!("SEED={seed}");
     let cluster = Cluster::start(&Program::ours());
     let (history, held, values) = (History::default(), Mutex::default(), AtomicU32::new(0));
@@ -375,16 +416,28 @@ fn guarantees_hold_when_leaders_are_killed() {
         let _stop = StopAtTheEnd(&cluster.stop);
         cluster.kill_leaders(&held);
         eventually("enough calls", TIMEOUT, || {
-            let calls: usize = history.lock().expect("no thread panicked").values().map(Vec::len).sum();
-            if calls > 50 { Ok(()) } else { Err(format!("hardly anything was done: {calls} calls")) }
+            let calls: usize =
+                history.lock().expect("no thread panicked").values().map(Vec::len).sum();
+            if calls > 50 {
+                Ok(())
+            } else {
+                Err(format!("hardly anything was done: {calls} calls"))
+            }
         });
     });
     let history = history.into_inner().expect("no thread panicked");
     let calls: usize = history.values().map(Vec::len).sum();
     let unknown = history.values().flatten().filter(|call| call.ended.is_none()).count();
-    println!("{calls} calls on {} pairs of keys, {unknown} without a certain answer", history.len());
+    println!(
+        "{calls} calls on {} pairs of keys, {unknown} without a certain answer",
+        history.len()
+    );
     for (pair, calls) in &history {
-        assert!(is_linearizable(calls, [None, None], step), "pair {pair} is not linearizable:\n{}", shortest(calls));
+        assert!(
+            is_linearizable(calls, [None, None], step),
+            "pair {pair} is not linearizable:\n{}",
+            shortest(calls)
+        );
     }
     check_locks(held.into_inner().expect("no thread panicked"));
 }

@@ -1,5 +1,5 @@
-//! Tests of sessions and locks: the command line compared with the real Consul, and sessions after failures of leaders
-//! and nodes.
+//! Tests of sessions and locks: the command line compared with the real Consul, and sessions after
+//! failures of leaders and nodes.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -13,7 +13,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns the command `consul lock` of a program for an agent.
 fn lock(program: &Program, agent: &Agent, arguments: &[&str]) -> Command {
     let mut command = Command::new(program.path());
-    command.arg("lock").args(arguments).env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string());
+    command
+        .arg("lock")
+        .args(arguments)
+        .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string());
     command.env("SHELL", "/bin/sh").stdin(Stdio::null());
     command
 }
@@ -32,7 +35,10 @@ fn the_command_reports_its_steps_and_the_exit_status_of_its_child() {
     let run = |arguments: &[&str]| text(&mut lock(&program, &agent, arguments));
     let scenario = "Setting up lock at path: p/.lock\nAttempting lock acquisition\nStarting handler\ntrue\n\
                  Child terminated, releasing lock\nCleanup succeeded\n";
-    assert_eq!(run(&["-verbose", "p", "echo", "$CONSUL_LOCK_HELD"]), (Some(0), scenario.to_owned(), String::new()));
+    assert_eq!(
+        run(&["-verbose", "p", "echo", "$CONSUL_LOCK_HELD"]),
+        (Some(0), scenario.to_owned(), String::new())
+    );
     let failed = "Error running handler: exit status 3\n".to_owned();
     assert_eq!(run(&["p", "exit 3"]), (Some(0), String::new(), failed.clone()));
     assert_eq!(run(&["-child-exit-code", "-n=2", "p", "exit 3"]), (Some(2), String::new(), failed));
@@ -46,11 +52,25 @@ fn the_command_reports_its_steps_and_the_exit_status_of_its_child() {
     }
     agent.put("/v1/kv/other/.lock", "not a lock");
     let (code, _, message) = run(&["other", "true"]);
-    assert_eq!((code, &*message), (Some(1), "Lock acquisition failed: Existing key does not match lock use\n"));
+    assert_eq!(
+        (code, &*message),
+        (Some(1), "Lock acquisition failed: Existing key does not match lock use\n")
+    );
     let (code, _, message) = run(&["-n=2", "other", "true"]);
-    assert_eq!((code, &*message), (Some(1), "Lock acquisition failed: Existing key does not match semaphore use\n"));
-    assert_eq!(agent.get_json("/v1/session/list"), serde_json::json!([]), "no session is left behind");
-    assert_eq!(agent.get_json("/v1/kv/?keys"), serde_json::json!(["other/.lock"]), "no key is left behind");
+    assert_eq!(
+        (code, &*message),
+        (Some(1), "Lock acquisition failed: Existing key does not match semaphore use\n")
+    );
+    assert_eq!(
+        agent.get_json("/v1/session/list"),
+        serde_json::json!([]),
+        "no session is left behind"
+    );
+    assert_eq!(
+        agent.get_json("/v1/kv/?keys"),
+        serde_json::json!(["other/.lock"]),
+        "no key is left behind"
+    );
 }
 
 #[test]
@@ -66,7 +86,9 @@ fn one_at_a_time_beside_the_real_consul() {
         let step = format!("echo in >> {0}; sleep 0.2; echo out >> {0}", file.display());
         let contenders: Vec<_> = [&ours, &server, &ours, &server]
             .iter()
-            .map(|program| lock(program, &agent, &["-child-exit-code", "one", &step]).spawn().expect("it runs"))
+            .map(|program| {
+                lock(program, &agent, &["-child-exit-code", "one", &step]).spawn().expect("it runs")
+            })
             .collect();
         for mut contender in contenders {
             assert!(contender.wait().expect("it ends").success());
@@ -90,7 +112,8 @@ fn the_child_is_signaled_when_the_lock_is_lost_or_the_command_stops() {
         let mut running = lock(&program, &agent, &[how, &child]).spawn().expect("it runs");
         let session = eventually("the lock", TIMEOUT, || {
             let entry = agent.request("GET", &format!("/v1/kv/{how}/.lock"), b"")?;
-            let session = (entry.status == 200).then(|| entry.json()[0]["Session"].as_str().map(str::to_owned));
+            let session = (entry.status == 200)
+                .then(|| entry.json()[0]["Session"].as_str().map(str::to_owned));
             session.flatten().ok_or_else(|| entry.text())
         });
         eventually("a child that listens", TIMEOUT, || match std::fs::read_to_string(&file) {
@@ -118,12 +141,14 @@ fn the_fencing_token_of_a_lock_is_shown_and_only_rises() {
         let created: serde_json::Value = serde_json::from_str(&created).expect("JSON");
         created["ID"].as_str().expect("an id").to_owned()
     };
-    let send_request = |method: &str, path: &str| agent.request(method, path, b"x").expect("an answer");
+    let send_request =
+        |method: &str, path: &str| agent.request(method, path, b"x").expect("an answer");
     let token = |response: &tests::http::Response| -> Option<u64> {
         response.header("X-Concord-Fencing-Token").map(|text| text.parse().expect("a number"))
     };
     let (one, two) = (session(), session());
-    let first = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
+    let first = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}")))
+        .expect("a token with the lock");
     assert_eq!(
         token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))),
         Some(first),
@@ -134,19 +159,31 @@ fn the_fencing_token_of_a_lock_is_shown_and_only_rises() {
         None,
         "who does not get it gets no token"
     );
-    for path in ["/v1/kv/k", "/v1/kv/k?consistent", "/v1/kv/k?stale", "/v1/kv/k?raw", "/v1/kv/k?times"] {
+    for path in
+        ["/v1/kv/k", "/v1/kv/k?consistent", "/v1/kv/k?stale", "/v1/kv/k?raw", "/v1/kv/k?times"]
+    {
         assert_eq!(token(&send_request("GET", path)), Some(first), "{path}");
     }
     assert_eq!(token(&send_request("PUT", "/v1/kv/k")), None);
-    assert_eq!(token(&send_request("GET", "/v1/kv/k")), Some(first), "a plain write leaves the lock");
+    assert_eq!(
+        token(&send_request("GET", "/v1/kv/k")),
+        Some(first),
+        "a plain write leaves the lock"
+    );
     assert_eq!(token(&send_request("PUT", &format!("/v1/kv/k?release={one}"))), None);
     assert_eq!(token(&send_request("GET", "/v1/kv/k")), None, "nobody holds it");
-    let second = token(&send_request("PUT", &format!("/v1/kv/k?acquire={two}"))).expect("a token with the lock");
+    let second = token(&send_request("PUT", &format!("/v1/kv/k?acquire={two}")))
+        .expect("a token with the lock");
     assert!(second > first, "{first} {second}");
     assert_eq!(send_request("DELETE", "/v1/kv/k").text().trim(), "true");
-    let third = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
+    let third = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}")))
+        .expect("a token with the lock");
     assert!(third > second, "{second} {third}: also when the key was deleted in between");
-    assert_eq!(agent.get_json("/v1/kv/k")[0]["LockIndex"], 1, "unlike the lock index, which started again");
+    assert_eq!(
+        agent.get_json("/v1/kv/k")[0]["LockIndex"],
+        1,
+        "unlike the lock index, which started again"
+    );
 }
 
 #[test]
@@ -165,24 +202,36 @@ fn sessions_survive_a_new_leader_and_expire_after_their_ttl() {
         agent.wait_for_leader();
     }
     let leader = servers[0].wait_for_leader();
-    let at = servers.iter().position(|agent| leader.starts_with(&format!("{}:", agent.address()))).expect("one leads");
+    let at = servers
+        .iter()
+        .position(|agent| leader.starts_with(&format!("{}:", agent.address())))
+        .expect("one leads");
     let survivor = (at + 1) % servers.len();
     servers[survivor].wait_until_registered(&format!("n{}", survivor + 1));
     let create = |ttl: &str| {
-        let response =
-            servers[survivor].put_with_retry("/v1/session/create", &format!("{{\"TTL\":\"{ttl}\",\"NodeChecks\":[]}}"));
+        let response = servers[survivor].put_with_retry(
+            "/v1/session/create",
+            &format!("{{\"TTL\":\"{ttl}\",\"NodeChecks\":[]}}"),
+        );
         let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
         response["ID"].as_str().expect("an id").to_owned()
     };
     let renewed = create("60s");
-    assert_eq!(servers[survivor].put_with_retry(&format!("/v1/kv/k?acquire={renewed}"), "x").trim(), "true");
+    assert_eq!(
+        servers[survivor].put_with_retry(&format!("/v1/kv/k?acquire={renewed}"), "x").trim(),
+        "true"
+    );
     let started = Instant::now();
     let forgotten = create("3s");
     servers[at].kill();
     let agent = &servers[survivor];
     let is_there = |id: &str| {
         let response = agent.request("GET", &format!("/v1/session/info/{id}"), b"")?;
-        if response.status == 200 { Ok(response.json()[0].is_object()) } else { Err(response.text()) }
+        if response.status == 200 {
+            Ok(response.json()[0].is_object())
+        } else {
+            Err(response.text())
+        }
     };
     let ended = eventually("the end of the session that nobody renews", TIMEOUT, || {
         let response = agent.request("PUT", &format!("/v1/session/renew/{renewed}"), b"")?;
@@ -200,7 +249,9 @@ fn sessions_survive_a_new_leader_and_expire_after_their_ttl() {
         let asked = Instant::now();
         agent.put_with_retry(&format!("/v1/session/renew/{renewed}"), "");
         let info = agent.request("GET", &format!("/v1/session/info/{renewed}"), b"")?;
-        let left = info.header("X-Concord-Session-TTL").and_then(|left| left.strip_suffix('s')?.parse::<f64>().ok());
+        let left = info
+            .header("X-Concord-Session-TTL")
+            .and_then(|left| left.strip_suffix('s')?.parse::<f64>().ok());
         let is_whole = left.is_some_and(|left| left + asked.elapsed().as_secs_f64() > 59.0);
         if is_whole { Ok(()) } else { Err(format!("{info:?}")) }
     });

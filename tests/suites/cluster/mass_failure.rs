@@ -1,5 +1,5 @@
-//! Test of the limit on mass failures: of two nodes that fail at the same time, only one is marked critical. The other
-//! one is delayed, and stays passing if it returns in time.
+//! Test of the limit on mass failures: of two nodes that fail at the same time, only one is marked
+//! critical. The other one is delayed, and stays passing if it returns in time.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ const TIMEOUT: Duration = Duration::from_secs(50);
 
 fn statuses(server: &Agent) -> Vec<String> {
     let checks = |name: &&str| server.get_json(&format!("/v1/health/node/{name}"));
-    let status = |checks: serde_json::Value| checks[0]["Status"].as_str().unwrap_or_default().to_owned();
+    let status =
+        |checks: serde_json::Value| checks[0]["Status"].as_str().unwrap_or_default().to_owned();
     ["one", "two"].iter().map(|name| status(checks(name))).collect()
 }
 
@@ -37,7 +38,11 @@ fn only_one_of_two_failed_nodes_is_marked_critical() {
     until("both are back", &["passing", "passing"]);
     eventually("nobody waits", TIMEOUT, || {
         let log = server.log();
-        if log.contains("the limit on mass failures holds no node back any more") { Ok(()) } else { Err(log) }
+        if log.contains("the limit on mass failures holds no node back any more") {
+            Ok(())
+        } else {
+            Err(log)
+        }
     });
     assert_eq!(server.log().matches("holds some back").count(), 1, "it is told once");
 }

@@ -1,5 +1,5 @@
-//! Tests of the service mesh's certificates: OpenSSL and rustls must accept them after rotations, restarts and changes
-//! of the leader. Also compares the mesh commands with those of Consul.
+//! Tests of the service mesh's certificates: OpenSSL and rustls must accept them after rotations,
+//! restarts and changes of the leader. Also compares the mesh commands with those of Consul.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -13,8 +13,8 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, ServerConfig, ServerConnection,
-    SignatureScheme, StreamOwned,
+    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, ServerConfig,
+    ServerConnection, SignatureScheme, StreamOwned,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -35,7 +35,8 @@ fn root(agent: &Agent) -> Value {
     eventually("a root", TIMEOUT, || {
         let roots = get_when_ready(agent, "/v1/connect/ca/roots");
         let all = roots["Roots"].as_array().cloned().unwrap_or_default();
-        found = all.into_iter().find(|root| root["Active"] == true).ok_or_else(|| roots.to_string())?;
+        found =
+            all.into_iter().find(|root| root["Active"] == true).ok_or_else(|| roots.to_string())?;
         Ok(())
     });
     found
@@ -62,18 +63,28 @@ fn openssl_takes(leaf: &Value, root: &Value) -> Result<(), String> {
         std::fs::write(&path, content).expect("written");
         path
     };
-    let (root, chain) = (location("root.pem", text(root, "RootCert")), location("chain.pem", text(leaf, "CertPEM")));
+    let (root, chain) = (
+        location("root.pem", text(root, "RootCert")),
+        location("chain.pem", text(leaf, "CertPEM")),
+    );
     let verify = |root: &Path, chain: &Path| {
         let mut command = Command::new("openssl");
-        command.args(["verify", "-x509_strict", "-purpose", "sslserver", "-CAfile"]).arg(root).arg("-untrusted");
+        command
+            .args(["verify", "-x509_strict", "-purpose", "sslserver", "-CAfile"])
+            .arg(root)
+            .arg("-untrusted");
         command.arg(chain).arg(chain).stdin(Stdio::null()).output().expect("openssl is installed")
     };
     let output = verify(&root, &chain);
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
+    }
 }
 
-/// Certificate verifier that trusts the roots of the mesh and ignores the DNS name, like proxies, which check the
-/// SPIFFE URI themselves.
+/// Certificate verifier that trusts the roots of the mesh and ignores the DNS name, like proxies,
+/// which check the SPIFFE URI themselves.
 #[derive(Debug)]
 struct Mesh {
     roots: RootCertStore,
@@ -101,7 +112,12 @@ impl ServerCertVerifier for Mesh {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            certificate,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -110,7 +126,12 @@ impl ServerCertVerifier for Mesh {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            certificate,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -119,7 +140,8 @@ impl ServerCertVerifier for Mesh {
 }
 
 fn identity(leaf: &Value) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
-    let chain = CertificateDer::pem_slice_iter(text(leaf, "CertPEM").as_bytes()).collect::<Result<_, _>>();
+    let chain =
+        CertificateDer::pem_slice_iter(text(leaf, "CertPEM").as_bytes()).collect::<Result<_, _>>();
     let key = PrivateKeyDer::from_pem_slice(text(leaf, "PrivateKeyPEM").as_bytes());
     (chain.expect("certificates"), key.expect("a key"))
 }
@@ -128,7 +150,8 @@ fn identity(leaf: &Value) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'stati
 fn connection(client: &Value, root: &Value) -> Result<ClientConnection, rustls::Error> {
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(text(root, "RootCert").as_bytes()).expect("a root"))?;
+    roots
+        .add(CertificateDer::from_pem_slice(text(root, "RootCert").as_bytes()).expect("a root"))?;
     let (chain, key) = identity(client);
     let config = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
@@ -138,13 +161,15 @@ fn connection(client: &Value, root: &Value) -> Result<ClientConnection, rustls::
     ClientConnection::new(Arc::new(config), "web".try_into().expect("a name"))
 }
 
-/// Performs a TLS handshake between two services that trust one root. Returns an error if either side refuses the
-/// other.
+/// Performs a TLS handshake between two services that trust one root. Returns an error if either
+/// side refuses the other.
 fn handshake(server: &Value, client: &Value, root: &Value) -> Result<(), rustls::Error> {
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(text(root, "RootCert").as_bytes()).expect("a root"))?;
-    let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
+    roots
+        .add(CertificateDer::from_pem_slice(text(root, "RootCert").as_bytes()).expect("a root"))?;
+    let clients =
+        WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
     let (chain, key) = identity(server);
     let server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
@@ -174,7 +199,8 @@ fn others_take_the_certificates_through_a_rotation_and_a_restart() {
 
     // A blocking query for a leaf certificate must return soon after the root has changed.
     let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
-    let body = json!({"Provider": "consul", "Config": {"LeafCertTTL": "72h", "PrivateKey": key}}).to_string();
+    let body = json!({"Provider": "consul", "Config": {"LeafCertTTL": "72h", "PrivateKey": key}})
+        .to_string();
     agent.put("/v1/connect/ca/configuration", &body);
     let second = root(&agent);
     assert_ne!(text(&second, "ID"), text(&first, "ID"));
@@ -182,8 +208,10 @@ fn others_take_the_certificates_through_a_rotation_and_a_restart() {
     let renewed = agent.get_json(&format!("/v1/agent/connect/ca/leaf/web?index={index}&wait=60s"));
     assert_ne!(text(&renewed, "SerialNumber"), text(&web, "SerialNumber"));
     for known in [&first, &second] {
-        openssl_takes(&renewed, known).expect("OpenSSL takes the new certificate under the old and the new root");
-        handshake(&renewed, &leaf(&agent, "late"), known).expect("two services talk under either root");
+        openssl_takes(&renewed, known)
+            .expect("OpenSSL takes the new certificate under the old and the new root");
+        handshake(&renewed, &leaf(&agent, "late"), known)
+            .expect("two services talk under either root");
     }
     openssl_takes(&web, &second).expect_err("the new root knows nothing of old certificates");
 
@@ -198,7 +226,8 @@ fn a_new_leader_signs_with_the_same_root() {
     let program = Program::ours();
     let first = Agent::start(&program, &["-server", "-node=n1", "-bootstrap-expect=3", MESH]);
     let join = format!("-retry-join={}", first.address());
-    let start = |node: &str| Agent::start(&program, &["-server", node, "-bootstrap-expect=3", MESH, &join]);
+    let start =
+        |node: &str| Agent::start(&program, &["-server", node, "-bootstrap-expect=3", MESH, &join]);
     let mut servers = vec![start("-node=n2"), start("-node=n3")];
     servers.push(first);
     let before = servers.iter().map(root).next().expect("a server");
@@ -308,10 +337,13 @@ fn printed(program: &Program, agent: &Agent, words: &[&str]) -> String {
         .stdin(Stdio::null())
         .output()
         .expect("the program runs");
-    let both = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let both =
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let hidden = |line: &str| match line {
         line if line.starts_with("Created At:") => "Created At:".to_owned(),
-        line if line.contains("Index\":") => line.trim_end_matches(|c: char| c.is_ascii_digit() || c == ',').to_owned(),
+        line if line.contains("Index\":") => {
+            line.trim_end_matches(|c: char| c.is_ascii_digit() || c == ',').to_owned()
+        }
         // ID of an intention, alone or within text.
         line => line
             .split_inclusive([' ', ','])
@@ -320,8 +352,12 @@ fn printed(program: &Program, agent: &Agent, words: &[&str]) -> String {
     };
     // Consul has this field since 1.10.
     let is_newer = |line: &str| line.trim() == r#""TransparentProxy": {},"#;
-    let lines: Vec<String> =
-        both.iter().flat_map(|text| text.lines()).filter(|line| !is_newer(line)).map(hidden).collect();
+    let lines: Vec<String> = both
+        .iter()
+        .flat_map(|text| text.lines())
+        .filter(|line| !is_newer(line))
+        .map(hidden)
+        .collect();
     format!("{:?} {lines:#?}", output.status.code())
 }
 
@@ -354,7 +390,8 @@ fn a_proxy_refuses_certificates_of_another_mesh() {
     let [here, there] = [0, 1].map(|_| Agent::server(&Program::ours(), &["-node=n1"]));
     echo_at(here.address().port(5000));
     register(&here, "db", 5000, 21000, &[]);
-    let _proxy = RunningProxy::start(&Program::ours(), &here, &["-sidecar-for=db", "-log-level=err"]);
+    let _proxy =
+        RunningProxy::start(&Program::ours(), &here, &["-sidecar-for=db", "-log-level=err"]);
     let root = root(&here);
     let call = |client: &Value| -> std::io::Result<()> {
         let stream = TcpStream::connect(here.address().port(21000))?;
@@ -364,7 +401,9 @@ fn a_proxy_refuses_certificates_of_another_mesh() {
         stream.read_exact(&mut [0; 5])
     };
     let own = leaf(&here, "web");
-    eventually("a caller of this mesh is served", TIMEOUT, || call(&own).map_err(|error| error.to_string()));
+    eventually("a caller of this mesh is served", TIMEOUT, || {
+        call(&own).map_err(|error| error.to_string())
+    });
     call(&leaf(&there, "web")).expect_err("a caller of another mesh is refused");
 }
 
@@ -372,20 +411,32 @@ fn a_proxy_refuses_certificates_of_another_mesh() {
 #[test]
 fn without_an_intention_the_default_policy_decides() {
     let management = "5d9c3d3e-0e0f-4a6c-9d6a-6a1f2b3c4d5e";
-    let acl = format!("-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ master = {management:?} }} }}");
+    let acl = format!(
+        "-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ master = {management:?} }} }}"
+    );
     for program in std::iter::once(Program::ours()).chain(Program::oracle()) {
         let agent = Agent::server(&program, &[MESH, &acl, "-hcl=primary_datacenter = \"dc1\""]);
         let send_request = |method: &str, path: &str, token: &str, body: &Value| {
             let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
-            tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())
+            tests::http::request(
+                agent.address().port(8500),
+                method,
+                path,
+                &headers,
+                body.as_bytes(),
+            )
         };
-        let policy = json!({"Name": "all-services", "Rules": "service_prefix \"\" { policy = \"write\" }"});
-        eventually("the policy", TIMEOUT, || match send_request("PUT", "/v1/acl/policy", management, &policy)? {
-            response if response.status == 200 => Ok(()),
-            response => Err(response.text()),
+        let policy =
+            json!({"Name": "all-services", "Rules": "service_prefix \"\" { policy = \"write\" }"});
+        eventually("the policy", TIMEOUT, || {
+            match send_request("PUT", "/v1/acl/policy", management, &policy)? {
+                response if response.status == 200 => Ok(()),
+                response => Err(response.text()),
+            }
         });
         let token = json!({"Policies": [{"Name": "all-services"}]});
-        let token = send_request("PUT", "/v1/acl/token", management, &token).expect("an answer").json();
+        let token =
+            send_request("PUT", "/v1/acl/token", management, &token).expect("an answer").json();
         for token in [management, text(&token, "SecretID")] {
             let path = "/v1/connect/intentions/check?source=web&destination=db";
             let response = send_request("GET", path, token, &Value::Null).expect("an answer");

@@ -1,4 +1,5 @@
-//! Mesh gateways: services of two datacenters call each other, and only the gateways need to be reachable from the other one.
+//! Mesh gateways: services of two datacenters call each other, and only the gateways need to be
+//! reachable from the other one.
 
 use std::time::Duration;
 
@@ -12,17 +13,23 @@ fn gateway(agent: &Agent) -> RunningProxy {
     let address = agent.address().port(8443).to_string();
     let flags = ["-gateway=mesh", "-register", "-log-level=err"];
     let addresses = [format!("-address={address}"), format!("-wan-address={address}")];
-    RunningProxy::start(&Program::ours(), agent, &[&flags[..], &[&*addresses[0], &*addresses[1]]].concat())
+    RunningProxy::start(
+        &Program::ours(),
+        agent,
+        &[&flags[..], &[&*addresses[0], &*addresses[1]]].concat(),
+    )
 }
 
 #[test]
 fn services_of_two_datacenters_call_each_other_through_gateways() {
-    let datacenters = Datacenters::start(&Program::ours(), &[1, 1], &["-hcl=primary_datacenter = \"dc1\""]);
+    let datacenters =
+        Datacenters::start(&Program::ours(), &[1, 1], &["-hcl=primary_datacenter = \"dc1\""]);
     let (near, far) = (datacenters.server(1), datacenters.server(2));
     let roots = |agent: &Agent| agent.get_json("/v1/connect/ca/roots");
     eventually("both datacenters to have the same authority", TIMEOUT, || {
         let (one, two) = (roots(near), roots(far));
-        let is_same = one["ActiveRootID"] == two["ActiveRootID"] && one["TrustDomain"] == two["TrustDomain"];
+        let is_same =
+            one["ActiveRootID"] == two["ActiveRootID"] && one["TrustDomain"] == two["TrustDomain"];
         if is_same { Ok(()) } else { Err(format!("{one} {two}")) }
     });
 
@@ -42,7 +49,9 @@ fn services_of_two_datacenters_call_each_other_through_gateways() {
 
     let _far_gateway = gateway(far);
     let near_gateway = gateway(near);
-    let open = eventually("web reaches db in the other datacenter", TIMEOUT, || connect(address.port(9001)));
+    let open = eventually("web reaches db in the other datacenter", TIMEOUT, || {
+        connect(address.port(9001))
+    });
     assert_echo(&open, "through two gateways").expect("the connection is open");
 
     drop(near_gateway);

@@ -9,7 +9,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const OTHER_CLUSTER: &str = "belong to different Raft clusters";
 
 fn wait_for_log(agent: &Agent, text: &str) {
-    eventually(text, TIMEOUT, || if agent.log().contains(text) { Ok(()) } else { Err(agent.log()) });
+    eventually(
+        text,
+        TIMEOUT,
+        || if agent.log().contains(text) { Ok(()) } else { Err(agent.log()) },
+    );
 }
 
 fn keys(agent: &Agent) -> String {
@@ -44,7 +48,8 @@ fn a_server_that_was_left_out_of_a_recovery_does_not_return_with_its_data() {
     let [recovered, other] = &mut cluster.servers[..] else { panic!("two servers") };
     let id = std::fs::read_to_string(recovered.data_dir().join("node-id")).expect("a node ID");
     let peers = json!([{"id": id.trim(), "address": recovered.address().port(8300).to_string()}]);
-    std::fs::write(recovered.data_dir().join("raft/peers.json"), peers.to_string()).expect("a file");
+    std::fs::write(recovered.data_dir().join("raft/peers.json"), peers.to_string())
+        .expect("a file");
     recovered.restart();
     recovered.wait_for_leader();
     other.restart();
@@ -69,7 +74,10 @@ fn a_server_without_a_cluster_does_not_answer_from_its_empty_state() {
 fn an_agent_with_the_name_of_another_one_removes_nothing() {
     let server = Agent::server(&Program::ours(), &["-node=server"]);
     let join = format!("-retry-join={}", server.address());
-    let original = Agent::start(&Program::ours(), &["-node=client", &join, r#"-hcl=service { name = "web" }"#]);
+    let original = Agent::start(
+        &Program::ours(),
+        &["-node=client", &join, r#"-hcl=service { name = "web" }"#],
+    );
     let instances = || server.get_json("/v1/catalog/service/web");
     server.wait_until_registered("client");
     let before = eventually("the service", TIMEOUT, || {

@@ -1,5 +1,5 @@
-//! Test of a restart of all servers at new addresses. The catalog, DNS and the Raft configuration must be updated
-//! immediately, without waiting for the agents' periodic anti-entropy.
+//! Test of a restart of all servers at new addresses. The catalog, DNS and the Raft configuration
+//! must be updated immediately, without waiting for the agents' periodic anti-entropy.
 
 use std::time::Duration;
 
@@ -22,28 +22,38 @@ fn known(client: &Agent, servers: &[Agent]) -> Result<Value, String> {
         .into_iter()
         .flatten()
         .map(|node| {
-            json!([node["Node"], node["Address"], node["TaggedAddresses"]["lan"], node["TaggedAddresses"]["wan_ipv4"]])
+            json!([
+                node["Node"],
+                node["Address"],
+                node["TaggedAddresses"]["lan"],
+                node["TaggedAddresses"]["wan_ipv4"]
+            ])
         })
         .collect();
     let names = (1..=servers.len()).map(|number| format!("n{number}.node.consul A"));
-    let responses: Result<Vec<String>, String> =
-        names.map(|name| Question::parse(&name).send_request(client.address().port(8600))).collect();
+    let responses: Result<Vec<String>, String> = names
+        .map(|name| Question::parse(&name).send_request(client.address().port(8600)))
+        .collect();
     let responses: Vec<String> = responses?.iter().map(|response| address_of(response)).collect();
     let raft = get("/v1/operator/raft/configuration")?;
-    let servers = raft["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
-    let mut voters: Vec<Value> = servers.map(|server| json!([server["Node"], server["Address"]])).collect();
+    let servers =
+        raft["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
+    let mut voters: Vec<Value> =
+        servers.map(|server| json!([server["Node"], server["Address"]])).collect();
     voters.sort_by_key(ToString::to_string);
     Ok(json!({"nodes": nodes, "dns": responses, "voters": voters}))
 }
 
 /// Returns the address in the first answer record.
 fn address_of(response: &str) -> String {
-    let line = response.lines().find(|line| line.trim_start().starts_with("answer")).unwrap_or_default();
+    let line =
+        response.lines().find(|line| line.trim_start().starts_with("answer")).unwrap_or_default();
     line.rsplit(' ').next().unwrap_or_default().to_owned()
 }
 
 fn wait_until_right(client: &Agent, servers: &[Agent], limit: Duration) {
-    let numbered = || servers.iter().zip(1..).map(|(server, number)| (format!("n{number}"), server.address()));
+    let numbered =
+        || servers.iter().zip(1..).map(|(server, number)| (format!("n{number}"), server.address()));
     let wanted = json!({
         "nodes": numbered().map(|(name, ip)| json!([name, ip.to_string(), ip.to_string(), ip.to_string()])).collect::<Vec<_>>(),
         "dns": numbered().map(|(_, ip)| ip.to_string()).collect::<Vec<_>>(),
@@ -55,7 +65,8 @@ fn wait_until_right(client: &Agent, servers: &[Agent], limit: Duration) {
     });
 }
 
-/// Waits until every server has stored the client's address, which is the only one that remains valid.
+/// Waits until every server has stored the client's address, which is the only one that remains
+/// valid.
 fn wait_until_stored(client: &Agent, servers: &[Agent]) {
     let address = client.address().port(8301).to_string();
     for server in servers {
@@ -82,5 +93,8 @@ fn catalog_dns_and_voters_follow_servers_that_all_move_at_once() {
         server.restart_at(LoopbackAddress::free());
     }
     wait_until_right(&client, &cluster.servers, BEFORE_THE_NEXT_COMPARISON);
-    println!("measured: all is right {:.2?} after the servers were started at new addresses", started.elapsed());
+    println!(
+        "measured: all is right {:.2?} after the servers were started at new addresses",
+        started.elapsed()
+    );
 }

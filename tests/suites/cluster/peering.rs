@@ -1,5 +1,5 @@
-//! Tests of cluster peering: services of one cluster must be available in the other, after connection failures and
-//! until the peering is deleted.
+//! Tests of cluster peering: services of one cluster must be available in the other, after
+//! connection failures and until the peering is deleted.
 
 use std::time::Duration;
 
@@ -13,7 +13,9 @@ const MESH: &str = "-hcl=connect { enabled = true }";
 /// Sends a request, which must return status 200, and returns the body.
 fn send(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-    let response = agent.request(method, path, &body).unwrap_or_else(|error| panic!("{method} {path}: {error}"));
+    let response = agent
+        .request(method, path, &body)
+        .unwrap_or_else(|error| panic!("{method} {path}: {error}"));
     assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
     serde_json::from_slice(&response.body).unwrap_or_default()
 }
@@ -31,8 +33,7 @@ fn token(agent: &Agent, name: &str) -> String {
 }
 
 fn register(agent: &Agent, service: &str, status: &str) {
-    let check =
-        json!({"CheckID": service, "Name": "alive", "Status": status, "ServiceID": service, "Output": "secret"});
+    let check = json!({"CheckID": service, "Name": "alive", "Status": status, "ServiceID": service, "Output": "secret"});
     let body = json!({
         "Node": "outside", "Address": "10.1.2.3", "SkipNodeUpdate": false,
         "Service": {"ID": service, "Service": service, "Port": 8080, "Tags": ["v1"]}, "Check": check,
@@ -64,7 +65,8 @@ fn wait_for_state(agent: &Agent, name: &str, state: &str) -> Value {
 fn wait_for_rows(agent: &Agent, path: &str, count: usize) -> Value {
     eventually(&format!("{count} rows of {path}"), TIMEOUT, || {
         let response = agent.request("GET", path, b"")?;
-        let is_right = response.status == 200 && response.json().as_array().map(Vec::len) == Some(count);
+        let is_right =
+            response.status == 200 && response.json().as_array().map(Vec::len) == Some(count);
         if is_right { Ok(response.json()) } else { Err(response.text()) }
     })
 }
@@ -74,13 +76,24 @@ fn establish(one: &Agent, other: &Agent) {
     let token = token(one, "east");
     let pending = send(one, "GET", "/v1/peering/east", &Value::Null);
     assert_eq!((&pending["State"], &pending["Meta"]), (&json!("PENDING"), &json!({"env": "test"})));
-    send(other, "POST", "/v1/peering/establish", &json!({"PeerName": "west", "PeeringToken": token}));
+    send(
+        other,
+        "POST",
+        "/v1/peering/establish",
+        &json!({"PeerName": "west", "PeeringToken": token}),
+    );
     wait_for_state(other, "west", "ACTIVE");
     wait_for_state(one, "east", "ACTIVE");
     for name in ["west", "again"] {
         let body = json!({"PeerName": name, "PeeringToken": token}).to_string();
-        let repeated = other.request("POST", "/v1/peering/establish", body.as_bytes()).expect("an answer");
-        assert_eq!(repeated.status, 403, "a used token must not replace the working link: {}", repeated.text());
+        let repeated =
+            other.request("POST", "/v1/peering/establish", body.as_bytes()).expect("an answer");
+        assert_eq!(
+            repeated.status,
+            403,
+            "a used token must not replace the working link: {}",
+            repeated.text()
+        );
     }
 }
 
@@ -98,24 +111,47 @@ fn exported_services_are_found_in_the_other_cluster_until_the_peering_is_deleted
 
     let rows = wait_for_rows(&other, "/v1/health/service/web?peer=west&passing", 1);
     let row = &rows[0];
-    assert_eq!((&row["Node"]["Datacenter"], &row["Node"]["PeerName"]), (&json!("dc1"), &json!("west")));
-    assert_eq!((&row["Service"]["PeerName"], &row["Service"]["Port"]), (&json!("west"), &json!(8080)));
+    assert_eq!(
+        (&row["Node"]["Datacenter"], &row["Node"]["PeerName"]),
+        (&json!("dc1"), &json!("west"))
+    );
+    assert_eq!(
+        (&row["Service"]["PeerName"], &row["Service"]["Port"]),
+        (&json!("west"), &json!(8080))
+    );
     assert_eq!(row["Checks"].as_array().map(Vec::len), Some(1));
-    assert_eq!((&row["Checks"][0]["Name"], &row["Checks"][0]["Output"]), (&json!("overall-check"), &json!("")));
+    assert_eq!(
+        (&row["Checks"][0]["Name"], &row["Checks"][0]["Output"]),
+        (&json!("overall-check"), &json!(""))
+    );
     let rows = wait_for_rows(&other, "/v1/catalog/service/web?peer=west", 1);
     assert_eq!((&rows[0]["Address"], &rows[0]["PeerName"]), (&json!("10.1.2.3"), &json!("west")));
-    assert_eq!(send(&other, "GET", "/v1/catalog/services?peer=west", &Value::Null), json!({"web": ["v1"]}));
-    for path in ["health/service/private?peer=west", "health/service/web?peer=nobody", "health/connect/web?peer=west"] {
+    assert_eq!(
+        send(&other, "GET", "/v1/catalog/services?peer=west", &Value::Null),
+        json!({"web": ["v1"]})
+    );
+    for path in [
+        "health/service/private?peer=west",
+        "health/service/web?peer=nobody",
+        "health/connect/web?peer=west",
+    ] {
         assert_eq!(send(&other, "GET", &format!("/v1/{path}"), &Value::Null), json!([]), "{path}");
     }
     let own = send(&other, "GET", "/v1/health/service/web", &Value::Null);
-    assert_eq!((own.as_array().map(Vec::len), &own[0]["Node"]["Datacenter"]), (Some(1), &json!("dc2")));
+    assert_eq!(
+        (own.as_array().map(Vec::len), &own[0]["Node"]["Datacenter"]),
+        (Some(1), &json!("dc2"))
+    );
     wait_for_rows(&one, "/v1/health/service/db?peer=east", 1);
     wait_for_rows(&one, "/v1/health/service/web?peer=east", 1);
-    assert_eq!(send(&one, "GET", "/v1/catalog/services?peer=east", &Value::Null), json!({"db": ["v1"], "web": ["v1"]}));
+    assert_eq!(
+        send(&one, "GET", "/v1/catalog/services?peer=east", &Value::Null),
+        json!({"db": ["v1"], "web": ["v1"]})
+    );
 
     // A health change must wake a blocking query.
-    let index = other.request("GET", "/v1/health/service/web?peer=west", b"").expect("an answer").index();
+    let index =
+        other.request("GET", "/v1/health/service/web?peer=west", b"").expect("an answer").index();
     let path = format!("/v1/health/service/web?peer=west&index={index}&wait=60s");
     let woken = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| other.request("GET", &path, b"").expect("an answer").json());
@@ -125,11 +161,14 @@ fn exported_services_are_found_in_the_other_cluster_until_the_peering_is_deleted
     assert_eq!(woken[0]["Checks"][0]["Status"], "critical");
     wait_for_rows(&other, "/v1/health/service/web?peer=west&passing", 0);
 
-    let imported = json!([{"Service": "db", "SourcePeer": "east"}, {"Service": "web", "SourcePeer": "east"}]);
+    let imported =
+        json!([{"Service": "db", "SourcePeer": "east"}, {"Service": "web", "SourcePeer": "east"}]);
     assert_eq!(send(&one, "GET", "/v1/imported-services", &Value::Null), imported);
-    let filtered = other.output_of(&["services", "imported-services", "-filter=SourcePeer == \"west\""]);
+    let filtered =
+        other.output_of(&["services", "imported-services", "-filter=SourcePeer == \"west\""]);
     assert_eq!(filtered, "Service  Source Peer\nweb      west\n");
-    let none = other.output_of(&["services", "imported-services", "-filter=SourcePeer == \"nobody\""]);
+    let none =
+        other.output_of(&["services", "imported-services", "-filter=SourcePeer == \"nobody\""]);
     assert_eq!(none, "No imported services found\n");
     assert_eq!(other.output_of(&["peering", "exported-services", "-name=west"]), "db\nweb\n");
 
@@ -206,22 +245,36 @@ fn commands_peer_two_clusters_and_delete_the_peering() {
     let other = Agent::server(&Program::ours(), &["-datacenter=dc2", "-node=b", MESH]);
     assert_eq!(one.output_of(&["peering", "list"]), "There are no peering connections.\n");
     let token = eventually("a token", TIMEOUT, || {
-        let output = one.command(&["peering", "generate-token", "-name=east", "-meta=env=test", "-format=json"]);
+        let output = one.command(&[
+            "peering",
+            "generate-token",
+            "-name=east",
+            "-meta=env=test",
+            "-format=json",
+        ]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let created: Value =
-            serde_json::from_str(&text).map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
+        let created: Value = serde_json::from_str(&text)
+            .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
         created["PeeringToken"].as_str().map(str::to_owned).ok_or(text)
     });
-    let established = other.output_of(&["peering", "establish", "-name=west", &format!("-peering-token={token}")]);
+    let established = other.output_of(&[
+        "peering",
+        "establish",
+        "-name=west",
+        &format!("-peering-token={token}"),
+    ]);
     assert_eq!(established, "Successfully established peering connection with west\n");
     wait_for_state(&one, "east", "ACTIVE");
     wait_for_state(&other, "west", "ACTIVE");
 
     let read = one.output_of(&["peering", "read", "-name=east"]);
-    for line in ["Name:         east", "State:        ACTIVE", "    env=test", "Imported Services: 0"] {
+    for line in
+        ["Name:         east", "State:        ACTIVE", "    env=test", "Imported Services: 0"]
+    {
         assert!(read.lines().any(|rendered| rendered == line), "{line}: {read}");
     }
-    let json: Value = serde_json::from_str(&other.output_of(&["peering", "list", "-format=json"])).expect("JSON");
+    let json: Value =
+        serde_json::from_str(&other.output_of(&["peering", "list", "-format=json"])).expect("JSON");
     assert_eq!((&json[0]["Name"], &json[0]["State"]), (&json!("west"), &json!("ACTIVE")));
     let unknown = one.command(&["peering", "read", "-name=north"]);
     assert_eq!(String::from_utf8_lossy(&unknown.stderr), "No peering with name north found.\n");
@@ -232,12 +285,15 @@ fn commands_peer_two_clusters_and_delete_the_peering() {
     wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
     // If a prepared query has no local result, it must use the peer, also over DNS.
     let targets = json!([{"Peer": "north"}, {"Peer": "west"}]);
-    let query = json!({"Name": "web", "Service": {"Service": "web", "Failover": {"Targets": targets}}});
+    let query =
+        json!({"Name": "web", "Service": {"Service": "web", "Failover": {"Targets": targets}}});
     send(&other, "POST", "/v1/query", &query);
     let found = send(&other, "GET", "/v1/query/web/execute", &Value::Null);
     assert_eq!((&found["PeerName"], &found["Failovers"]), (&json!("west"), &json!(2)));
     assert_eq!(found["Nodes"][0]["Node"]["Address"], "10.1.2.3");
-    let response = Question::parse("web.query.consul A").send_request(other.address().port(8600)).expect("an answer");
+    let response = Question::parse("web.query.consul A")
+        .send_request(other.address().port(8600))
+        .expect("an answer");
     assert!(response.contains("10.1.2.3"), "{response}");
 
     let deleted = other.output_of(&["peering", "delete", "-name=west"]);
@@ -273,7 +329,12 @@ fn a_peering_survives_the_restore_of_a_snapshot_without_it() {
     // Both snapshots have the same CA.
     token(&one, "unused");
     let without = save();
-    send(&other, "POST", "/v1/peering/establish", &json!({"PeerName": "west", "PeeringToken": token(&one, "east")}));
+    send(
+        &other,
+        "POST",
+        "/v1/peering/establish",
+        &json!({"PeerName": "west", "PeeringToken": token(&one, "east")}),
+    );
     register(&one, "web", "passing");
     export(&one, &["web"], "east");
     wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);

@@ -34,17 +34,30 @@ fn entry(kind: &str, name: &str, mut fields: Value) -> Value {
 fn intentions_keep_the_protocol_and_the_providers_that_they_need() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");
-    let delete = |path: &str| call(&agent, "DELETE", &format!("/v1/config/{path}"), MASTER, &Value::Null);
+    let delete =
+        |path: &str| call(&agent, "DELETE", &format!("/v1/config/{path}"), MASTER, &Value::Null);
     let permissions = json!([{"Action": "allow", "JWT": {"Providers": [{"Name": "login"}]}}]);
-    let intentions =
-        entry("service-intentions", "db", json!({"Sources": [{"Name": "web", "Permissions": permissions}]}));
+    let intentions = entry(
+        "service-intentions",
+        "db",
+        json!({"Sources": [{"Name": "web", "Permissions": permissions}]}),
+    );
     put(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "http"})));
     assert_refused(&agent, "/v1/config", &intentions, "Provider Name: login");
     let exact = "/v1/connect/intentions/exact?source=web&destination=db";
     assert_refused(&agent, exact, &json!({"Permissions": permissions}), "Provider Name: login");
-    put(&agent, "/v1/config", &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})));
+    put(
+        &agent,
+        "/v1/config",
+        &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})),
+    );
     put(&agent, "/v1/config", &intentions);
-    assert_refused(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "tcp"})), "L7 intentions");
+    assert_refused(
+        &agent,
+        "/v1/config",
+        &entry("service-defaults", "db", json!({"Protocol": "tcp"})),
+        "L7 intentions",
+    );
     assert!(delete("service-defaults/db").text().contains("L7 intentions"));
     assert!(delete("jwt-provider/LOGIN").text().contains("referenced by an intention"));
     for path in ["service-intentions/db", "jwt-provider/login", "service-defaults/db"] {
@@ -64,7 +77,10 @@ fn clients_cannot_register_what_only_peerings_import() {
         {"Check": {"Verb": "set", "Check": check}},
     ]);
     for (path, body) in [
-        ("/v1/catalog/register", json!({"Node": "x", "Address": "1", "Service": service, "Check": check})),
+        (
+            "/v1/catalog/register",
+            json!({"Node": "x", "Address": "1", "Service": service, "Check": check}),
+        ),
         ("/v1/txn", operations),
     ] {
         put(&agent, path, &body);
@@ -78,12 +94,19 @@ fn intentions_that_are_not_enforced_are_refused() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");
     put(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "http"})));
-    put(&agent, "/v1/config", &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})));
+    put(
+        &agent,
+        "/v1/config",
+        &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})),
+    );
     let jwt = json!({"Providers": [{"Name": "login"}]});
     let misspelled = json!([{"Action": "allow", "HTTP": {"PathPrefx": "/public"}}]);
     for (fields, field) in [
         (json!({"Sources": [{"Name": "web", "Permissions": misspelled}]}), "PathPrefx"),
-        (json!({"Sources": [{"Name": "web", "SamenessGroup": "all", "Action": "allow"}]}), "SamenessGroup"),
+        (
+            json!({"Sources": [{"Name": "web", "SamenessGroup": "all", "Action": "allow"}]}),
+            "SamenessGroup",
+        ),
     ] {
         assert_refused(&agent, "/v1/config", &entry("service-intentions", "db", fields), field);
     }
@@ -94,42 +117,67 @@ fn intentions_that_are_not_enforced_are_refused() {
         (json!({"Action": "allow", "SourcePartition": "other"}), "SourcePartition"),
         (json!({"Action": "allow", "Peer": "west"}), "Peer"),
     ] {
-        assert_refused(&agent, "/v1/connect/intentions/exact?source=web&destination=db", &body, field);
+        assert_refused(
+            &agent,
+            "/v1/connect/intentions/exact?source=web&destination=db",
+            &body,
+            field,
+        );
     }
-    assert_eq!(call(&agent, "GET", "/v1/connect/intentions", MASTER, &Value::Null).json(), json!([]));
+    assert_eq!(
+        call(&agent, "GET", "/v1/connect/intentions", MASTER, &Value::Null).json(),
+        json!([])
+    );
 }
 
 #[test]
 fn settings_of_proxies_that_are_not_enforced_are_refused() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");
-    let authorization = json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Required": true}]});
+    let authorization =
+        json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Required": true}]});
     let listener = json!({"Config": {"envoy_public_listener_json": "{}"}});
     let of_db = |fields| entry("service-defaults", "db", fields);
     for (body, field) in [
         (of_db(authorization.clone()), "builtin/ext-authz"),
         (of_db(json!({"MutualTLSMode": "permissive"})), "AllowEnablingPermissiveMutualTLS"),
-        (of_db(json!({"UpstreamConfig": {"Defaults": {"EnvoyClusterJSON": "{}"}}})), "EnvoyClusterJSON"),
+        (
+            of_db(json!({"UpstreamConfig": {"Defaults": {"EnvoyClusterJSON": "{}"}}})),
+            "EnvoyClusterJSON",
+        ),
         (of_db(json!({"MaxInboundConections": 1})), "MaxInboundConections"),
         (entry("proxy-defaults", "global", listener.clone()), "envoy_public_listener_json"),
         (json!({"Kind": "mesh", "TLS": {"Incoming": {"MinVersion": "TLSv1_3"}}}), "MinVersion"),
-        (json!({"Kind": "mesh", "TLS": {"Outgoing": {"CipherSuites": ["AES"]}}}), "TLS.Outgoing.CipherSuites"),
-        (entry("control-plane-request-limit", "all", json!({"Mode": "enforcing", "ReadRate": 1})), "Mode"),
+        (
+            json!({"Kind": "mesh", "TLS": {"Outgoing": {"CipherSuites": ["AES"]}}}),
+            "TLS.Outgoing.CipherSuites",
+        ),
+        (
+            entry(
+                "control-plane-request-limit",
+                "all",
+                json!({"Mode": "enforcing", "ReadRate": 1}),
+            ),
+            "Mode",
+        ),
         (entry("rate-limit", "global", json!({"config": {"WriteRate": 0}})), "WriteRate"),
     ] {
         assert_refused(&agent, "/v1/config", &body, field);
     }
-    let upstream = json!({"DestinationName": "a", "LocalBindPort": 1, "Config": {"EnvoyListenerJSON": "{}"}});
+    let upstream =
+        json!({"DestinationName": "a", "LocalBindPort": 1, "Config": {"EnvoyListenerJSON": "{}"}});
     for (mut proxy, field) in [
         (authorization, "builtin/ext-authz"),
         (listener, "envoy_public_listener_json"),
         (json!({"Config": {"envoy_local_clu\u{17f}ter_json": "{}"}}), "envoy_local_cluster_json"),
         (json!({"Upstreams": [upstream]}), "envoy_listener_json"),
     ] {
-        let sidecar = json!({"Name": "db", "Port": 1, "Connect": {"SidecarService": {"Proxy": proxy}}});
+        let sidecar =
+            json!({"Name": "db", "Port": 1, "Connect": {"SidecarService": {"Proxy": proxy}}});
         assert_refused(&agent, "/v1/agent/service/register", &sidecar, field);
         proxy["DestinationServiceName"] = "db".into();
-        let service = json!({"Kind": "connect-proxy", "Service": "db-proxy", "Port": 1, "Proxy": proxy});
+        let service =
+            json!({"Kind": "connect-proxy", "Service": "db-proxy", "Port": 1, "Proxy": proxy});
         assert_refused(
             &agent,
             "/v1/catalog/register",
@@ -166,20 +214,39 @@ fn unknown_fields_and_rules_of_acls_are_refused() {
 #[test]
 fn acls_certificates_and_intentions_agree_on_names() {
     let (agent, _dir) = guarded();
-    let secret = token(&agent, "others", r#"service_prefix "" { policy = "write" } service "kdb" { policy = "deny" }"#);
+    let secret = token(
+        &agent,
+        "others",
+        r#"service_prefix "" { policy = "write" } service "kdb" { policy = "deny" }"#,
+    );
     for name in ["kdb", "KDB", "%E2%84%AAdb"] {
-        let response = call(&agent, "GET", &format!("/v1/agent/connect/ca/leaf/{name}"), &secret, &Value::Null);
+        let response = call(
+            &agent,
+            "GET",
+            &format!("/v1/agent/connect/ca/leaf/{name}"),
+            &secret,
+            &Value::Null,
+        );
         assert_eq!(response.status, 403, "{name}");
     }
     let sources = json!([{"Name": "*", "Action": "allow"}, {"Name": "wéb k", "Action": "deny"}]);
-    put(&agent, "/v1/config", &entry("service-intentions", "team/api", json!({"Sources": sources})));
-    for (name, is_allowed) in [("w%C3%A9b%20k", false), ("W%C3%89B%20%E2%84%AA", false), ("web", true)] {
+    put(
+        &agent,
+        "/v1/config",
+        &entry("service-intentions", "team/api", json!({"Sources": sources})),
+    );
+    for (name, is_allowed) in
+        [("w%C3%A9b%20k", false), ("W%C3%89B%20%E2%84%AA", false), ("web", true)]
+    {
         let body = json!({"Target": "Team/API", "ClientCertURI": format!("spiffe://x/ns/default/dc/dc1/svc/{name}")});
         let verdict = call(&agent, "POST", "/v1/agent/connect/authorize", MASTER, &body).json();
         assert_eq!(verdict["Authorized"], is_allowed, "{name}");
     }
     let path = "/v1/connect/intentions/match?by=destination&name=default/team/api";
-    assert_eq!(call(&agent, "GET", path, MASTER, &Value::Null).json()["default/team/api"][0]["Action"], "deny");
+    assert_eq!(
+        call(&agent, "GET", path, MASTER, &Value::Null).json()["default/team/api"][0]["Action"],
+        "deny"
+    );
 }
 
 #[test]
@@ -210,7 +277,8 @@ fn a_claim_that_is_absent_selects_no_rule() {
         let body = json!({"AuthMethod": "m", "BearerToken": signer.sign(&claims)});
         let token = call(&agent, "POST", "/v1/acl/login", "", &body).json();
         let all = token["ServiceIdentities"].as_array().into_iter().flatten();
-        let mut names: Vec<&str> = all.filter_map(|identity| identity["ServiceName"].as_str()).collect();
+        let mut names: Vec<&str> =
+            all.filter_map(|identity| identity["ServiceName"].as_str()).collect();
         names.sort_unstable();
         names.join(" ")
     };
@@ -220,16 +288,23 @@ fn a_claim_that_is_absent_selects_no_rule() {
 
 #[test]
 fn configured_limits_of_http_are_enforced() {
-    let limits = "-hcl=limits { http_max_request_body_size = 500 } http_config { max_header_bytes = 8192 }";
+    let limits =
+        "-hcl=limits { http_max_request_body_size = 500 } http_config { max_header_bytes = 8192 }";
     let agent = Agent::server(&Program::ours(), &[limits]);
     let body = json!({"Name": "x".repeat(600)}).to_string();
-    assert_eq!(agent.request("PUT", "/v1/session/create", body.as_bytes()).expect("a response").status, 413);
+    assert_eq!(
+        agent.request("PUT", "/v1/session/create", body.as_bytes()).expect("a response").status,
+        413
+    );
     let large = [("X-Large", &*"x".repeat(20_000))];
-    let response = http::request(agent.address().port(8500), "GET", "/v1/status/leader", &large, b"");
+    let response =
+        http::request(agent.address().port(8500), "GET", "/v1/status/leader", &large, b"");
     assert!(!response.is_ok_and(|response| response.status != 431));
 
-    let agent =
-        Agent::start(&Program::ours(), &["-dev", r#"-hcl=http_config { read_timeout = "3s" write_timeout = "4s" }"#]);
+    let agent = Agent::start(
+        &Program::ours(),
+        &["-dev", r#"-hcl=http_config { read_timeout = "3s" write_timeout = "4s" }"#],
+    );
     agent.wait_for_leader();
     for request in [
         "GET /v1/status/leader HTTP/1.1\r\n",

@@ -1,4 +1,5 @@
-//! The built-in proxy: services call each other through mutual TLS, and intentions decide, also about open connections.
+//! The built-in proxy: services call each other through mutual TLS, and intentions decide, also
+//! about open connections.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
@@ -20,7 +21,9 @@ fn mesh() -> (Agent, Vec<RunningProxy>) {
     register(&agent, "db", 5000, 21000, &[]);
     register(&agent, "web", 81, 21001, &[("db", 9001)]);
     register(&agent, "other", 82, 21002, &[("db", 9002)]);
-    let start = |id: &&str| RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", id, "-log-level=err"]);
+    let start = |id: &&str| {
+        RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", id, "-log-level=err"])
+    };
     let proxies = ["db", "web", "other"].iter().map(start).collect();
     (agent, proxies)
 }
@@ -59,11 +62,11 @@ fn an_intention_closes_the_connections_that_it_denies_and_no_others() {
 #[test]
 fn protections_are_enforced_or_their_connections_refused() {
     let (agent, _proxies) = mesh();
-    let until_connected = || eventually("web reaches db", TIMEOUT, || connect(agent.address().port(9001)));
+    let until_connected =
+        || eventually("web reaches db", TIMEOUT, || connect(agent.address().port(9001)));
     let lua = json!([{"Name": "builtin/lua", "Required": true, "Arguments": {"Listener": "inbound", "Script": "x"}}]);
     let tls = |incoming, outgoing| json!({"Kind": "mesh", "Name": "mesh", "TLS": {"Incoming": incoming, "Outgoing": outgoing}});
-    let suite =
-        |name: &str| json!({"TLSMaxVersion": "TLSv1_2", "CipherSuites": [format!("TLS_ECDHE_ECDSA_WITH_{name}")]});
+    let suite = |name: &str| json!({"TLSMaxVersion": "TLSv1_2", "CipherSuites": [format!("TLS_ECDHE_ECDSA_WITH_{name}")]});
     for entry in [
         json!({"Kind": "service-defaults", "Name": "db", "MaxInboundConnections": 1}),
         json!({"Kind": "service-defaults", "Name": "web", "UpstreamConfig": {"Defaults": {"Limits": {"MaxConnections": 1}}}}),
@@ -74,12 +77,18 @@ fn protections_are_enforced_or_their_connections_refused() {
     ] {
         let _open = until_connected();
         agent.put("/v1/config", &entry.to_string());
-        eventually(&format!("{entry} refuses a connection"), TIMEOUT, || match connect(agent.address().port(9001)) {
-            Ok(_) => Err("a connection".to_owned()),
-            Err(_) => Ok(()),
+        eventually(&format!("{entry} refuses a connection"), TIMEOUT, || {
+            match connect(agent.address().port(9001)) {
+                Ok(_) => Err("a connection".to_owned()),
+                Err(_) => Ok(()),
+            }
         });
         let text = |field: &str| entry[field].as_str().unwrap_or_default();
-        agent.request_with_retry("DELETE", &format!("/v1/config/{}/{}", text("Kind"), text("Name")), b"");
+        agent.request_with_retry(
+            "DELETE",
+            &format!("/v1/config/{}/{}", text("Kind"), text("Name")),
+            b"",
+        );
     }
     until_connected();
 }
@@ -94,7 +103,9 @@ fn a_changed_listener_keeps_its_port() {
         register(&agent, "db", port, 21000, &[]);
         eventually("web reaches the new port of db", TIMEOUT, || {
             // The first service never ends its response.
-            let text = http::request_within(Duration::from_secs(2), address.port(9001), "GET", "/", b"")?.text();
+            let text =
+                http::request_within(Duration::from_secs(2), address.port(9001), "GET", "/", b"")?
+                    .text();
             if text.starts_with(name) { Ok(()) } else { Err(text) }
         });
     }
@@ -109,9 +120,11 @@ fn a_stopping_proxy_loses_no_byte_of_open_connections() {
     let connected = |_| connect(address.port(9001)).expect("a connection");
     let streams: Vec<TcpStream> = (0..CONNECTIONS).map(connected).collect();
     proxies[0].terminate();
-    eventually("it accepts no more connections", TIMEOUT, || match TcpStream::connect(address.port(21000)) {
-        Ok(_) => Err("it listens".to_owned()),
-        Err(_) => Ok(()),
+    eventually("it accepts no more connections", TIMEOUT, || {
+        match TcpStream::connect(address.port(21000)) {
+            Ok(_) => Err("it listens".to_owned()),
+            Err(_) => Ok(()),
+        }
     });
     std::thread::scope(|scope| {
         for stream in &streams {
@@ -144,10 +157,12 @@ fn idle_silent_and_slow_clients_do_not_affect_others() {
     let address = agent.address();
     let first = eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
     eventually("other reaches db", TIMEOUT, || connect(address.port(9002)));
-    let idle: Vec<TcpStream> = (0..1000).map(|_| connect(address.port(9001)).expect("a connection")).collect();
+    let idle: Vec<TcpStream> =
+        (0..1000).map(|_| connect(address.port(9001)).expect("a connection")).collect();
     // These never begin the TLS handshake.
-    let silent: Vec<TcpStream> =
-        (0..CONNECTIONS).map(|_| TcpStream::connect(address.port(21000)).expect("a connection")).collect();
+    let silent: Vec<TcpStream> = (0..CONNECTIONS)
+        .map(|_| TcpStream::connect(address.port(21000)).expect("a connection"))
+        .collect();
 
     // This client sends until all buffers are full, and reads nothing meanwhile.
     let mut slow = &first;
@@ -185,33 +200,44 @@ fn a_proxy_reports_its_connections() {
     echo_at(address.port(5000));
     register(&agent, "db", 5000, 21000, &[]);
     let metrics = address.port(9102).to_string();
-    let config = json!({"bind_address": address.to_string(), "envoy_prometheus_bind_addr": metrics});
+    let config =
+        json!({"bind_address": address.to_string(), "envoy_prometheus_bind_addr": metrics});
     let upstream = json!({"DestinationName": "db", "LocalBindAddress": address.to_string(), "LocalBindPort": 9001});
     let sidecar = json!({"Port": 21001, "Proxy": {"Config": config, "Upstreams": [upstream]}});
     let web = json!({"Name": "web", "Port": 81, "Connect": {"SidecarService": sidecar}});
     agent.put("/v1/agent/service/register", &web.to_string());
-    let start = |id: &&str| RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", id, "-log-level=err"]);
+    let start = |id: &&str| {
+        RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", id, "-log-level=err"])
+    };
     let _proxies: Vec<RunningProxy> = ["db", "web"].iter().map(start).collect();
     let stream = eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
     assert_echo(&stream, "hello").expect("the connection is open");
 
-    let response = tests::http::request(address.port(9102), "GET", "/metrics", &[], b"").expect("metrics").text();
+    let response = tests::http::request(address.port(9102), "GET", "/metrics", &[], b"")
+        .expect("metrics")
+        .text();
     let has = |name: &str, part: &str, wanted: fn(f64) -> bool| {
         let line = response.lines().find(|line| line.starts_with(name) && line.contains(part));
         let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
         assert!(value.is_some_and(wanted), "{name} {part} in\n{response}");
     };
     has("envoy_tcp_downstream_cx_active{", "consul_upstream_service=\"db\"", |count| count >= 1.0);
-    has("envoy_tcp_downstream_cx_rx_bytes_total{", "consul_upstream_service=\"db\"", |bytes| bytes >= 5.0);
+    has("envoy_tcp_downstream_cx_rx_bytes_total{", "consul_upstream_service=\"db\"", |bytes| {
+        bytes >= 5.0
+    });
     has("envoy_cluster_upstream_cx_total{", "envoy_cluster_name=\"db\"", |count| count >= 1.0);
 
     set_intention(&agent, "deny");
     until_closed(&stream);
     eventually("both proxies to log the connection", TIMEOUT, || {
         let text = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
-        let lines = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("a line of JSON"));
+        let lines = text
+            .lines()
+            .map(|line| serde_json::from_str::<serde_json::Value>(line).expect("a line of JSON"));
         let of = |cluster: &str| {
-            lines.clone().any(|line| line["upstream_cluster"] == cluster && line["bytes_received"] != 0)
+            lines
+                .clone()
+                .any(|line| line["upstream_cluster"] == cluster && line["bytes_received"] != 0)
         };
         if of("db") && of("local_app") { Ok(()) } else { Err(text.clone()) }
     });

@@ -1,5 +1,6 @@
-//! Tests of the recovery after a permanent loss of the majority, with `peers.json` and `consul operator raft recover`.
-//! Acknowledged writes must be kept. An invalid list must be reported without any change.
+//! Tests of the recovery after a permanent loss of the majority, with `peers.json` and
+//! `consul operator raft recover`. Acknowledged writes must be kept. An invalid list must be
+//! reported without any change.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +15,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn lost() -> Cluster {
     let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
     let leader = cluster.leader();
-    assert_eq!(cluster.servers[leader].put_with_retry("/v1/kv/kept", "acknowledged").trim(), "true");
+    assert_eq!(
+        cluster.servers[leader].put_with_retry("/v1/kv/kept", "acknowledged").trim(),
+        "true"
+    );
     for server in &cluster.servers {
         eventually("the write on everyone's disk", TIMEOUT, || {
             match server.request("GET", "/v1/kv/kept?stale&raw", b"")? {
@@ -37,7 +41,11 @@ fn peers_file(agent: &Agent) -> PathBuf {
 }
 
 fn entry(agent: &Agent) -> String {
-    format!(r#"{{"id": "{}", "address": "{}", "non_voter": false}}"#, node_id(agent), agent.address().port(8300))
+    format!(
+        r#"{{"id": "{}", "address": "{}", "non_voter": false}}"#,
+        node_id(agent),
+        agent.address().port(8300)
+    )
 }
 
 fn works_alone(agent: &Agent) {
@@ -59,7 +67,12 @@ fn refusal(agent: &mut Agent, list: &str) -> String {
     let ended = agent.wait_until_ended();
     assert!(!ended.status.success(), "{}", ended.log);
     assert!(peers_file(agent).exists(), "a list that was not obeyed stays");
-    ended.log.lines().rfind(|line| line.contains("recover") || line.contains("configuration")).unwrap_or("").to_owned()
+    ended
+        .log
+        .lines()
+        .rfind(|line| line.contains("recover") || line.contains("configuration"))
+        .unwrap_or("")
+        .to_owned()
 }
 
 #[test]
@@ -71,8 +84,14 @@ fn a_peers_file_is_applied_once() {
     let none = refusal(agent, "[]");
     assert!(none.contains("need at least one voter"), "{none}");
     let format = refusal(agent, r#"["10.0.0.1:8300"]"#);
-    assert!(format.contains("recovery failed to parse") && format.contains("it must be a list such as"), "{format}");
-    let other = refusal(agent, r#"[{"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.1.0.1:8300"}]"#);
+    assert!(
+        format.contains("recovery failed to parse") && format.contains("it must be a list such as"),
+        "{format}"
+    );
+    let other = refusal(
+        agent,
+        r#"[{"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.1.0.1:8300"}]"#,
+    );
     assert!(other.contains("is not in the new configuration"), "{other}");
     let no_id = refusal(agent, r#"[{"id": "n1", "address": "10.1.0.1:8300"}]"#);
     assert!(no_id.contains("is not a UUID"), "{no_id}");
@@ -93,7 +112,8 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
     // One of the lost servers returns with its data.
     let (first, rest) = cluster.servers.split_at_mut(1);
     let (one, other) = (&mut first[0], &mut rest[0]);
-    let peers = [&*one, &*other].map(|agent| format!("-peer={}@{}", node_id(agent), agent.address().port(8300)));
+    let peers = [&*one, &*other]
+        .map(|agent| format!("-peer={}@{}", node_id(agent), agent.address().port(8300)));
     let dir = |agent: &Agent| format!("-data-dir={}", agent.data_dir().display());
     let recover = |agent: &Agent, more: &[&str]| {
         let dir = dir(agent);
@@ -103,7 +123,10 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
     };
     let all = [&*peers[0], &*peers[1], "-yes"];
     let (is_done, text) = recover(one, &all);
-    assert!(!is_done && text.contains("in use by another process"), "a server that runs is left alone: {text}");
+    assert!(
+        !is_done && text.contains("in use by another process"),
+        "a server that runs is left alone: {text}"
+    );
     one.signal(Signal::SIGKILL);
     one.kill();
 
@@ -117,7 +140,10 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
         assert!(!is_done && text.contains(reason), "{arguments:?}: {text}");
     }
     let (is_done, text) = recover(one, &all[..2]);
-    assert!(is_done && text.contains("Nothing was changed") && text.contains(&node_id(one)), "{text}");
+    assert!(
+        is_done && text.contains("Nothing was changed") && text.contains(&node_id(one)),
+        "{text}"
+    );
     let before = text.lines().skip_while(|line| *line != "Configuration now:").skip(1);
     assert_eq!(before.take_while(|line| line.starts_with("  ")).count(), 3, "{text}");
     for agent in [&*one, &*other] {
@@ -128,9 +154,11 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
     other.restart();
     for agent in [&*one, &*other] {
         agent.wait_for_leader();
-        let retained = eventually("the key", TIMEOUT, || match agent.request("GET", "/v1/kv/kept?raw", b"")? {
-            response if response.status == 200 => Ok(response.text()),
-            response => Err(response.text()),
+        let retained = eventually("the key", TIMEOUT, || {
+            match agent.request("GET", "/v1/kv/kept?raw", b"")? {
+                response if response.status == 200 => Ok(response.text()),
+                response => Err(response.text()),
+            }
         });
         assert_eq!(retained, "acknowledged");
         let configuration = agent.get_json("/v1/operator/raft/configuration");

@@ -1,4 +1,5 @@
-//! Tests of replication from a primary datacenter: ACLs, config entries, intentions and, in one direction, keys.
+//! Tests of replication from a primary datacenter: ACLs, config entries, intentions and, in one
+//! direction, keys.
 
 use std::time::{Duration, Instant};
 
@@ -16,21 +17,32 @@ const BODY: &str = r#"{"Name": "late"}"#;
 
 /// Starts a server with ACLs in a datacenter whose primary is `dc1`, and joins it to the primary.
 fn start(datacenter: &str, primary: Option<&Agent>, copies_tokens: bool) -> Agent {
-    // The secondary datacenters have no management token of their own, because tokens are replicated from the primary.
-    let own = if primary.is_none() { format!("initial_management = \"{ROOT}\"") } else { String::new() };
+    // The secondary datacenters have no management token of their own, because tokens are
+    // replicated from the primary.
+    let own =
+        if primary.is_none() { format!("initial_management = \"{ROOT}\"") } else { String::new() };
     let settings = format!(
         r#"-hcl=primary_datacenter = "dc1" connect {{ enabled = true }} acl {{ enabled = true default_policy = "deny" token_ttl = "1s"
            enable_token_replication = {copies_tokens} tokens {{ {own} replication = "{ROOT}" agent = "{ROOT}" }} }}"#
     );
-    let (datacenter, join) =
-        (format!("-datacenter={datacenter}"), primary.map(|primary| format!("-retry-join-wan={}", primary.address())));
-    let arguments: Vec<&str> = [Some(&*datacenter), Some(&*settings), join.as_deref()].into_iter().flatten().collect();
+    let (datacenter, join) = (
+        format!("-datacenter={datacenter}"),
+        primary.map(|primary| format!("-retry-join-wan={}", primary.address())),
+    );
+    let arguments: Vec<&str> =
+        [Some(&*datacenter), Some(&*settings), join.as_deref()].into_iter().flatten().collect();
     Agent::server(&Program::ours(), &arguments)
 }
 
-fn send_request(agent: &Agent, secret: &str, (method, path): (&str, &str), body: &str) -> (u16, String) {
+fn send_request(
+    agent: &Agent,
+    secret: &str,
+    (method, path): (&str, &str),
+    body: &str,
+) -> (u16, String) {
     let headers = [("X-Consul-Token", secret)];
-    let response = tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes());
+    let response =
+        tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes());
     let response = response.expect("an answer");
     (response.status, response.text())
 }
@@ -62,11 +74,17 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
     }
 
     // Created in one datacenter, written in the primary, and replicated to all.
-    let rules =
-        |right: &str| json!({"Name": "app", "Rules": format!("key_prefix \"app/\" {{ policy = \"{right}\" }}")});
+    let rules = |right: &str| json!({"Name": "app", "Rules": format!("key_prefix \"app/\" {{ policy = \"{right}\" }}")});
     let policy = created(&copying, "/v1/acl/policy", &rules("write"));
-    let token = created(&asking, "/v1/acl/token", &json!({"SecretID": GLOBAL, "Policies": [{"Name": "app"}]}));
-    assert_eq!(send_request(&primary, GLOBAL, ("PUT", "/v1/kv/app/a"), "x"), (200, "true".to_owned()));
+    let token = created(
+        &asking,
+        "/v1/acl/token",
+        &json!({"SecretID": GLOBAL, "Policies": [{"Name": "app"}]}),
+    );
+    assert_eq!(
+        send_request(&primary, GLOBAL, ("PUT", "/v1/kv/app/a"), "x"),
+        (200, "true".to_owned())
+    );
     for other in others {
         until(other, GLOBAL, ("PUT", "/v1/kv/app/a"), 200, "true");
         assert_eq!(send_request(other, GLOBAL, ("PUT", "/v1/kv/b"), "x").0, 403);
@@ -76,14 +94,20 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
     // Revoked permissions must soon be revoked in all datacenters (CVE-2020-12797).
     let mut weaker = rules("read");
     weaker["ID"] = policy["ID"].clone();
-    created(&primary, &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an id")), &weaker);
+    created(
+        &primary,
+        &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an id")),
+        &weaker,
+    );
     for other in others {
         let took = until(other, GLOBAL, ("PUT", "/v1/kv/app/a"), 403, "Permission denied");
         println!("measured: a changed policy held in another datacenter after {took:?}");
     }
 
-    // Local tokens must only be valid in their datacenter (CVE-2020-13170), also when a request is forwarded.
-    let local = json!({"SecretID": LOCAL, "Local": true, "Policies": [{"Name": "global-management"}]});
+    // Local tokens must only be valid in their datacenter (CVE-2020-13170), also when a request is
+    // forwarded.
+    let local =
+        json!({"SecretID": LOCAL, "Local": true, "Policies": [{"Name": "global-management"}]});
     created(&primary, "/v1/acl/token", &local);
     for other in others {
         assert_eq!(send_request(other, LOCAL, ("GET", "/v1/kv/app/a"), "").0, 403);
@@ -91,12 +115,20 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
     }
     for (path, body, error) in [
         ("/v1/acl/token", local.to_string(), "Local tokens are disabled"),
-        ("/v1/acl/auth-method", BODY.to_owned(), "Token replication is required for auth methods to function"),
+        (
+            "/v1/acl/auth-method",
+            BODY.to_owned(),
+            "Token replication is required for auth methods to function",
+        ),
     ] {
         assert_eq!(send_request(&asking, ROOT, ("PUT", path), &body), (500, error.to_owned()));
     }
 
-    created(&copying, "/v1/config", &json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"}));
+    created(
+        &copying,
+        "/v1/config",
+        &json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"}),
+    );
     let (status, text) = send_request(
         &asking,
         ROOT,
@@ -111,15 +143,24 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
     for (agent, kind) in [(&copying, "tokens"), (&asking, "policies")] {
         let (_, text) = send_request(agent, ROOT, ("GET", "/v1/acl/replication"), "");
         let state: Value = serde_json::from_str(&text).expect("JSON");
-        let rendered = (&state["Enabled"], &state["Running"], &state["SourceDatacenter"], &state["ReplicationType"]);
+        let rendered = (
+            &state["Enabled"],
+            &state["Running"],
+            &state["SourceDatacenter"],
+            &state["ReplicationType"],
+        );
         assert_eq!(rendered, (&json!(true), &json!(true), &json!("dc1"), &json!(kind)), "{text}");
     }
 
-    // While the primary is unreachable, existing permissions remain valid, and changes are refused with the reason.
+    // While the primary is unreachable, existing permissions remain valid, and changes are refused
+    // with the reason.
     primary.kill();
     for other in others {
         until(other, ROOT, ("PUT", "/v1/acl/policy"), 500, "No path to datacenter dc1: server");
-        assert_eq!(send_request(other, GLOBAL, ("GET", "/v1/kv/app/a?raw"), ""), (200, BODY.to_owned()));
+        assert_eq!(
+            send_request(other, GLOBAL, ("GET", "/v1/kv/app/a?raw"), ""),
+            (200, BODY.to_owned())
+        );
         let (_, text) = send_request(other, ROOT, ("GET", "/v1/operator/replication"), "");
         let state: Value = serde_json::from_str(&text).expect("JSON");
         assert_eq!(state["PrimaryDatacenter"], "dc1", "{text}");
@@ -142,7 +183,8 @@ fn keys_are_replicated_in_one_direction_and_resumed() {
     source.put("/v1/kv/app/old/a", "1");
     source.put("/v1/kv/other", "1");
     let mut copy = Agent::server(&Program::ours(), &["-datacenter=dc2", &join, copied]);
-    let keys = |agent: &Agent| agent.request("GET", "/v1/kv/app/?keys", b"").expect("an answer").text();
+    let keys =
+        |agent: &Agent| agent.request("GET", "/v1/kv/app/?keys", b"").expect("an answer").text();
     let until_like = |copy: &Agent| {
         eventually("the keys of the source", TIMEOUT, || {
             if keys(copy) == keys(&source) { Ok(()) } else { Err(keys(copy)) }
@@ -153,7 +195,8 @@ fn keys_are_replicated_in_one_direction_and_resumed() {
     assert_eq!((&first[0]["Flags"], &first[0]["Value"]), (&json!(7), &json!("MQ==")));
     assert_eq!(copy.request("GET", "/v1/kv/other", b"").expect("an answer").status, 404);
 
-    // Changes during a failure of the secondary must be replicated afterwards, without writing anything else again.
+    // Changes during a failure of the secondary must be replicated afterwards, without writing
+    // anything else again.
     copy.kill();
     source.request("DELETE", "/v1/kv/app/old/?recurse", b"").expect("an answer");
     source.put("/v1/kv/app/new", "2");
@@ -183,7 +226,8 @@ fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
         }
     };
     until_all(200);
-    // The identity of the source is recorded with the first request after both sides have raised their feature level.
+    // The identity of the source is recorded with the first request after both sides have raised
+    // their feature level.
     eventually("the feature levels", TIMEOUT, || {
         let mut logs = [source.log(), copy.log()].into_iter();
         logs.find(|log| !log.contains("a new feature level")).map_or(Ok(()), Err)

@@ -1,6 +1,6 @@
-//! Tests of restores under difficult conditions: concurrent writers and watchers, a leader that is killed, a client
-//! that disconnects, a token that is revoked, and malicious archives. On every server, the state must be either the
-//! previous or the restored one, and no index may decrease.
+//! Tests of restores under difficult conditions: concurrent writers and watchers, a leader that is
+//! killed, a client that disconnects, a token that is revoked, and malicious archives. On every
+//! server, the state must be either the previous or the restored one, and no index may decrease.
 
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
@@ -82,7 +82,10 @@ fn write_until(stop: &AtomicBool, agent: &Agent, done: &AtomicU64) -> usize {
         match agent.request("PUT", "/v1/kv/load", b"x") {
             Ok(response) if response.status == 200 => drop(done.fetch_add(1, Ordering::Relaxed)),
             Ok(response) => {
-                assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}");
+                assert!(
+                    response.status == 500 && !response.text().trim().is_empty(),
+                    "{response:?}"
+                );
                 refused += 1;
             }
             Err(error) => panic!("no answer to a write: {error}"),
@@ -118,8 +121,11 @@ fn writers_and_watchers_continue_during_a_restore() {
             })
             .into_iter()
             .collect();
-        let writers: Vec<_> =
-            cluster.servers.iter().map(|server| scope.spawn(|| write_until(&stop, server, &done))).collect();
+        let writers: Vec<_> = cluster
+            .servers
+            .iter()
+            .map(|server| scope.spawn(|| write_until(&stop, server, &done)))
+            .collect();
         eventually("some writes", TIMEOUT, || {
             if done.load(Ordering::Relaxed) > 10 { Ok(()) } else { Err("not yet".to_owned()) }
         });
@@ -131,7 +137,12 @@ fn writers_and_watchers_continue_during_a_restore() {
         stop.store(true, Ordering::Relaxed);
         for waiting in waiting {
             let response = waiting.join().expect("it got an answer");
-            assert!(response.index() > before, "{} after {before}: {}", response.index(), response.status);
+            assert!(
+                response.index() > before,
+                "{} after {before}: {}",
+                response.index(),
+                response.status
+            );
         }
         for writer in writers {
             writer.join().expect("every write was answered");
@@ -151,7 +162,12 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
     put(&cluster.servers[leader], "new", b"1");
     let follower = cluster.follower();
     // A client that disconnects during the upload must not change anything.
-    let cut = upload(cluster.servers[follower].address(), archive.len(), "", &archive[..archive.len() / 2]);
+    let cut = upload(
+        cluster.servers[follower].address(),
+        archive.len(),
+        "",
+        &archive[..archive.len() / 2],
+    );
     cut.shutdown(Shutdown::Both).expect("it is open");
     assert_eq!(same_everywhere(&cluster), serde_json::json!(["new"]));
 
@@ -169,7 +185,9 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
     cluster.servers[leader].kill();
     match uploading.join().expect("it ends") {
         Ok(response) if response.status == 200 => {}
-        Ok(response) => assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}"),
+        Ok(response) => {
+            assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}")
+        }
         Err(error) => assert_eq!(leader, follower, "no answer from a server that runs: {error}"),
     }
     cluster.servers[leader].restart();
@@ -193,10 +211,13 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
 
 #[test]
 fn a_revoked_token_cannot_complete_a_restore() {
-    let config = format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#);
+    let config = format!(
+        r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#
+    );
     let agent = Agent::server(&Program::ours(), &["-node=n1", &config]);
     let send_request = |method: &str, path: &str, body: &[u8]| {
-        http::request(agent.address().port(8500), method, path, &[("X-Consul-Token", ROOT)], body).expect("an answer")
+        http::request(agent.address().port(8500), method, path, &[("X-Consul-Token", ROOT)], body)
+            .expect("an answer")
     };
     eventually("the root token", TIMEOUT, || match send_request("PUT", "/v1/kv/kept", b"1") {
         response if response.status == 200 => Ok(()),
@@ -209,10 +230,16 @@ fn a_revoked_token_cannot_complete_a_restore() {
     }
     let archive = send_request("GET", "/v1/snapshot", b"").body;
     assert_eq!(send_request("DELETE", "/v1/kv/big/?recurse", b"").status, 200);
-    let created = send_request("PUT", "/v1/acl/token", br#"{"Policies": [{"Name": "global-management"}]}"#).json();
+    let created =
+        send_request("PUT", "/v1/acl/token", br#"{"Policies": [{"Name": "global-management"}]}"#)
+            .json();
     let text = |name: &str| created[name].as_str().expect("a text").to_owned();
-    let mut stream = upload(agent.address(), archive.len(), &text("SecretID"), &archive[..archive.len() / 2]);
-    assert_eq!(send_request("DELETE", &format!("/v1/acl/token/{}", text("AccessorID")), b"").status, 200);
+    let mut stream =
+        upload(agent.address(), archive.len(), &text("SecretID"), &archive[..archive.len() / 2]);
+    assert_eq!(
+        send_request("DELETE", &format!("/v1/acl/token/{}", text("AccessorID")), b"").status,
+        200
+    );
     // The agent may not accept the rest.
     let _ = stream.write_all(&archive[archive.len() / 2..]);
     let mut response = Vec::new();
@@ -294,39 +321,88 @@ fn hostile(archive: &[u8]) -> Vec<(&'static str, Vec<u8>, &'static str)> {
     other[last] ^= 1;
     let swapped = plain("SHA256SUMS", &sums(&[("meta.json", &meta), ("state.bin", &other)]));
     let lying_record = [&state[..17], &[4], &u32::MAX.to_le_bytes()].concat();
-    let lying_sums = plain("SHA256SUMS", &sums(&[("meta.json", &meta), ("state.bin", &lying_record)]));
+    let lying_sums =
+        plain("SHA256SUMS", &sums(&[("meta.json", &meta), ("state.bin", &lying_record)]));
     let lying_file = plain("state.bin", &lying_record);
     let other_file = plain("state.bin", &other);
     vec![
         ("nothing", Vec::new(), "failed to decompress snapshot: EOF"),
-        ("no gzip", b"no gzip, whatever it says".to_vec(), "failed to decompress snapshot: gzip: invalid header"),
+        (
+            "no gzip",
+            b"no gzip, whatever it says".to_vec(),
+            "failed to decompress snapshot: gzip: invalid header",
+        ),
         ("a gzip of nothing", gzip(&[]), "unexpected EOF"),
         ("cut in the middle", archive[..archive.len() / 2].to_vec(), "unexpected EOF"),
         ("cut at the last byte", archive[..archive.len() - 1].to_vec(), "unexpected EOF"),
         ("a changed bit", damaged, "failed to"),
-        ("a path upwards", all(&[&meta_file, &state_file, &plain("../../evil", b"x"), &right]), "unexpected file"),
+        (
+            "a path upwards",
+            all(&[&meta_file, &state_file, &plain("../../evil", b"x"), &right]),
+            "unexpected file",
+        ),
         (
             "a path from the root",
             all(&[&plain("/etc/passwd", b"x"), &meta_file, &state_file, &right]),
             "unexpected file",
         ),
-        ("a link", all(&[&member("meta.json", b'2', 0, b""), &state_file, &right]), "failed to read snapshot file"),
-        ("a file twice", all(&[&meta_file, &state_file, &state_file, &right]), "unexpected file \"state.bin\""),
-        ("a wrong sum", all(&[&meta_file, &state_file, &swapped]), "hash check failed for \"state.bin\""),
-        ("another state", all(&[&meta_file, &other_file, &right]), "hash check failed for \"state.bin\""),
+        (
+            "a link",
+            all(&[&member("meta.json", b'2', 0, b""), &state_file, &right]),
+            "failed to read snapshot file",
+        ),
+        (
+            "a file twice",
+            all(&[&meta_file, &state_file, &state_file, &right]),
+            "unexpected file \"state.bin\"",
+        ),
+        (
+            "a wrong sum",
+            all(&[&meta_file, &state_file, &swapped]),
+            "hash check failed for \"state.bin\"",
+        ),
+        (
+            "another state",
+            all(&[&meta_file, &other_file, &right]),
+            "hash check failed for \"state.bin\"",
+        ),
         ("no sums", all(&[&meta_file, &state_file]), "file missing for"),
         ("no state", all(&[&meta_file, &right]), "hash check failed for \"state.bin\""),
-        ("a size beyond all", all(&[&member("meta.json", b'0', 8_000_000_000, b"{}")]), "more than the limit"),
-        ("more than there is", gzip(&[&meta_file, &member("state.bin", b'0', 1 << 30, &state)]), "unexpected EOF"),
-        ("a record beyond all", all(&[&meta_file, &lying_file, &lying_sums]), "more than the limit"),
-        ("a checksum of the state", all(&[&meta_file, &other_file, &swapped]), "the checksum of the snapshot"),
-        ("a bomb as the state", gzip(&[&member("state.bin", b'0', zeros.len() as u64, &zeros)]), "not a snapshot"),
+        (
+            "a size beyond all",
+            all(&[&member("meta.json", b'0', 8_000_000_000, b"{}")]),
+            "more than the limit",
+        ),
+        (
+            "more than there is",
+            gzip(&[&meta_file, &member("state.bin", b'0', 1 << 30, &state)]),
+            "unexpected EOF",
+        ),
+        (
+            "a record beyond all",
+            all(&[&meta_file, &lying_file, &lying_sums]),
+            "more than the limit",
+        ),
+        (
+            "a checksum of the state",
+            all(&[&meta_file, &other_file, &swapped]),
+            "the checksum of the snapshot",
+        ),
+        (
+            "a bomb as the state",
+            gzip(&[&member("state.bin", b'0', zeros.len() as u64, &zeros)]),
+            "not a snapshot",
+        ),
         (
             "a bomb at the end",
             gzip(&[&meta_file, &state_file, &right, &end, &zeros]),
             "unread uncompressed bytes remain",
         ),
-        ("a second archive", [archive, archive].concat(), "there is more after the end of the archive"),
+        (
+            "a second archive",
+            [archive, archive].concat(),
+            "there is more after the end of the archive",
+        ),
     ]
 }
 
@@ -334,7 +410,8 @@ fn hostile(archive: &[u8]) -> Vec<(&'static str, Vec<u8>, &'static str)> {
 fn peak(agent: &Agent) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", agent.pid())).expect("it runs");
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).expect("Linux tells it");
-    let kibibytes: u64 = line.split_whitespace().nth(1).and_then(|digits| digits.parse().ok()).expect("a number");
+    let kibibytes: u64 =
+        line.split_whitespace().nth(1).and_then(|digits| digits.parse().ok()).expect("a number");
     kibibytes * 1024
 }
 
@@ -366,15 +443,18 @@ fn hostile_archives_are_refused_with_their_reason_and_cost_nothing() {
 fn nodes_and_their_locks_survive_a_restore_into_a_new_cluster() {
     let old = Agent::server(&Program::ours(), &["-node=old"]);
     old.wait_until_registered("old");
-    let session: Value = serde_json::from_str(&old.put("/v1/session/create", "{}")).expect("a session");
+    let session: Value =
+        serde_json::from_str(&old.put("/v1/session/create", "{}")).expect("a session");
     old.put(&format!("/v1/kv/lock?acquire={}", session["ID"].as_str().expect("its ID")), "");
     let archive = old.request_with_retry("GET", "/v1/snapshot", b"").body;
 
     let new = Agent::server(&Program::ours(), &["-node=new"]);
     new.request_with_retry("PUT", "/v1/snapshot", &archive);
-    eventually("the reconciliation", TIMEOUT, || match new.get_json("/v1/catalog/service/consul") {
-        servers if servers[0]["Node"] == "new" && servers[1].is_null() => Ok(()),
-        servers => Err(servers.to_string()),
+    eventually("the reconciliation", TIMEOUT, || {
+        match new.get_json("/v1/catalog/service/consul") {
+            servers if servers[0]["Node"] == "new" && servers[1].is_null() => Ok(()),
+            servers => Err(servers.to_string()),
+        }
     });
     assert_eq!(new.get_json("/v1/kv/lock")[0]["Session"], session["ID"]);
     assert_eq!(new.get_json("/v1/health/node/old")[0]["Status"], "passing");

@@ -1,4 +1,5 @@
-//! Tests that secrets only reach those who may read them: file modes, logs and the agent's own endpoints.
+//! Tests that secrets only reach those who may read them: file modes, logs and the agent's own
+//! endpoints.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -14,7 +15,8 @@ fn server(arguments: &[&str]) -> Agent {
     let agent = Agent::server(&Program::ours(), &[&[HARDENED], arguments].concat());
     eventually("a registration", TIMEOUT, || {
         let service = br#"{"Name": "web", "Check": {"TTL": "1h"}}"#;
-        let response = agent.request("PUT", &format!("/v1/agent/service/register?token={ROOT}"), service)?;
+        let response =
+            agent.request("PUT", &format!("/v1/agent/service/register?token={ROOT}"), service)?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     agent
@@ -22,7 +24,11 @@ fn server(arguments: &[&str]) -> Agent {
 
 /// Returns a path and everything below it, without links.
 fn tree(path: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| !entry.path().is_symlink());
+    let entries = fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| !entry.path().is_symlink());
     std::iter::once(path.to_owned()).chain(entries.flat_map(|entry| tree(&entry.path()))).collect()
 }
 
@@ -35,7 +41,12 @@ fn only_the_owner_can_read_the_data_directory_and_snapshots() {
     let mut agent = server(&[]);
     let (data, outside) = (agent.data_dir(), tempfile::tempdir().expect("a temporary folder"));
     let snapshot = outside.path().join("backup.snap");
-    let _ = agent.output_of(&["snapshot", "save", &format!("-token={ROOT}"), &snapshot.display().to_string()]);
+    let _ = agent.output_of(&[
+        "snapshot",
+        "save",
+        &format!("-token={ROOT}"),
+        &snapshot.display().to_string(),
+    ]);
     assert!(!is_open(&snapshot) && !is_open(&data));
     agent.kill();
     // The modes of an earlier version, and files that are not the agent's.
@@ -44,12 +55,17 @@ fn only_the_owner_can_read_the_data_directory_and_snapshots() {
     symlink(&foreign[1], data.join("serf/link")).expect("a link");
     let old = tree(&data);
     for path in old.iter().chain(&foreign) {
-        fs::set_permissions(path, fs::Permissions::from_mode(if path.is_dir() { 0o755 } else { 0o644 })).expect("ours");
+        fs::set_permissions(
+            path,
+            fs::Permissions::from_mode(if path.is_dir() { 0o755 } else { 0o644 }),
+        )
+        .expect("ours");
     }
     agent.restart();
     agent.wait_for_leader();
     let is_checked = |path: &PathBuf| old.contains(path) || path.parent() == Some(&data);
-    let open: Vec<PathBuf> = tree(&data).into_iter().filter(|path| is_checked(path) && is_open(path)).collect();
+    let open: Vec<PathBuf> =
+        tree(&data).into_iter().filter(|path| is_checked(path) && is_open(path)).collect();
     assert_eq!(open, [data, foreign[0].clone()]);
     assert!(is_open(&foreign[1]));
 }
@@ -64,19 +80,34 @@ fn secrets_are_in_no_log_and_in_no_description_of_the_agent() {
             header {{ Authorization = ["Bearer CANARY"] X-Api-Key = ["CANARY"] }} }}"#
     );
     let agent = server(&["-log-level=trace", &settings]);
-    for (method, path) in [("PUT", "destroy"), ("PUT", "%64estroy"), ("PUT", "clone"), ("GET", "%69nfo")] {
-        agent.request(method, &format!("/v1/acl/{path}/CANARY?token=CANARY"), b"").expect("a response");
+    for (method, path) in
+        [("PUT", "destroy"), ("PUT", "%64estroy"), ("PUT", "clone"), ("GET", "%69nfo")]
+    {
+        agent
+            .request(method, &format!("/v1/acl/{path}/CANARY?token=CANARY"), b"")
+            .expect("a response");
     }
     let mut texts = Vec::new();
-    for path in ["/v1/agent/self", "/v1/agent/metrics", "/v1/agent/checks", "/debug/pprof/cmdline", "/v1/agent/host"] {
-        let response = agent.request("GET", &format!("{path}?token={ROOT}"), b"").expect("a response");
+    for path in [
+        "/v1/agent/self",
+        "/v1/agent/metrics",
+        "/v1/agent/checks",
+        "/debug/pprof/cmdline",
+        "/v1/agent/host",
+    ] {
+        let response =
+            agent.request("GET", &format!("{path}?token={ROOT}"), b"").expect("a response");
         assert_eq!(response.status, 200, "{path}");
         texts.push(response.text());
     }
-    let complete = |text: String, part: &str| if text.contains(part) { Ok(text) } else { Err(text) };
-    texts.push(eventually("the audit log", TIMEOUT, || complete(text_of(&audit), "/v1/agent/host")));
+    let complete =
+        |text: String, part: &str| if text.contains(part) { Ok(text) } else { Err(text) };
+    texts
+        .push(eventually("the audit log", TIMEOUT, || complete(text_of(&audit), "/v1/agent/host")));
     texts.push(eventually("the log", TIMEOUT, || complete(agent.log(), "/v1/acl/clone/")));
-    let is_secret = |line: &&str| ["CANARY", ROOT, "pUqJrVyVRj5j"].iter().any(|secret| line.contains(secret));
-    let found: Vec<&str> = texts.iter().flat_map(|text| text.split(['\n', ','])).filter(is_secret).collect();
+    let is_secret =
+        |line: &&str| ["CANARY", ROOT, "pUqJrVyVRj5j"].iter().any(|secret| line.contains(secret));
+    let found: Vec<&str> =
+        texts.iter().flat_map(|text| text.split(['\n', ','])).filter(is_secret).collect();
     assert!(found.is_empty(), "{found:#?}");
 }

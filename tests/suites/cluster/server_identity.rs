@@ -26,7 +26,9 @@ struct Identity {
 }
 
 fn issued(authority: &TestCa, name: &str) -> Identity {
-    let read = |ending: &str| std::fs::read_to_string(authority.path(&format!("{name}.{ending}"))).expect("a file");
+    let read = |ending: &str| {
+        std::fs::read_to_string(authority.path(&format!("{name}.{ending}"))).expect("a file")
+    };
     Identity { chain: read("pem"), key: read("key") }
 }
 
@@ -41,10 +43,13 @@ fn rpc(
     roots.add_parsable_certificates(CertificateDer::from_pem_file(authority.path("ca.pem")));
     let chain = CertificateDer::pem_slice_iter(identity.chain.as_bytes()).flatten().collect();
     let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).expect("a key");
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("the default versions");
-    let config = builder.with_root_certificates(roots).with_client_auth_cert(chain, key).expect("a pair");
-    let client = ClientConnection::new(Arc::new(config), "localhost".try_into().expect("a name")).expect("a client");
+    let config =
+        builder.with_root_certificates(roots).with_client_auth_cert(chain, key).expect("a pair");
+    let client = ClientConnection::new(Arc::new(config), "localhost".try_into().expect("a name"))
+        .expect("a client");
     let socket = TcpStream::connect(server.address().port(8300)).expect("a connection");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let (mut stream, mut response) = (StreamOwned::new(client, socket), [0; 4]);
@@ -63,18 +68,25 @@ fn add_gateway(dc2: &Agent) {
     dc2.put_with_retry("/v1/config", &gateway.to_string());
 }
 
-/// Has `dc2` sign a certificate with these host names for the gateway; `None` if it refuses the names.
+/// Has `dc2` sign a certificate with these host names for the gateway; `None` if it refuses the
+/// names.
 fn certificate(authority: &TestCa, dc2: &Agent, names: &[String]) -> Option<Identity> {
     let key = KeyPair::generate().expect("a key");
     let chain = eventually("a certificate of dc2", TIMEOUT, || {
         let roots = dc2.request("GET", "/v1/connect/ca/roots", b"")?;
-        let domain = (roots.status == 200).then(|| roots.json()["TrustDomain"].clone()).ok_or_else(|| roots.text())?;
-        let uri = format!("spiffe://{}/ns/default/dc/dc2/svc/in", domain.as_str().unwrap_or_default());
+        let domain = (roots.status == 200)
+            .then(|| roots.json()["TrustDomain"].clone())
+            .ok_or_else(|| roots.text())?;
+        let uri =
+            format!("spiffe://{}/ns/default/dc/dc2/svc/in", domain.as_str().unwrap_or_default());
         let mut params = CertificateParams::new(names).expect("a name");
         params.subject_alt_names.push(SanType::URI(uri.try_into().expect("ASCII")));
-        let request = params.serialize_request(&key).and_then(|request| request.pem()).expect("a request");
-        let mut stream = rpc(authority, dc2, &issued(authority, "client"), REQUESTS).ok_or("refused")?;
-        let sign = wire::request("", &json!({"Cluster": {"SignCertificate": {"request": request}}}));
+        let request =
+            params.serialize_request(&key).and_then(|request| request.pem()).expect("a request");
+        let mut stream =
+            rpc(authority, dc2, &issued(authority, "client"), REQUESTS).ok_or("refused")?;
+        let sign =
+            wire::request("", &json!({"Cluster": {"SignCertificate": {"request": request}}}));
         stream.write_all(&wire::call(0, &sign)).map_err(|error| error.to_string())?;
         let (_, text) = wire::response(&mut stream).map_err(|error| error.to_string())?;
         if text.contains("must not have the name of a server") {
@@ -98,11 +110,16 @@ fn a_service_of_another_datacenter_cannot_act_as_a_server() {
     add_gateway(dc2);
     let wildcard = certificate(&authority, dc2, &[WILDCARD.to_owned()]);
     let is_signed = wildcard.is_some();
-    let service = wildcard.or_else(|| certificate(&authority, dc2, &[])).expect("a certificate without host names");
+    let service = wildcard
+        .or_else(|| certificate(&authority, dc2, &[]))
+        .expect("a certificate without host names");
     eventually("dc1 to trust the root of the mesh", TIMEOUT, || {
         rpc(&authority, dc1, &service, REQUESTS).map(drop).ok_or_else(|| dc1.log())
     });
     assert!(rpc(&authority, dc1, &issued(&authority, "server"), HEARTBEATS).is_some());
-    assert!(rpc(&authority, dc1, &service, HEARTBEATS).is_none(), "the service was accepted as a server");
+    assert!(
+        rpc(&authority, dc1, &service, HEARTBEATS).is_none(),
+        "the service was accepted as a server"
+    );
     assert!(!is_signed, "dc2 signed the name of a server");
 }

@@ -1,4 +1,5 @@
-//! Tests of the interface to service managers such as systemd: notifications, exit status and PID file.
+//! Tests of the interface to service managers such as systemd: notifications, exit status and PID
+//! file.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -20,7 +21,10 @@ impl Manager {
     }
 
     fn at_abstract_name(name: &str) -> Self {
-        Self::new(SocketAddr::from_abstract_name(name).and_then(|address| UnixDatagram::bind_addr(&address)))
+        Self::new(
+            SocketAddr::from_abstract_name(name)
+                .and_then(|address| UnixDatagram::bind_addr(&address)),
+        )
     }
 
     fn new(socket: std::io::Result<UnixDatagram>) -> Self {
@@ -53,8 +57,11 @@ fn assert_reloads(manager: &Manager, agent: &Agent) {
     let before = microseconds();
     agent.signal(Signal::SIGHUP);
     let reloading = manager.next();
-    let time: i64 =
-        reloading.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").expect(&reloading).parse().expect("a number");
+    let time: i64 = reloading
+        .strip_prefix("RELOADING=1\nMONOTONIC_USEC=")
+        .expect(&reloading)
+        .parse()
+        .expect("a number");
     assert!(before <= time && time <= microseconds(), "{before} {time}");
     assert_eq!(manager.next(), "READY=1");
 }
@@ -86,20 +93,23 @@ fn an_agent_is_ready_after_the_join() {
     let server = LoopbackAddress::free();
     let join = format!("-retry-join={server}");
     let environment = [("NOTIFY_SOCKET", socket.to_str().expect("UTF-8"))];
-    let mut client = Agent::start_with(&Program::ours(), LoopbackAddress::free(), &environment, &[&join]);
+    let mut client =
+        Agent::start_with(&Program::ours(), LoopbackAddress::free(), &environment, &[&join]);
     eventually("a failed join", TIMEOUT, || match client.log() {
         log if log.contains("Join failed, will retry") => Ok(()),
         log => Err(log),
     });
     assert!(manager.has_nothing(), "it has not joined");
-    let _server = Agent::start_at(&Program::ours(), server, &["-server", "-bootstrap-expect=1", &join]);
+    let _server =
+        Agent::start_at(&Program::ours(), server, &["-server", "-bootstrap-expect=1", &join]);
     assert_eq!(manager.next(), "READY=1");
     assert_reloads(&manager, &client);
     assert_eq!(client.terminate().status.code(), Some(0), "it has left");
     assert_eq!(manager.next(), "STOPPING=1");
 }
 
-/// Starts an agent and stops it with a signal, or with `consul leave`. Returns `None` if the signal killed it.
+/// Starts an agent and stops it with a signal, or with `consul leave`. Returns `None` if the signal
+/// killed it.
 fn exit_code(program: &Program, flags: &[&str], signal: Option<Signal>) -> Option<i32> {
     let mut agent = Agent::start(program, flags);
     eventually("the agent to run", TIMEOUT, || match agent.log() {
@@ -124,9 +134,14 @@ fn exit_codes_are_as_consuls() {
         (client, Some(Signal::SIGINT), 0),
         (client, None, 0),
     ] {
-        assert_eq!(exit_code(&Program::ours(), flags, signal), Some(expected), "{flags:?}, {signal:?}");
+        assert_eq!(
+            exit_code(&Program::ours(), flags, signal),
+            Some(expected),
+            "{flags:?}, {signal:?}"
+        );
         if let Some(oracle) = Program::oracle() {
-            // Consul installs its signal handlers after its start message, and does not report when it has done so.
+            // Consul installs its signal handlers after its start message, and does not report when
+            // it has done so.
             let code = eventually("Consul to handle the signal", TIMEOUT, || {
                 exit_code(&oracle, flags, signal).ok_or_else(|| "the signal killed it".to_owned())
             });
@@ -139,7 +154,11 @@ fn exit_codes_are_as_consuls() {
 fn a_second_agent_that_cannot_start_leaves_the_pid_file_alone() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("consul.pid");
-    let flags = [format!("-pid-file={}", path.display()), "-server".to_owned(), "-bootstrap-expect=1".to_owned()];
+    let flags = [
+        format!("-pid-file={}", path.display()),
+        "-server".to_owned(),
+        "-bootstrap-expect=1".to_owned(),
+    ];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut first = Agent::server(&Program::ours(), &flags);
     let pid = first.pid().to_string();

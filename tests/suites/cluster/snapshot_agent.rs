@@ -1,4 +1,5 @@
-//! Tests of `consul snapshot agent`: the number of retained snapshots, and the election of one active instance.
+//! Tests of `consul snapshot agent`: the number of retained snapshots, and the election of one
+//! active instance.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -18,7 +19,8 @@ fn start(program: &Program, server: &Agent, dir: &Path) -> Running {
 }
 
 fn snapshots(dir: &Path) -> Vec<String> {
-    let names = std::fs::read_dir(dir).expect("a folder").map(|entry| entry.expect("an entry").file_name());
+    let names =
+        std::fs::read_dir(dir).expect("a folder").map(|entry| entry.expect("an entry").file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
     names.retain(|name| name.ends_with(".snap"));
     names.sort();
@@ -30,21 +32,32 @@ fn it_keeps_the_newest_and_one_works_at_a_time() {
     let program = Program::ours();
     let server = Agent::server(&program, &["-node=n1"]);
     server.wait_until_registered("n1");
-    let (one, other) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+    let (one, other) =
+        (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
     std::fs::write(one.path().join("mine.snap"), "not theirs").expect("it is written");
     let _working = start(&program, &server, one.path());
-    let own = |names: Vec<String>| names.into_iter().filter(|name| name != "mine.snap").collect::<Vec<_>>();
+    let own = |names: Vec<String>| {
+        names.into_iter().filter(|name| name != "mine.snap").collect::<Vec<_>>()
+    };
     let first = eventually("a snapshot", TIMEOUT, || {
         own(snapshots(one.path())).first().cloned().ok_or_else(|| "none yet".to_owned())
     });
     let _waiting = start(&program, &server, other.path());
     eventually("both to contend for the lock", TIMEOUT, || {
         let contenders = server.get_json("/v1/session/list");
-        if contenders.as_array().map(Vec::len) == Some(2) { Ok(()) } else { Err(contenders.to_string()) }
+        if contenders.as_array().map(Vec::len) == Some(2) {
+            Ok(())
+        } else {
+            Err(contenders.to_string())
+        }
     });
     let retained = eventually("the first to be removed", TIMEOUT, || {
         let names = own(snapshots(one.path()));
-        if names.len() == 2 && !names.contains(&first) { Ok(names) } else { Err(format!("{names:?}")) }
+        if names.len() == 2 && !names.contains(&first) {
+            Ok(names)
+        } else {
+            Err(format!("{names:?}"))
+        }
     });
     assert!(retained.iter().all(|name| *name > first), "{retained:?} are newer than {first}");
     assert!(one.path().join("mine.snap").exists(), "files of others stay");

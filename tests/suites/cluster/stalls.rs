@@ -40,7 +40,8 @@ fn write(server: &Agent, stop: &AtomicBool) -> (u64, u64) {
     (done, failed)
 }
 
-/// The numbers depend on the machine, so they are only printed. `STALL_SECONDS` sets the duration of the stalls.
+/// The numbers depend on the machine, so they are only printed. `STALL_SECONDS` sets the duration
+/// of the stalls.
 #[test]
 fn a_cluster_works_after_stalls() {
     let seconds = std::env::var("STALL_SECONDS").map_or(5, |text| text.parse().expect("a number"));
@@ -54,7 +55,8 @@ fn a_cluster_works_after_stalls() {
         let writers: Vec<_> = cluster.servers.iter().zip(1..).map(start).collect();
         sleep(Duration::from_secs(seconds));
         stop.store(true, Ordering::Relaxed);
-        let counts = writers.into_iter().map(|writer| writer.join().expect("a writer does not panic"));
+        let counts =
+            writers.into_iter().map(|writer| writer.join().expect("a writer does not panic"));
         counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
     });
     cluster.servers[0].put_with_retry("/v1/kv/load", "x");
@@ -72,12 +74,15 @@ fn a_cluster_works_after_stalls() {
 #[test]
 fn requests_do_not_wait_for_a_stalled_leader_that_was_replaced() {
     let cluster = Cluster::start(&Program::ours(), 3, &[]);
-    let (leader, follower) = (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
+    let (leader, follower) =
+        (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
     follower.put_with_retry("/v1/kv/watched", "old");
     let index = &follower.get_json("/v1/kv/watched")[0]["ModifyIndex"];
     leader.signal(Signal::SIGSTOP);
     std::thread::scope(|scope| {
-        let watch = scope.spawn(|| follower.request("GET", &format!("/v1/kv/watched?raw&index={index}&wait=10m"), b""));
+        let watch = scope.spawn(|| {
+            follower.request("GET", &format!("/v1/kv/watched?raw&index={index}&wait=10m"), b"")
+        });
         let first = follower.request("PUT", "/v1/kv/watched", b"new").expect("an answer").text();
         assert!(!first.contains("did not respond within"), "{first}");
         follower.put_with_retry("/v1/kv/watched", "new");
@@ -88,10 +93,13 @@ fn requests_do_not_wait_for_a_stalled_leader_that_was_replaced() {
 #[test]
 fn a_transfer_to_a_stalled_server_is_no_success() {
     let cluster = Cluster::start(&Program::ours(), 3, &[]);
-    let (leader, target) = (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
-    let id = target.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().expect("an ID").to_owned();
+    let (leader, target) =
+        (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
+    let id =
+        target.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().expect("an ID").to_owned();
     target.signal(Signal::SIGSTOP);
-    let response =
-        leader.request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"").expect("an answer");
+    let response = leader
+        .request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"")
+        .expect("an answer");
     assert_eq!(response.status, 500, "{}", response.text());
 }

@@ -1,5 +1,5 @@
-//! Tests of TLS: enabling it in a running cluster, a scan with OpenSSL's client, and new certificates without a
-//! restart. Without `openssl`, the scan prints a message and passes.
+//! Tests of TLS: enabling it in a running cluster, a scan with OpenSSL's client, and new
+//! certificates without a restart. Without `openssl`, the scan prints a message and passes.
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -19,7 +19,11 @@ fn works(agent: &Agent, value: &str) {
         let put = agent.request("PUT", "/v1/kv/k", value.as_bytes())?;
         let got = agent.request("GET", "/v1/kv/k?raw&consistent", b"")?;
         let fits = put.status == 200 && got.text() == value;
-        if fits { Ok(()) } else { Err(format!("{} {} {}\n{}", put.status, put.text(), got.text(), agent.log())) }
+        if fits {
+            Ok(())
+        } else {
+            Err(format!("{} {} {}\n{}", put.status, put.text(), got.text(), agent.log()))
+        }
     });
 }
 
@@ -34,7 +38,8 @@ fn a_cluster_is_switched_to_tls_while_it_runs() {
     let mut agents: Vec<(&str, Agent)> = Vec::new();
     for name in ["s1", "s2", "s3", "c1"] {
         write(name, "");
-        let (node, file) = (format!("-node={name}"), format!("-config-file={}", file(name).display()));
+        let (node, file) =
+            (format!("-node={name}"), format!("-config-file={}", file(name).display()));
         let join = agents.first().map(|(_, seed)| format!("-retry-join={}", seed.address()));
         let mut arguments = vec![node.as_str(), file.as_str()];
         arguments.extend(join.as_deref());
@@ -45,7 +50,9 @@ fn a_cluster_is_switched_to_tls_while_it_runs() {
     }
     works(&agents[3].1, "plain");
     let rendered = |name: &str| authority.config(if name == "c1" { "client" } else { "server" });
-    for settings in ["", "verify_outgoing = true\nverify_incoming = true\nverify_server_hostname = true\n"] {
+    for settings in
+        ["", "verify_outgoing = true\nverify_incoming = true\nverify_server_hostname = true\n"]
+    {
         for at in 0..agents.len() {
             let (name, agent) = &mut agents[at];
             write(name, &format!("{}{settings}", rendered(name)));
@@ -66,7 +73,11 @@ fn a_cluster_is_switched_to_tls_while_it_runs() {
     drop(stream);
     eventually("a word in the log", TIMEOUT, || {
         let log = agents[0].1.log();
-        if log.contains("Non-TLS connection attempted with VerifyIncoming set") { Ok(()) } else { Err(log) }
+        if log.contains("Non-TLS connection attempted with VerifyIncoming set") {
+            Ok(())
+        } else {
+            Err(log)
+        }
     });
 }
 
@@ -83,18 +94,20 @@ fn scan(address: SocketAddr, line: &[u8], arguments: &[&str]) -> Scanned {
     let both = tempfile::NamedTempFile::new().expect("a temporary file");
     let out = both.reopen().expect("a handle");
     let error = out.try_clone().expect("a handle");
-    let mut child = command.stdin(Stdio::piped()).stdout(out).stderr(error).spawn().expect("openssl runs");
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(out).stderr(error).spawn().expect("openssl runs");
     let mut stdin = child.stdin.take().expect("piped");
     // The process may have exited.
     let _ = stdin.write_all(line);
     child.wait().expect("it ends when the server closes");
-    let text = String::from_utf8_lossy(&std::fs::read(both.path()).expect("its output")).into_owned();
+    let text =
+        String::from_utf8_lossy(&std::fs::read(both.path()).expect("its output")).into_owned();
     Scanned { is_handshake_done: text.contains("CONNECTION ESTABLISHED"), text }
 }
 
 const REQUEST: &[u8] = b"GET /v1/status/leader HTTP/1.0\r\n\r\n";
-/// Invalid RPC handshake, after which the server closes the connection. (OpenSSL would interpret a leading Q as a
-/// command.)
+/// Invalid RPC handshake, after which the server closes the connection. (OpenSSL would interpret a
+/// leading Q as a command.)
 const GARBAGE: &[u8] = b"X\r\n";
 
 fn tls_server(authority: &TestCa, rendered: &str, more: &str) -> (Agent, tempfile::TempDir) {
@@ -125,9 +138,17 @@ fn only_secure_versions_and_cipher_suites_are_accepted() {
     for (port, line) in [(8501, REQUEST), (8300, GARBAGE)] {
         let scan = |arguments: &[&str]| scan(agent.address().port(port), line, arguments);
         for (good, version) in [("-tls1_2", "TLSv1.2"), ("-tls1_3", "TLSv1.3")] {
-            let found = scan(&[good, "-CAfile", &ca, "-verify_return_error", "-verify_hostname", "server.dc1.consul"]);
+            let found = scan(&[
+                good,
+                "-CAfile",
+                &ca,
+                "-verify_return_error",
+                "-verify_hostname",
+                "server.dc1.consul",
+            ]);
             assert!(
-                found.is_handshake_done && found.text.contains(&format!("Protocol version: {version}")),
+                found.is_handshake_done
+                    && found.text.contains(&format!("Protocol version: {version}")),
                 "{}",
                 found.text
             );
@@ -142,13 +163,27 @@ fn only_secure_versions_and_cipher_suites_are_accepted() {
             let found = scan(bad);
             assert!(!found.is_handshake_done, "{bad:?} on {port}: {}", found.text);
         }
-        let named = scan(&["-CAfile", &ca, "-verify_return_error", "-verify_hostname", "server.dc2.consul"]);
-        assert!(!named.is_handshake_done && named.text.contains("hostname mismatch"), "{}", named.text);
+        let named = scan(&[
+            "-CAfile",
+            &ca,
+            "-verify_return_error",
+            "-verify_hostname",
+            "server.dc2.consul",
+        ]);
+        assert!(
+            !named.is_handshake_done && named.text.contains("hostname mismatch"),
+            "{}",
+            named.text
+        );
         let outsider = scan(&["-verify_return_error", "-no-CAfile", "-no-CApath", "-no-CAstore"]);
         assert!(!outsider.is_handshake_done, "{}", outsider.text);
     }
     let response = scan(agent.address().port(8501), REQUEST, &["-CAfile", &ca]);
-    assert!(response.text.contains("200 OK") && response.text.contains(":8300"), "{}", response.text);
+    assert!(
+        response.text.contains("200 OK") && response.text.contains(":8300"),
+        "{}",
+        response.text
+    );
 }
 
 #[test]
@@ -161,16 +196,27 @@ fn clients_need_a_valid_certificate_and_get_an_error_otherwise() {
     authority.issue("good", &["client.dc1.consul"], 2090);
     authority.issue("old", &["client.dc1.consul"], 2021);
     outsider.issue("good", &["client.dc1.consul"], 2090);
-    let (agent, _dir) = tls_server(&authority, "server", "verify_incoming = true\nlog_level = \"debug\"");
+    let (agent, _dir) =
+        tls_server(&authority, "server", "verify_incoming = true\nlog_level = \"debug\"");
     for (port, line) in [(8501, REQUEST), (8300, GARBAGE)] {
         for version in ["-tls1_2", "-tls1_3"] {
             let scan = |by: &TestCa, name: &str| {
-                let path = |ending: &str| by.path(&format!("{name}.{ending}")).display().to_string();
-                scan(agent.address().port(port), line, &[version, "-cert", &path("pem"), "-key", &path("key")])
+                let path =
+                    |ending: &str| by.path(&format!("{name}.{ending}")).display().to_string();
+                scan(
+                    agent.address().port(port),
+                    line,
+                    &[version, "-cert", &path("pem"), "-key", &path("key")],
+                )
             };
             let found = scan(&authority, "good");
-            assert!(found.is_handshake_done && !found.text.contains("alert"), "{port} {version}: {}", found.text);
-            let refused = [(&authority, "old", "certificate expired"), (&outsider, "good", "unknown ca")];
+            assert!(
+                found.is_handshake_done && !found.text.contains("alert"),
+                "{port} {version}: {}",
+                found.text
+            );
+            let refused =
+                [(&authority, "old", "certificate expired"), (&outsider, "good", "unknown ca")];
             for (by, name, alert) in refused {
                 let found = scan(by, name);
                 assert!(found.text.contains(alert), "{port} {version} {name}: {}", found.text);
@@ -180,7 +226,11 @@ fn clients_need_a_valid_certificate_and_get_an_error_otherwise() {
         let nobody = scan(agent.address().port(port), line, &["-tls1_3"]);
         assert!(nobody.text.contains("certificate required"), "{port}: {}", nobody.text);
     }
-    for reported in ["its certificate has expired", "an authority that is not in ca_file", "it showed no certificate"] {
+    for reported in [
+        "its certificate has expired",
+        "an authority that is not in ca_file",
+        "it showed no certificate",
+    ] {
         eventually(&format!("{reported:?} in the log"), TIMEOUT, || {
             let log = agent.log();
             if log.contains(reported) { Ok(()) } else { Err(log) }
@@ -198,7 +248,8 @@ fn copy(authority: &TestCa, from: &str, to: &str) {
 fn shows(address: SocketAddr, ca: &Path, name: &str) -> Result<(), String> {
     let ca = ca.display().to_string();
     let line = if address.port() == 8501 { REQUEST } else { GARBAGE };
-    let found = scan(address, line, &["-CAfile", &ca, "-verify_return_error", "-verify_hostname", name]);
+    let found =
+        scan(address, line, &["-CAfile", &ca, "-verify_return_error", "-verify_hostname", name]);
     if found.is_handshake_done { Ok(()) } else { Err(found.text) }
 }
 
@@ -220,12 +271,15 @@ fn new_certificates_are_taken_without_a_restart_and_bad_ones_are_not() {
     }
     copy(&authority, "second", "shown");
     for address in both {
-        eventually("the second certificate, noticed by itself", TIMEOUT, || shows(address, &ca, "second.test"));
+        eventually("the second certificate, noticed by itself", TIMEOUT, || {
+            shows(address, &ca, "second.test")
+        });
     }
     std::fs::write(authority.path("shown.pem"), "nonsense").expect("written");
     eventually("a word in the log", TIMEOUT, || {
         let log = agent.log();
-        let reported = log.contains("changed certificate files are of no use") && log.contains("shown.pem");
+        let reported =
+            log.contains("changed certificate files are of no use") && log.contains("shown.pem");
         if reported { Ok(()) } else { Err(log) }
     });
     for address in both {
@@ -234,19 +288,31 @@ fn new_certificates_are_taken_without_a_restart_and_bad_ones_are_not() {
     copy(&authority, "third", "shown");
     agent.signal(Signal::SIGHUP);
     for address in both {
-        eventually("the third certificate, by a signal", TIMEOUT, || shows(address, &ca, "third.test"));
+        eventually("the third certificate, by a signal", TIMEOUT, || {
+            shows(address, &ca, "third.test")
+        });
     }
     assert_eq!(agent.pid(), pid);
     let gauges = agent.get_json("/v1/agent/metrics")["Gauges"].clone();
-    let expiry = gauges.as_array().into_iter().flatten().find(|row| row["Name"] == "consul.agent.tls.cert.expiry");
+    let expiry = gauges
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|row| row["Name"] == "consul.agent.tls.cert.expiry");
     let left = expiry.and_then(|row| row["Value"].as_f64()).unwrap_or_else(|| panic!("{gauges}"));
     assert!(left > 3600.0 * 24.0 * 365.0, "{left}");
 }
 
 /// Runs a command of one program with the agent of the other.
-fn asks(asking: &Program, address: LoopbackAddress, authority: &TestCa, rendered: &str) -> Result<String, String> {
+fn asks(
+    asking: &Program,
+    address: LoopbackAddress,
+    authority: &TestCa,
+    rendered: &str,
+) -> Result<String, String> {
     let path = |name: &str| authority.path(name).display().to_string();
-    let (ca, cert, key) = (path("ca.pem"), path(&format!("{rendered}.pem")), path(&format!("{rendered}.key")));
+    let (ca, cert, key) =
+        (path("ca.pem"), path(&format!("{rendered}.pem")), path(&format!("{rendered}.key")));
     let mut command = Command::new(asking.path());
     command.args(["catalog", "nodes", &format!("-http-addr=https://{}", address.port(8501))]);
     command.args(["-ca-file", &ca, "-client-cert", &cert, "-client-key", &key]);
@@ -271,10 +337,14 @@ fn our_commands_and_consuls_reach_each_others_https() {
         authority.issue("server", &[&address.ip().to_string()], 2090);
         authority.issue("client", &["client"], 2090);
         let config = dir.path().join(format!("{name}.hcl"));
-        let text = format!("{}verify_incoming_https = true\nports {{ https = 8501 }}\n", authority.config("server"));
+        let text = format!(
+            "{}verify_incoming_https = true\nports {{ https = 8501 }}\n",
+            authority.config("server")
+        );
         std::fs::write(&config, text).expect("written");
         let (node, file) = (format!("-node={name}"), format!("-config-file={}", config.display()));
-        let agent = Agent::start_at(&asked, address, &["-server", "-bootstrap-expect=1", &node, &file]);
+        let agent =
+            Agent::start_at(&asked, address, &["-server", "-bootstrap-expect=1", &node, &file]);
         agent.wait_for_leader();
         eventually("the node is listed", TIMEOUT, || {
             let listed = asks(&asking, address, &authority, "client")?;

@@ -1,6 +1,7 @@
 //! Tests with the data directories and snapshots of releases, which all later versions must read.
 //!
-//! `NEW_FIXTURE=0.2` adds those of the current program to `tests/data/fixtures`. Existing ones never change.
+//! `NEW_FIXTURE=0.2` adds those of the current program to `tests/data/fixtures`. Existing ones
+//! never change.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,28 +42,48 @@ fn fixtures() -> PathBuf {
 }
 
 fn fill(agent: &Agent) {
-    let put = |path: &str, body: Value| agent.put_with_retry(&format!("/v1/{path}"), &body.to_string());
+    let put =
+        |path: &str, body: Value| agent.put_with_retry(&format!("/v1/{path}"), &body.to_string());
     let check = json!({"CheckID": "db", "Name": "db", "Status": "passing", "ServiceID": "db"});
     let service = json!({"Service": "db", "Port": 5432, "Tags": ["primary"]});
-    put("catalog/register", json!({"Node": "outside", "Address": "127.0.0.9", "Service": service, "Check": check}));
+    put(
+        "catalog/register",
+        json!({"Node": "outside", "Address": "127.0.0.9", "Service": service, "Check": check}),
+    );
     let session: Value =
-        serde_json::from_str(&put("session/create", json!({"Node": "outside", "Checks": []}))).unwrap();
+        serde_json::from_str(&put("session/create", json!({"Node": "outside", "Checks": []})))
+            .unwrap();
     put(&format!("kv/lock?acquire={}", session["ID"].as_str().unwrap()), json!("held"));
     put("kv/app/color?flags=7", json!("blue"));
-    put("acl/policy", json!({"Name": "reader", "Rules": "key_prefix \"app/\" { policy = \"read\" }"}));
+    put(
+        "acl/policy",
+        json!({"Name": "reader", "Rules": "key_prefix \"app/\" { policy = \"read\" }"}),
+    );
     put("acl/role", json!({"Name": "readers", "Policies": [{"Name": "reader"}]}));
-    put("acl/token", json!({"SecretID": "5ec7e700-0000-4000-8000-000000000001", "Roles": [{"Name": "readers"}]}));
+    put(
+        "acl/token",
+        json!({"SecretID": "5ec7e700-0000-4000-8000-000000000001", "Roles": [{"Name": "readers"}]}),
+    );
     put("config", json!({"Kind": "service-defaults", "Name": "db", "Protocol": "http"}));
-    put("config", json!({"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "allow"}]}));
+    put(
+        "config",
+        json!({"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "allow"}]}),
+    );
     put("agent/service/register", json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}));
     put("agent/token/agent", json!({"Token": "root"}));
-    agent.request_with_retry("POST", "/v1/query", br#"{"Name": "db", "Service": {"Service": "db"}}"#);
+    agent.request_with_retry(
+        "POST",
+        "/v1/query",
+        br#"{"Name": "db", "Service": {"Service": "db"}}"#,
+    );
     agent.request_with_retry("POST", "/v1/peering/token", br#"{"PeerName": "west"}"#);
 }
 
-/// Creates a fixture in which one copy of the data is in the Raft snapshot, and later writes are only in the log.
+/// Creates a fixture in which one copy of the data is in the Raft snapshot, and later writes are
+/// only in the log.
 fn create(dir: &Path) {
-    let snapshots = "-hcl=raft_snapshot_threshold=30 raft_snapshot_interval=\"10ms\" raft_trailing_logs=5";
+    let snapshots =
+        "-hcl=raft_snapshot_threshold=30 raft_snapshot_interval=\"10ms\" raft_trailing_logs=5";
     let key = "-encrypt=AAECAwQFBgcICQoLDA0ODw==";
     let mut agent = Agent::server(&Program::ours(), &[&SETTINGS[..], &[snapshots, key]].concat());
     eventually("the registration of the server", TIMEOUT, || {
@@ -74,11 +95,14 @@ fn create(dir: &Path) {
     fill(&agent);
     eventually("a snapshot", TIMEOUT, || {
         agent.put_with_retry("/v1/kv/counter", "x");
-        fs::metadata(agent.data_dir().join("raft/snapshots/current.snap")).map_err(|error| error.to_string())
+        fs::metadata(agent.data_dir().join("raft/snapshots/current.snap"))
+            .map_err(|error| error.to_string())
     });
     agent.put_with_retry("/v1/kv/only-in-the-log", "x");
-    let reads =
-        REPLICATED.iter().chain(&[LOCAL]).map(|path| ((*path).to_owned(), agent.get_json(&format!("/v1/{path}"))));
+    let reads = REPLICATED
+        .iter()
+        .chain(&[LOCAL])
+        .map(|path| ((*path).to_owned(), agent.get_json(&format!("/v1/{path}"))));
     let reads: serde_json::Map<String, Value> = reads.collect();
     let snapshot = agent.request_with_retry("GET", "/v1/snapshot", b"").body;
     agent.kill();
@@ -90,11 +114,12 @@ fn create(dir: &Path) {
 /// Returns whether a response has all that was recorded. It may have further fields.
 fn contains(found: &Value, recorded: &Value) -> bool {
     match (found, recorded) {
-        (Value::Object(_), Value::Object(fields)) => {
-            fields.iter().all(|(name, value)| name == "ContentHash" || contains(&found[name], value))
-        }
+        (Value::Object(_), Value::Object(fields)) => fields
+            .iter()
+            .all(|(name, value)| name == "ContentHash" || contains(&found[name], value)),
         (Value::Array(found), Value::Array(recorded)) => {
-            found.len() == recorded.len() && found.iter().zip(recorded).all(|(one, other)| contains(one, other))
+            found.len() == recorded.len()
+                && found.iter().zip(recorded).all(|(one, other)| contains(one, other))
         }
         _ => found == recorded,
     }
@@ -103,7 +128,11 @@ fn contains(found: &Value, recorded: &Value) -> bool {
 fn assert_reads(agent: &Agent, recorded: &Value, paths: &[&str]) {
     for path in paths.iter().filter(|path| !recorded[**path].is_null()) {
         let found = agent.request_with_retry("GET", &format!("/v1/{path}"), b"").json();
-        assert!(contains(&found, &recorded[*path]), "{path}: {found} instead of {}", recorded[*path]);
+        assert!(
+            contains(&found, &recorded[*path]),
+            "{path}: {found} instead of {}",
+            recorded[*path]
+        );
     }
 }
 
@@ -114,11 +143,13 @@ fn the_data_of_each_release_can_be_read() {
         assert!(!dir.exists(), "{} exists, and must not change", dir.display());
         create(&dir);
     }
-    let releases: Vec<PathBuf> = fs::read_dir(fixtures()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let releases: Vec<PathBuf> =
+        fs::read_dir(fixtures()).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(!releases.is_empty());
     for release in releases {
         println!("{}", release.display());
-        let recorded: Value = serde_json::from_slice(&fs::read(release.join("reads.json")).unwrap()).unwrap();
+        let recorded: Value =
+            serde_json::from_slice(&fs::read(release.join("reads.json")).unwrap()).unwrap();
         let data = tempfile::tempdir().unwrap();
         copy(&release.join("data"), data.path());
         let data_dir = format!("-data-dir={}", data.path().display());
@@ -128,11 +159,17 @@ fn the_data_of_each_release_can_be_read() {
         assert!(!agent.log().contains("damaged"), "{}", agent.log());
 
         let agent = Agent::server(&Program::ours(), &SETTINGS);
-        eventually("the first token", TIMEOUT, || match agent.request("GET", "/v1/acl/token/self", b"")? {
-            response if response.status == 200 => Ok(()),
-            response => Err(response.text()),
+        eventually("the first token", TIMEOUT, || {
+            match agent.request("GET", "/v1/acl/token/self", b"")? {
+                response if response.status == 200 => Ok(()),
+                response => Err(response.text()),
+            }
         });
-        agent.request_with_retry("PUT", "/v1/snapshot", &fs::read(release.join("backup.snap")).unwrap());
+        agent.request_with_retry(
+            "PUT",
+            "/v1/snapshot",
+            &fs::read(release.join("backup.snap")).unwrap(),
+        );
         assert_reads(&agent, &recorded, &REPLICATED);
     }
 }

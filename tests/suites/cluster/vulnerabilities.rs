@@ -1,5 +1,5 @@
-//! Checks that each row of `docs/security-rows.md` names an existing test, and contains the tests that belong to no
-//! other file.
+//! Checks that each row of `docs/security-rows.md` names an existing test, and contains the tests
+//! that belong to no other file.
 
 use std::path::Path;
 
@@ -16,7 +16,9 @@ fn each_row_names_a_test_that_exists_or_the_reason_for_none() {
     let mut wanted = 1;
     for line in page.lines() {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let Some(number) = cells.first().and_then(|cell| cell.parse::<usize>().ok()) else { continue };
+        let Some(number) = cells.first().and_then(|cell| cell.parse::<usize>().ok()) else {
+            continue;
+        };
         assert_eq!(number, wanted, "the rows are in order: {line}");
         wanted += 1;
         let test = *cells.get(3).expect("four cells");
@@ -25,11 +27,15 @@ fn each_row_names_a_test_that_exists_or_the_reason_for_none() {
             continue;
         }
         let (file, name) = test.split_once(" `").expect("a file and a test");
-        let source = std::fs::read_to_string(root.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
-        let at = source.find(&format!("fn {}(", name.trim_end_matches('`'))).unwrap_or_else(|| panic!("{test}"));
+        let source = std::fs::read_to_string(root.join(file))
+            .unwrap_or_else(|error| panic!("{file}: {error}"));
+        let at = source
+            .find(&format!("fn {}(", name.trim_end_matches('`')))
+            .unwrap_or_else(|| panic!("{test}"));
         let before: Vec<&str> = source[..at].lines().rev().take(4).collect();
         assert!(
-            before.iter().any(|line| line.contains("test]")) || before.iter().any(|line| line.contains("in ")),
+            before.iter().any(|line| line.contains("test]"))
+                || before.iter().any(|line| line.contains("in ")),
             "{test} is a test"
         );
     }
@@ -46,7 +52,13 @@ pub(crate) fn guarded() -> (Agent, tempfile::TempDir) {
     (Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]), dir)
 }
 
-pub(crate) fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> http::Response {
+pub(crate) fn call(
+    agent: &Agent,
+    method: &str,
+    path: &str,
+    token: &str,
+    body: &Value,
+) -> http::Response {
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
     let address = agent.address().port(8500);
     http::request(address, method, path, &[("X-Consul-Token", token)], &body)
@@ -62,7 +74,8 @@ pub(crate) fn token(agent: &Agent, name: &str, rules: &str) -> String {
     let policy = json!({ "Name": name, "Rules": rules });
     let response = call(agent, "PUT", "/v1/acl/policy", MASTER, &policy);
     assert_eq!(response.status, 200, "{}", response.text());
-    let response = call(agent, "PUT", "/v1/acl/token", MASTER, &json!({ "Policies": [{ "Name": name }] }));
+    let response =
+        call(agent, "PUT", "/v1/acl/token", MASTER, &json!({ "Policies": [{ "Name": name }] }));
     assert_eq!(response.status, 200, "{}", response.text());
     response.json()["SecretID"].as_str().expect("a secret").to_owned()
 }
@@ -89,8 +102,17 @@ fn redacted_and_odd_tokens_open_nothing() {
     ] {
         for path in ["/v1/kv/a", "/v1/acl/tokens", "/v1/agent/self"] {
             let response = call(&agent, "GET", path, odd, &Value::Null);
-            assert!(matches!(response.status, 403 | 404), "{odd:?} {path}: {} {}", response.status, response.text());
-            assert!(!response.text().contains(cut), "an error repeats a secret: {}", response.text());
+            assert!(
+                matches!(response.status, 403 | 404),
+                "{odd:?} {path}: {} {}",
+                response.status,
+                response.text()
+            );
+            assert!(
+                !response.text().contains(cut),
+                "an error repeats a secret: {}",
+                response.text()
+            );
         }
     }
     let response = call(&agent, "GET", "/v1/agent/self", MASTER, &Value::Null);
@@ -108,7 +130,8 @@ fn trees_are_deleted_only_by_who_may_delete_all_of_them() {
         assert_eq!(call(&agent, "PUT", &format!("/v1/kv/{key}"), MASTER, &json!(1)).status, 200);
     }
     for tree in ["a/", "a", "", "a/kept", "b"] {
-        let response = call(&agent, "DELETE", &format!("/v1/kv/{tree}?recurse"), &secret, &Value::Null);
+        let response =
+            call(&agent, "DELETE", &format!("/v1/kv/{tree}?recurse"), &secret, &Value::Null);
         assert_eq!(response.status, 403, "{tree:?}: {}", response.text());
         let txn = json!([{ "KV": { "Verb": "delete-tree", "Key": tree } }]);
         let response = call(&agent, "PUT", "/v1/txn", &secret, &txn);
@@ -126,7 +149,14 @@ fn a_transaction_may_no_more_than_its_token() {
     let secret = token(&agent, "one-service", rules);
     let service = json!({ "Service": "mine", "ID": "mine", "Kind": "connect-proxy", "Port": 1, "Proxy": { "DestinationServiceName": "other" } });
     assert_eq!(
-        call(&agent, "PUT", "/v1/catalog/register", MASTER, &json!({"Node": "n", "Address": "::1"})).status,
+        call(
+            &agent,
+            "PUT",
+            "/v1/catalog/register",
+            MASTER,
+            &json!({"Node": "n", "Address": "::1"})
+        )
+        .status,
         200
     );
     let attempts = [
@@ -148,16 +178,28 @@ fn a_transaction_cannot_delete_a_session() {
     let secret = token(&agent, "keys", r#"key_prefix "" { policy = "write" }"#);
     let node = json!({"Node": "n", "Address": "127.0.0.1"});
     assert_eq!(call(&agent, "PUT", "/v1/catalog/register", MASTER, &node).status, 200);
-    let session = call(&agent, "PUT", "/v1/session/create", MASTER, &json!({"Node": "n", "NodeChecks": []})).json();
-    call(&agent, "PUT", "/v1/txn", &secret, &json!([{"Session": {"Verb": "delete", "Session": session}}]));
-    assert_eq!(call(&agent, "GET", "/v1/session/list", MASTER, &Value::Null).json()[0]["ID"], session["ID"]);
+    let session =
+        call(&agent, "PUT", "/v1/session/create", MASTER, &json!({"Node": "n", "NodeChecks": []}))
+            .json();
+    call(
+        &agent,
+        "PUT",
+        "/v1/txn",
+        &secret,
+        &json!([{"Session": {"Verb": "delete", "Session": session}}]),
+    );
+    assert_eq!(
+        call(&agent, "GET", "/v1/session/list", MASTER, &Value::Null).json()[0]["ID"],
+        session["ID"]
+    );
 }
 
 #[test]
 fn a_cached_certificate_needs_the_permission_of_its_service() {
     let (agent, _dir) = guarded();
     let reader = token(&agent, "reader", r#"service "web" { policy = "read" }"#);
-    let leaf = |token: &str| call(&agent, "GET", "/v1/agent/connect/ca/leaf/web", token, &Value::Null);
+    let leaf =
+        |token: &str| call(&agent, "GET", "/v1/agent/connect/ca/leaf/web", token, &Value::Null);
     tests::eventually("a certificate", std::time::Duration::from_secs(60), || match leaf(MASTER) {
         response if response.status == 200 => Ok(()),
         response => Err(response.text()),
@@ -190,7 +232,10 @@ fn raw_values_are_no_pages_and_all_answers_say_what_they_are() {
     ] {
         let response = agent.request("GET", path, b"").expect("an answer");
         let content = response.header("Content-Type");
-        assert!(response.text().is_empty() || content.is_some_and(|it| !it.contains("html")), "{path}: {content:?}");
+        assert!(
+            response.text().is_empty() || content.is_some_and(|it| !it.contains("html")),
+            "{path}: {content:?}"
+        );
         let sniffed = response.header("X-Content-Type-Options") != Some("nosniff");
         assert!(response.text().is_empty() || !sniffed, "{path}: {}", response.text());
     }
@@ -246,7 +291,11 @@ fn keys_with_dots_reach_no_other_endpoint() {
         "/v1/kv/a/../../agent/leave",
     ] {
         let response = agent.request("PUT", path, b"x").expect("an answer");
-        assert!(matches!(response.status, 200 | 301 | 307 | 308 | 400), "{path}: {}", response.status);
+        assert!(
+            matches!(response.status, 200 | 301 | 307 | 308 | 400),
+            "{path}: {}",
+            response.status
+        );
     }
     let members = agent.get_json("/v1/agent/members");
     assert_eq!(members[0]["Status"], 1, "it has not left: {members}");
@@ -260,15 +309,23 @@ fn the_authoritys_key_is_shown_to_nobody() {
         let roots = agent.request("GET", "/v1/connect/ca/roots", b"")?;
         if roots.text().contains("BEGIN CERTIFICATE") { Ok(()) } else { Err(roots.text()) }
     });
-    for path in ["/v1/connect/ca/roots", "/v1/agent/connect/ca/roots", "/v1/connect/ca/configuration", "/v1/agent/self"]
-    {
+    for path in [
+        "/v1/connect/ca/roots",
+        "/v1/agent/connect/ca/roots",
+        "/v1/connect/ca/configuration",
+        "/v1/agent/self",
+    ] {
         let response = agent.request("GET", path, b"").expect("an answer");
-        assert!(response.status == 200 && !response.text().contains("PRIVATE KEY"), "{path}: {}", response.text());
+        assert!(
+            response.status == 200 && !response.text().contains("PRIVATE KEY"),
+            "{path}: {}",
+            response.text()
+        );
     }
 }
 
-/// Uses a valid file as the value of every text field of an auth method. If the agent opened the file, the auth method
-/// would be accepted.
+/// Uses a valid file as the value of every text field of an auth method. If the agent opened the
+/// file, the auth method would be accepted.
 #[test]
 fn what_auth_methods_name_is_never_opened() {
     let (agent, _dir) = guarded();
@@ -301,12 +358,19 @@ fn what_auth_methods_name_is_never_opened() {
             config("jwt", &[("JWKSURL", &named("jwks"))]),
             config("jwt", &[("JWKSURL", "https://127.0.0.1:1"), ("JWKSCACert", &named("ca.pem"))]),
             config("jwt", &[("OIDCDiscoveryURL", &named("jwks"))]),
-            config("kubernetes", &[host, ("CACert", &named("ca.pem")), ("ServiceAccountJWT", &jwt)]),
+            config(
+                "kubernetes",
+                &[host, ("CACert", &named("ca.pem")), ("ServiceAccountJWT", &jwt)],
+            ),
             config("kubernetes", &[host, ("CACert", &ca), ("ServiceAccountJWT", &named("jwt"))]),
         ] {
             let response = put(&method);
             assert_eq!(response.status, 500, "{method}: {}", response.text());
-            assert!(response.text().starts_with("Invalid Auth Method: "), "{method}: {}", response.text());
+            assert!(
+                response.text().starts_with("Invalid Auth Method: "),
+                "{method}: {}",
+                response.text()
+            );
         }
     }
     let good = put(&config("kubernetes", &[host, ("CACert", &ca), ("ServiceAccountJWT", &jwt)]));
@@ -315,11 +379,15 @@ fn what_auth_methods_name_is_never_opened() {
 
 #[test]
 fn blocked_paths_can_be_longer_than_their_routes() {
-    let blocked = r#"-hcl=http_config { block_endpoints = ["/v1/kv/prod", "/v1/catalog/service/db"] }"#;
+    let blocked =
+        r#"-hcl=http_config { block_endpoints = ["/v1/kv/prod", "/v1/catalog/service/db"] }"#;
     let agent = Agent::server(&Program::ours(), &[blocked]);
-    for (path, status) in
-        [("/v1/kv/prod/x", 403), ("/v1/kv/%70rod", 403), ("/v1/catalog/service/DB", 403), ("/v1/kv/test", 404)]
-    {
+    for (path, status) in [
+        ("/v1/kv/prod/x", 403),
+        ("/v1/kv/%70rod", 403),
+        ("/v1/catalog/service/DB", 403),
+        ("/v1/kv/test", 404),
+    ] {
         assert_eq!(agent.request("GET", path, b"").expect("an answer").status, status, "{path}");
     }
 }

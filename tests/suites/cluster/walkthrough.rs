@@ -1,5 +1,5 @@
-//! Tests of the usual introduction to Consul with real processes: two servers and a client, join, members, info,
-//! list-peers and leave. Also tests servers that are killed, restarted and moved.
+//! Tests of the usual introduction to Consul with real processes: two servers and a client, join,
+//! members, info, list-peers and leave. Also tests servers that are killed, restarted and moved.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -59,7 +59,10 @@ fn wait_for_status(agent: &Agent, name: &str, wanted: &str) {
 fn leader_of<'a>(servers: &'a [Agent], asked: &Agent) -> &'a Agent {
     let leader = asked.wait_for_leader();
     let ip = leader.rsplit_once(':').map_or("", |(ip, _)| ip);
-    servers.iter().find(|agent| agent.address().to_string() == ip).expect("the leader is one of the servers")
+    servers
+        .iter()
+        .find(|agent| agent.address().to_string() == ip)
+        .expect("the leader is one of the servers")
 }
 
 #[test]
@@ -69,11 +72,14 @@ fn two_servers_and_a_client_are_joined_by_hand() {
     let second = server(&program, "n2", 2, None);
     let mut client = Agent::start(&program, &["-node=c1"]);
     eventually("the HTTP API", TIMEOUT, || first.request("GET", "/v1/agent/self", b"").map(drop));
-    let before = first.request("GET", "/v1/status/leader", b"").expect("an answer without a leader");
+    let before =
+        first.request("GET", "/v1/status/leader", b"").expect("an answer without a leader");
     assert_eq!(before.text(), "\"\"", "no leader before the expected number of servers is there");
 
     for agent in [&second, &client] {
-        eventually("the HTTP API", TIMEOUT, || agent.request("GET", "/v1/agent/self", b"").map(drop));
+        eventually("the HTTP API", TIMEOUT, || {
+            agent.request("GET", "/v1/agent/self", b"").map(drop)
+        });
         let output = agent.output_of(&["join", &first.address().to_string()]);
         assert_eq!(output, "Successfully joined cluster by contacting 1 nodes.\n");
     }
@@ -85,7 +91,10 @@ fn two_servers_and_a_client_are_joined_by_hand() {
     let members = client.output_of(&["members"]);
     let mut lines = members.lines();
     let header: Vec<&str> = lines.next().unwrap_or("").split_whitespace().collect();
-    assert_eq!(header, ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment"]);
+    assert_eq!(
+        header,
+        ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment"]
+    );
     let names: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();
     assert_eq!(names, ["n1", "n2", "c1"], "servers first, then clients");
 
@@ -103,8 +112,12 @@ fn two_servers_and_a_client_are_joined_by_hand() {
 
     eventually("the client in the catalog", TIMEOUT, || {
         let nodes = first.get_json("/v1/catalog/nodes");
-        let names: Vec<&str> =
-            nodes.as_array().into_iter().flatten().filter_map(|node| node["Node"].as_str()).collect();
+        let names: Vec<&str> = nodes
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|node| node["Node"].as_str())
+            .collect();
         if names == ["c1", "n1", "n2"] { Ok(()) } else { Err(format!("{names:?}")) }
     });
     let output = client.output_of(&["leave"]);
@@ -122,7 +135,11 @@ fn a_dev_agent_serves_at_once() {
     let address = LoopbackAddress::free();
     let agent = Agent::start_at(&Program::ours(), address, &["-dev"]);
     agent.wait_for_leader();
-    assert_eq!(agent.put("/v1/kv/x", "1"), "true\n", "a dev agent indents its JSON, which ends with a line feed");
+    assert_eq!(
+        agent.put("/v1/kv/x", "1"),
+        "true\n",
+        "a dev agent indents its JSON, which ends with a line feed"
+    );
     let entry = agent.get_json("/v1/kv/x");
     assert_eq!(entry[0]["Value"], base64::engine::general_purpose::STANDARD.encode("1"));
 }
@@ -133,9 +150,11 @@ fn killing_the_leader_loses_no_acknowledged_write() {
     let writer = Writer::start(servers.iter().map(|agent| agent.address().port(8500)).collect());
     for _ in 0..2 {
         writer.wait_for_writes(10);
-        let asked = servers.iter().position(|agent| agent.request("GET", "/v1/status/leader", b"").is_ok());
+        let asked =
+            servers.iter().position(|agent| agent.request("GET", "/v1/status/leader", b"").is_ok());
         let leader = leader_of(&servers, &servers[asked.expect("a server answers")]).address();
-        let at = servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
+        let at =
+            servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
         servers[at].kill();
         let other = &servers[(at + 1) % servers.len()];
         eventually("another leader", TIMEOUT, || {
@@ -173,9 +192,12 @@ impl Writer {
         std::thread::spawn(move || {
             for (serial, target) in targets.into_iter().cycle().enumerate() {
                 let key = format!("w/{serial:06}");
-                let response = tests::http::request(target, "PUT", &format!("/v1/kv/{key}"), &[], b"v");
+                let response =
+                    tests::http::request(target, "PUT", &format!("/v1/kv/{key}"), &[], b"v");
                 let Some(acknowledged) = shared.upgrade() else { break };
-                if response.is_ok_and(|response| response.status == 200 && response.text().trim() == "true") {
+                if response.is_ok_and(|response| {
+                    response.status == 200 && response.text().trim() == "true"
+                }) {
                     acknowledged.lock().expect("the lock").push((key, Instant::now()));
                 }
             }
@@ -195,7 +217,8 @@ impl Writer {
 
     /// Returns the acknowledged keys and the longest time between two of them.
     fn stop(self) -> (Vec<String>, Duration) {
-        let (keys, times): (_, Vec<Instant>) = self.acknowledged.lock().expect("the lock").drain(..).unzip();
+        let (keys, times): (_, Vec<Instant>) =
+            self.acknowledged.lock().expect("the lock").drain(..).unzip();
         (keys, times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default())
     }
 }
@@ -204,12 +227,15 @@ impl Writer {
 fn servers_restart_with_their_data_at_new_addresses() {
     let mut servers = three_servers(&Program::ours());
     servers[0].put("/v1/kv/kept", "yes");
-    let ids: Vec<_> =
-        servers.iter().map(|agent| agent.get_json("/v1/agent/self")["Config"]["NodeID"].clone()).collect();
+    let ids: Vec<_> = servers
+        .iter()
+        .map(|agent| agent.get_json("/v1/agent/self")["Config"]["NodeID"].clone())
+        .collect();
     // One server moves while the others keep running.
     servers[2].restart_at(LoopbackAddress::free());
     servers[2].wait_for_leader();
-    // Then all servers stop, and two of them return at new addresses. They must find each other through the third one.
+    // Then all servers stop, and two of them return at new addresses. They must find each other
+    // through the third one.
     for agent in &mut servers {
         agent.kill();
     }
@@ -219,7 +245,11 @@ fn servers_restart_with_their_data_at_new_addresses() {
     for (agent, id) in servers.iter().zip(&ids) {
         agent.wait_for_leader();
         wait_for_peers(agent, 3);
-        assert_eq!(&agent.get_json("/v1/agent/self")["Config"]["NodeID"], id, "the identity is kept");
+        assert_eq!(
+            &agent.get_json("/v1/agent/self")["Config"]["NodeID"],
+            id,
+            "the identity is kept"
+        );
         let value = agent.request("GET", "/v1/kv/kept?raw&consistent", b"").expect("an answer");
         assert_eq!((value.status, value.text().as_str()), (200, "yes"));
     }
@@ -229,9 +259,13 @@ fn servers_restart_with_their_data_at_new_addresses() {
 fn a_terminated_leader_transfers_leadership_first() {
     let mut servers = three_servers(&Program::ours());
     let leader = leader_of(&servers, &servers[0]).address();
-    let at = servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
-    let rest: Vec<_> =
-        servers.iter().filter(|agent| agent.address() != leader).map(|agent| agent.address().port(8500)).collect();
+    let at =
+        servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
+    let rest: Vec<_> = servers
+        .iter()
+        .filter(|agent| agent.address() != leader)
+        .map(|agent| agent.address().port(8500))
+        .collect();
     let writer = Writer::start(rest);
     writer.wait_for_writes(10);
     let ended = servers[at].terminate();
@@ -256,8 +290,15 @@ fn a_failed_node_goes_critical_and_passes_again() {
     let health = |wanted: &str| {
         eventually(&format!("serfHealth {wanted}"), TIMEOUT, || {
             let checks = first.get_json("/v1/health/node/c1");
-            let check = checks.as_array().into_iter().flatten().find(|check| check["CheckID"] == "serfHealth").cloned();
-            let status = check.map_or_else(String::new, |check| check["Status"].as_str().unwrap_or("").to_owned());
+            let check = checks
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|check| check["CheckID"] == "serfHealth")
+                .cloned();
+            let status = check.map_or_else(String::new, |check| {
+                check["Status"].as_str().unwrap_or("").to_owned()
+            });
             if status == wanted { Ok(()) } else { Err(status) }
         });
     };
@@ -268,12 +309,15 @@ fn a_failed_node_goes_critical_and_passes_again() {
     client.restart_at(LoopbackAddress::free());
     health("passing");
     client.signal(Signal::SIGTERM);
-    assert!(client.wait_until_ended().status.success(), "a client that is terminated leaves and exits 0");
+    assert!(
+        client.wait_until_ended().status.success(),
+        "a client that is terminated leaves and exits 0"
+    );
     wait_for_status(&first, "c1", "left");
 }
 
-/// Two servers must find each other before the third one is running, whose address both have. The third server has no
-/// addresses to join.
+/// Two servers must find each other before the third one is running, whose address both have. The
+/// third server has no addresses to join.
 #[test]
 fn servers_that_start_in_any_order_come_together() {
     let program = Program::ours();
@@ -281,7 +325,8 @@ fn servers_that_start_in_any_order_come_together() {
     let join = format!("-retry-join={address}");
     let second = Agent::start(&program, &["-server", "-node=n2", "-bootstrap-expect=3", &join]);
     let beside = format!("-retry-join={}", second.address());
-    let third = Agent::start(&program, &["-server", "-node=n3", "-bootstrap-expect=3", &join, &beside]);
+    let third =
+        Agent::start(&program, &["-server", "-node=n3", "-bootstrap-expect=3", &join, &beside]);
     wait_for_status(&second, "n3", "alive");
     // It must keep trying to join the first server although it already knows another member.
     let tries = |log: &str| log.matches("Join failed, will retry").count();

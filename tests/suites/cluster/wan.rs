@@ -1,5 +1,6 @@
-//! Tests of datacenters in network namespaces with a delay of 50 ms: links that are cut, also in one direction, the
-//! failure and return of a datacenter, and the latency of forwarded requests compared with the real Consul.
+//! Tests of datacenters in network namespaces with a delay of 50 ms: links that are cut, also in
+//! one direction, the failure and return of a datacenter, and the latency of forwarded requests
+//! compared with the real Consul.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,12 @@ fn wait_for(wan: &Wan, agent: &Agent, path: &str, wanted: &str) {
 fn fill(wan: &Wan, servers: &[Agent]) {
     for (number, server) in servers.iter().enumerate() {
         wan.inside(number + 1, || server.put("/v1/kv/here", &format!("dc{}", number + 1)));
-        wait_for(wan, &servers[0], &format!("/v1/kv/here?raw&dc=dc{}", number + 1), &format!("dc{}", number + 1));
+        wait_for(
+            wan,
+            &servers[0],
+            &format!("/v1/kv/here?raw&dc=dc{}", number + 1),
+            &format!("dc{}", number + 1),
+        );
     }
 }
 
@@ -63,8 +69,12 @@ fn cut_links_are_reported_and_recover() {
         }
         let (status, text) = get(&wan, &servers[0], second);
         assert_eq!(status, 500, "{name}: {text}");
-        assert!(text.starts_with("No path to datacenter dc2: server s1 of dc1 reaches none"), "{name}: {text}");
-        // Once the failure is known, requests fail immediately, and the third datacenter is not affected.
+        assert!(
+            text.starts_with("No path to datacenter dc2: server s1 of dc1 reaches none"),
+            "{name}: {text}"
+        );
+        // Once the failure is known, requests fail immediately, and the third datacenter is not
+        // affected.
         let started = Instant::now();
         assert_eq!(get(&wan, &servers[0], second).0, 500, "{name}");
         println!("measured: {name}: the second request was refused after {:?}", started.elapsed());
@@ -85,10 +95,16 @@ fn a_write_is_applied_once_or_reported() {
     let servers: Vec<Agent> = (1..=2).map(|site| start(&wan, &Program::ours(), site)).collect();
     fill(&wan, &servers);
     wan.cut(2, 1);
-    let response = wan.inside(1, || servers[0].request("PUT", "/v1/kv/here?dc=dc2", b"new")).expect("an answer");
+    let response = wan
+        .inside(1, || servers[0].request("PUT", "/v1/kv/here?dc=dc2", b"new"))
+        .expect("an answer");
     assert_eq!(response.status, 500, "{}", response.text());
     let there = wan.inside(2, || servers[1].get_json("/v1/kv/here"));
-    assert!(response.text().contains("server s2.dc2 of datacenter dc2"), "{}: {there}", response.text());
+    assert!(
+        response.text().contains("server s2.dc2 of datacenter dc2"),
+        "{}: {there}",
+        response.text()
+    );
     let index = |json: &serde_json::Value| json[0]["ModifyIndex"].as_u64().expect("an index");
     wan.heal();
     wait_for(&wan, &servers[0], "/v1/kv/here?raw&dc=dc2", "new");
@@ -99,7 +115,8 @@ fn a_write_is_applied_once_or_reported() {
 #[test]
 fn a_forwarded_read_takes_one_round_trip() {
     let wan = Wan::new(2, ONE_WAY);
-    let programs: Vec<Program> = [Some(Program::ours()), Program::oracle()].into_iter().flatten().collect();
+    let programs: Vec<Program> =
+        [Some(Program::ours()), Program::oracle()].into_iter().flatten().collect();
     let datacenters: Vec<[Agent; 2]> = programs
         .iter()
         .zip(1..)
@@ -110,14 +127,18 @@ fn a_forwarded_read_takes_one_round_trip() {
     for number in 0..READS * programs.len() {
         let asked = number % programs.len();
         let started = Instant::now();
-        let found = wan.inside(1, || datacenters[asked][0].request("GET", "/v1/kv/here?raw&dc=dc2", b""));
+        let found =
+            wan.inside(1, || datacenters[asked][0].request("GET", "/v1/kv/here?raw&dc=dc2", b""));
         assert_eq!(found.expect("an answer").text(), "dc2");
         times[asked].push(started.elapsed());
     }
     let round_trip = 2 * ONE_WAY;
     for (times, name) in times.iter_mut().zip(["Concord", "Consul 1.8.7"]) {
         times.sort();
-        println!("measured: read of a datacenter {round_trip:?} away with {name}: {:?}", times[READS / 2]);
+        println!(
+            "measured: read of a datacenter {round_trip:?} away with {name}: {:?}",
+            times[READS / 2]
+        );
         assert!(times[0] >= round_trip, "{:?} is less than the way there and back", times[0]);
     }
 }

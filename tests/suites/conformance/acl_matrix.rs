@@ -1,5 +1,5 @@
-//! Tests of every type of endpoint with every type of token. Concord and the real Consul must return the same status,
-//! error message and number of rows.
+//! Tests of every type of endpoint with every type of token. Concord and the real Consul must
+//! return the same status, error message and number of rows.
 
 use serde_json::{Value, json};
 use tests::{Agent, Program, eventually};
@@ -93,7 +93,11 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("PUT", "agent/check/deregister/nc", ""),
     ("POST", "agent/connect/authorize", "{}"),
     ("PUT", "agent/token/bogus", "{}"),
-    ("PUT", "coordinate/update", r#"{"Node":"n1","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1,"Height":0.1}}"#),
+    (
+        "PUT",
+        "coordinate/update",
+        r#"{"Node":"n1","Coord":{"Vec":[0,0,0,0,0,0,0,0],"Error":1,"Height":0.1}}"#,
+    ),
     ("DELETE", "operator/raft/peer?address=127.0.0.1:1", ""),
     ("PUT", "session/renew/11111111-1111-1111-1111-111111111111", ""),
     ("PUT", "session/destroy/11111111-1111-1111-1111-111111111111", ""),
@@ -112,7 +116,11 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("PUT", "agent/reload", ""),
     ("PUT", "agent/force-leave/zz", ""),
     ("PUT", "catalog/register", r#"{"Node":"x1","Address":"1.1.1.1"}"#),
-    ("PUT", "catalog/register", r#"{"Node":"n1","SkipNodeUpdate":true,"Service":{"Service":"web","ID":"w9"}}"#),
+    (
+        "PUT",
+        "catalog/register",
+        r#"{"Node":"n1","SkipNodeUpdate":true,"Service":{"Service":"web","ID":"w9"}}"#,
+    ),
     ("PUT", "catalog/deregister", r#"{"Node":"n1","ServiceID":"w9"}"#),
     ("PUT", "catalog/deregister", r#"{"Node":"zz"}"#),
     ("PUT", "event/fire/web", ""),
@@ -134,8 +142,14 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("/v1/acl/list", "Consul lists what it has made itself as well: see OURS"),
     ("/v1/acl/oidc/auth-url", "ours alone: see login"),
     ("/v1/acl/oidc/callback", "ours alone: see login"),
-    ("/v1/acl/rules/translate/", "of tokens by accessor, which both know by different ones: see OURS"),
-    ("/v1/agent/connect/ca/leaf/", "its certificates are never the same: the tests of the authority ask for them"),
+    (
+        "/v1/acl/rules/translate/",
+        "of tokens by accessor, which both know by different ones: see OURS",
+    ),
+    (
+        "/v1/agent/connect/ca/leaf/",
+        "its certificates are never the same: the tests of the authority ask for them",
+    ),
     ("/v1/agent/join/", "each waits for an answer of an address: see OURS"),
     ("/v1/agent/leave", "it ends the agent: see OURS"),
     ("/v1/agent/log-level", "ours alone: see OURS"),
@@ -151,7 +165,10 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("/v1/acl/templated-policy/preview/", "the same"),
     ("/v1/health/services", "ours alone: see OURS"),
     ("/v1/internal/ui/metrics-proxy/", "for the web page, whose tests of settings ask for it"),
-    ("/v1/internal/ui/node/", "for the web page, whose tests ask for it: its rows are those of the catalog"),
+    (
+        "/v1/internal/ui/node/",
+        "for the web page, whose tests ask for it: its rows are those of the catalog",
+    ),
     ("/v1/internal/ui/nodes", "the same"),
     ("/v1/internal/ui/services", "the same"),
     ("/v1/operator/autopilot/state", "ours alone: see OURS"),
@@ -162,8 +179,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("/v1/status/leader", "each has its own address: see OURS"),
 ];
 
-/// Endpoints that only Concord supports: method, path, and the status for no token, an unknown one, one for another
-/// service, one for the service, and the management token. 0 skips the request.
+/// Endpoints that only Concord supports: method, path, and the status for no token, an unknown one,
+/// one for another service, one for the service, and the management token. 0 skips the request.
 const OURS: &[(&str, &str, [u16; 5])] = &[
     ("PUT", "acl/bootstrap", [403, 403, 403, 403, 403]),
     ("GET", "acl/explain?resource=key&access=read&name=web/a", [200, 403, 200, 200, 200]),
@@ -238,10 +255,18 @@ fn start(program: &Program) -> (Agent, Vec<(&'static str, String)>) {
     let token = |name: &str, rules: &str| {
         let policy = json!({"Name": name, "Rules": rules}).to_string();
         assert_eq!(call(&agent, "PUT", "acl/policy", ROOT, &policy).0, 200);
-        let (status, created) =
-            call(&agent, "PUT", "acl/token", ROOT, &json!({"Policies": [{"Name": name}]}).to_string());
+        let (status, created) = call(
+            &agent,
+            "PUT",
+            "acl/token",
+            ROOT,
+            &json!({"Policies": [{"Name": name}]}).to_string(),
+        );
         assert_eq!(status, 200, "{created}");
-        serde_json::from_str::<Value>(&created).expect("a token")["SecretID"].as_str().expect("a secret").to_owned()
+        serde_json::from_str::<Value>(&created).expect("a token")["SecretID"]
+            .as_str()
+            .expect("a secret")
+            .to_owned()
     };
     let tokens = vec![
         ("none", String::new()),
@@ -268,11 +293,14 @@ fn extent(text: &str) -> String {
         Ok(Value::Object(fields)) if fields.contains_key("Errors") => {
             let results = fields.get("Results").and_then(Value::as_array).map_or(0, Vec::len);
             let errors = fields["Errors"].as_array().into_iter().flatten();
-            let errors: Vec<String> =
-                errors.map(|error| refusal(error["What"].as_str().unwrap_or_default()).to_owned()).collect();
+            let errors: Vec<String> = errors
+                .map(|error| refusal(error["What"].as_str().unwrap_or_default()).to_owned())
+                .collect();
             format!("{results} results, errors {errors:?}")
         }
-        Ok(Value::Object(fields)) => if fields.is_empty() { "nothing" } else { "an object" }.to_owned(),
+        Ok(Value::Object(fields)) => {
+            if fields.is_empty() { "nothing" } else { "an object" }.to_owned()
+        }
         Ok(other) => other.to_string(),
         Err(_) => refusal(text.trim()).to_owned(),
     }
@@ -287,8 +315,14 @@ fn refusal(text: &str) -> &str {
 /// Reports whether Concord intentionally responds differently; the comments contain the reasons.
 fn is_deliberate(path: &str, token: &str) -> bool {
     // An unknown token is refused before anything else is checked.
-    const LATER: &[&str] =
-        &["acl/info/", "acl/clone/", "connect/ca/", "agent/connect/ca/", "connect/intentions/1", "query/1"];
+    const LATER: &[&str] = &[
+        "acl/info/",
+        "acl/clone/",
+        "connect/ca/",
+        "agent/connect/ca/",
+        "connect/intentions/1",
+        "query/1",
+    ];
     const MISSING: &[&str] = &[
         "acl/auth-method/none",
         "acl/binding-rule/11111111-1111-1111-1111-111111111111",
@@ -316,7 +350,9 @@ fn is_deliberate(path: &str, token: &str) -> bool {
         "catalog/gateway-services/web" => true,
         // Returns status 429 until a server has been stable for a while.
         "operator/autopilot/health" => token == "management",
-        _ => token == "unknown" && (is_unmapped || LATER.iter().any(|start| path.starts_with(start))),
+        _ => {
+            token == "unknown" && (is_unmapped || LATER.iter().any(|start| path.starts_with(start)))
+        }
     }
 }
 
@@ -364,11 +400,15 @@ fn every_route_is_tested() {
         .map(|path| format!("/v1/{}", path.split('?').next().unwrap_or_default()))
         .collect();
     let is_requested = |pattern: &str| {
-        asked.iter().any(|path| path == pattern || (pattern.ends_with('/') && path.starts_with(pattern)))
+        asked
+            .iter()
+            .any(|path| path == pattern || (pattern.ends_with('/') && path.starts_with(pattern)))
     };
     let is_elsewhere = |pattern: &str| ELSEWHERE.iter().any(|(path, _)| *path == pattern);
-    let missing: Vec<&str> =
-        patterns().into_iter().filter(|pattern| !is_requested(pattern) && !is_elsewhere(pattern)).collect();
+    let missing: Vec<&str> = patterns()
+        .into_iter()
+        .filter(|pattern| !is_requested(pattern) && !is_elsewhere(pattern))
+        .collect();
     assert!(missing.is_empty(), "add a row for each of {missing:?}");
 }
 
@@ -377,7 +417,8 @@ fn endpoints_that_only_concord_has_require_permissions() {
     let (agent, tokens) = start(&Program::ours());
     let mut differences = Vec::new();
     for (method, path, wanted) in OURS {
-        for ((name, token), wanted) in tokens.iter().zip(wanted).filter(|(_, wanted)| **wanted != 0) {
+        for ((name, token), wanted) in tokens.iter().zip(wanted).filter(|(_, wanted)| **wanted != 0)
+        {
             let response = agent.request(
                 method,
                 &format!("/v1/{path}{}token={token}", if path.contains('?') { '&' } else { '?' }),

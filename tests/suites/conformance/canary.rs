@@ -1,5 +1,5 @@
-//! Tests that secrets do not leak: they are used in every possible way and then searched for in all output. Also tests
-//! the headers that prevent browsers from interpreting responses as pages.
+//! Tests that secrets do not leak: they are used in every possible way and then searched for in all
+//! output. Also tests the headers that prevent browsers from interpreting responses as pages.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -17,7 +17,13 @@ const WRONG: &str = "ca9a7101-1111-4222-8333-444444444444";
 /// Common prefix of the secrets above.
 const MARK: &str = "ca9a710";
 
-fn send(agent: &Agent, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> http::Response {
+fn send(
+    agent: &Agent,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> http::Response {
     http::request(agent.address().port(8500), method, path, headers, body.as_bytes())
         .unwrap_or_else(|error| panic!("{method} {path}: {error}"))
 }
@@ -102,16 +108,18 @@ fn use_secrets(agent: &Agent) -> Vec<String> {
                 (by_query.as_str(), Vec::new()),
             ] {
                 let response = send(agent, method, path, &headers, body);
-                // A redirect contains the requested URL, and authorized users can see the gossip keys.
+                // A redirect contains the requested URL, and authorized users can see the gossip
+                // keys.
                 if response.status != 301 && !path.contains("keyring") {
                     printed.push(response.text());
                 }
             }
         }
         let service = json!({"Name": format!("s-{}", printed.len()), "Token": secret}).to_string();
-        let check = json!({"Name": "c", "HTTP": "http://127.0.0.1:1/", "Interval": "1s", "Token": secret,
+        let check =
+            json!({"Name": "c", "HTTP": "http://127.0.0.1:1/", "Interval": "1s", "Token": secret,
             "Header": {"Authorization": [bearer]}})
-        .to_string();
+            .to_string();
         let token = [("X-Consul-Token", CANARY)];
         let login = json!({"AuthMethod": "none", "BearerToken": secret}).to_string();
         for (method, path, body) in [
@@ -124,9 +132,13 @@ fn use_secrets(agent: &Agent) -> Vec<String> {
             printed.push(send(agent, method, path, &token, &body).text());
         }
         printed.push(send(agent, "PUT", &format!("/v1/acl/destroy/{WRONG}"), &token, "").text());
-        for words in
-            [&["members"][..], &["kv", "get", "none"], &["info"], &["catalog", "services"], &["acl", "policy", "list"]]
-        {
+        for words in [
+            &["members"][..],
+            &["kv", "get", "none"],
+            &["info"],
+            &["catalog", "services"],
+            &["acl", "policy", "list"],
+        ] {
             let output = Command::new(Program::ours().path())
                 .args(words)
                 .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())
@@ -145,8 +157,9 @@ fn use_secrets(agent: &Agent) -> Vec<String> {
 fn monitored(agent: &Agent, meanwhile: impl FnOnce()) -> String {
     use std::io::Read as _;
     let mut stream = std::net::TcpStream::connect(agent.address().port(8500)).expect("it listens");
-    let request =
-        format!("GET /v1/agent/monitor?loglevel=trace HTTP/1.1\r\nHost: x\r\nX-Consul-Token: {CANARY}\r\n\r\n");
+    let request = format!(
+        "GET /v1/agent/monitor?loglevel=trace HTTP/1.1\r\nHost: x\r\nX-Consul-Token: {CANARY}\r\n\r\n"
+    );
     stream.write_all(request.as_bytes()).expect("sent");
     stream.set_read_timeout(Some(Duration::from_secs(1))).expect("set");
     meanwhile();
@@ -188,7 +201,8 @@ fn texts_below(dir: &Path, found: &mut Vec<(String, String)>) {
 
 #[test]
 fn secrets_only_appear_where_they_are_requested() {
-    let (dir, bundle) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+    let (dir, bundle) =
+        (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
     let mut agent = start(dir.path());
     let mut debug = debug(&agent, bundle.path());
     let mut printed = Vec::new();
@@ -196,18 +210,27 @@ fn secrets_only_appear_where_they_are_requested() {
     assert!(debug.wait().expect("it ends").success(), "consul debug works");
     let mut captured = Vec::new();
     texts_below(bundle.path(), &mut captured);
-    let has = |name: &str| captured.iter().any(|(path, text)| path.ends_with(name) && text.len() > 100);
-    assert!(["agent.json", "members.json", "metrics.json", "consul.log"].into_iter().all(has), "{captured:.300?}");
-    assert!(stream.contains("[TRACE]") || stream.contains("[DEBUG]"), "the stream shows the log: {stream:.300}");
+    let has =
+        |name: &str| captured.iter().any(|(path, text)| path.ends_with(name) && text.len() > 100);
+    assert!(
+        ["agent.json", "members.json", "metrics.json", "consul.log"].into_iter().all(has),
+        "{captured:.300?}"
+    );
+    assert!(
+        stream.contains("[TRACE]") || stream.contains("[DEBUG]"),
+        "the stream shows the log: {stream:.300}"
+    );
     let ended = agent.terminate();
     let mut locations: Vec<(String, String)> =
         vec![("the log".to_owned(), ended.log), ("the monitor".to_owned(), stream)];
     locations.extend(captured);
-    locations.extend(printed.into_iter().enumerate().map(|(at, text)| (format!("answer {at}"), text)));
+    locations
+        .extend(printed.into_iter().enumerate().map(|(at, text)| (format!("answer {at}"), text)));
     let mut audits = Vec::new();
     for entry in std::fs::read_dir(dir.path()).expect("the folder") {
         let path = entry.expect("an entry").path();
-        locations.push((path.display().to_string(), std::fs::read_to_string(&path).expect("a text")));
+        locations
+            .push((path.display().to_string(), std::fs::read_to_string(&path).expect("a text")));
         if path.extension().is_some_and(|ending| ending == "json") {
             audits.push(path);
         }
@@ -217,23 +240,39 @@ fn secrets_only_appear_where_they_are_requested() {
         for secret in [MARK, &key] {
             if let Some(at) = text.find(secret) {
                 let from = text.floor_char_boundary(at.saturating_sub(300));
-                panic!("{location} shows a secret: ...{}", &text[from..text.floor_char_boundary(at + 60)]);
+                panic!(
+                    "{location} shows a secret: ...{}",
+                    &text[from..text.floor_char_boundary(at + 60)]
+                );
             }
         }
     }
-    // The audit log contains the requests and their tokens' accessor IDs, and its hash chain is valid.
-    let rendered: String =
-        locations.iter().filter(|(location, _)| location.ends_with(".json")).map(|(_, text)| text.as_str()).collect();
-    assert!(rendered.contains(r#""endpoint":"/v1/kv/a""#) && rendered.contains(r#""stage":"OperationComplete""#));
+    // The audit log contains the requests and their tokens' accessor IDs, and its hash chain is
+    // valid.
+    let rendered: String = locations
+        .iter()
+        .filter(|(location, _)| location.ends_with(".json"))
+        .map(|(_, text)| text.as_str())
+        .collect();
+    assert!(
+        rendered.contains(r#""endpoint":"/v1/kv/a""#)
+            && rendered.contains(r#""stage":"OperationComplete""#)
+    );
     assert!(rendered.contains(r#""endpoint":"/v1/acl/destroy/<hidden>""#));
     audits.sort_by_key(|path| (path.ends_with("audit.json"), path.clone()));
-    let verified =
-        Command::new(Program::ours().path()).args(["audit", "verify"]).args(&audits).output().expect("it runs");
+    let verified = Command::new(Program::ours().path())
+        .args(["audit", "verify"])
+        .args(&audits)
+        .output()
+        .expect("it runs");
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
     let text = std::fs::read_to_string(&audits[0]).expect("the log");
     std::fs::write(&audits[0], text.replacen("\"GET\"", "\"PUT\"", 1)).expect("written");
-    let verified =
-        Command::new(Program::ours().path()).args(["audit", "verify"]).args(&audits).output().expect("it runs");
+    let verified = Command::new(Program::ours().path())
+        .args(["audit", "verify"])
+        .args(&audits)
+        .output()
+        .expect("it runs");
     assert!(!verified.status.success());
     let reason = String::from_utf8_lossy(&verified.stderr).into_owned();
     assert!(reason.contains("it was changed"), "{reason}");

@@ -1,5 +1,5 @@
-//! Tests of the requests of HTTP checks, which must be identical to those of the real Consul: credentials, redirects,
-//! proxies and compression.
+//! Tests of the requests of HTTP checks, which must be identical to those of the real Consul:
+//! credentials, redirects, proxies and compression.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -44,18 +44,29 @@ fn answer(mut stream: TcpStream, port: u16, requests: &Requests) -> Option<()> {
             header if header.is_empty() => break,
             header => {
                 let (name, value) = header.split_once(':').unwrap_or((&header, ""));
-                rest.push(format!("{}:{value}", name.to_ascii_lowercase()).replace(&port.to_string(), "PORT"));
+                rest.push(
+                    format!("{}:{value}", name.to_ascii_lowercase())
+                        .replace(&port.to_string(), "PORT"),
+                );
             }
         }
     }
     rest.sort();
-    let length = rest.iter().find_map(|header| header.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
+    let length = rest
+        .iter()
+        .find_map(|header| header.strip_prefix("content-length: ")?.parse().ok())
+        .unwrap_or(0);
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
     rest.push(String::from_utf8_lossy(&body).into_owned());
-    requests.lock().expect("no thread panicked").insert(first.replace(&port.to_string(), "PORT"), rest);
+    requests
+        .lock()
+        .expect("no thread panicked")
+        .insert(first.replace(&port.to_string(), "PORT"), rest);
     let path = first.split(' ').nth(1).unwrap_or_default();
-    let redirect = |status: &str, location: &str| format!("HTTP/1.1 {status} X\r\nLocation: {location}\r\n\r\n");
+    let redirect = |status: &str, location: &str| {
+        format!("HTTP/1.1 {status} X\r\nLocation: {location}\r\n\r\n")
+    };
     let head = match path {
         "/dir/found" => redirect("302", "../moved?x=1#part"),
         "/kept" => redirect("307", "/kept-there"),
@@ -73,7 +84,12 @@ fn answer(mut stream: TcpStream, port: u16, requests: &Requests) -> Option<()> {
 }
 
 /// Registers the checks, and returns their requests and outputs after all have passed.
-fn run(program: &Program, environment: &[(&str, &str)], checks: &[Value], requests: &Requests) -> Value {
+fn run(
+    program: &Program,
+    environment: &[(&str, &str)],
+    checks: &[Value],
+    requests: &Requests,
+) -> Value {
     let flags = ["-server", "-bootstrap-expect=1"];
     let agent = Agent::start_with(program, LoopbackAddress::free(), environment, &flags);
     agent.wait_for_leader();
@@ -85,9 +101,14 @@ fn run(program: &Program, environment: &[(&str, &str)], checks: &[Value], reques
     }
     let outputs = eventually("all checks to have run", TIMEOUT, || {
         let rendered = agent.get_json("/v1/agent/checks");
-        let outputs: Vec<&Value> =
-            (0..checks.len()).map(|number| &rendered[format!("check-{number}")]["Output"]).collect();
-        if outputs.iter().all(|output| *output != "") { Ok(json!(outputs)) } else { Err(rendered.to_string()) }
+        let outputs: Vec<&Value> = (0..checks.len())
+            .map(|number| &rendered[format!("check-{number}")]["Output"])
+            .collect();
+        if outputs.iter().all(|output| *output != "") {
+            Ok(json!(outputs))
+        } else {
+            Err(rendered.to_string())
+        }
     });
     json!([*requests.lock().expect("no thread panicked"), outputs])
 }
@@ -124,13 +145,14 @@ fn requests_are_those_of_consul() {
     }
 }
 
-/// Returns requests that contain credentials or use a proxy. Outputs are omitted, because Concord does not show the
-/// password.
+/// Returns requests that contain credentials or use a proxy. Outputs are omitted, because Concord
+/// does not show the password.
 fn proxied_requests(program: &Program) -> Value {
     let requests = Requests::default();
     let port = record(&requests);
     let proxy = format!("http://us%65r:p%40ss@127.0.0.1:{port}");
-    let environment = [("HTTP_PROXY", &*proxy), ("https_proxy", &*proxy), ("NO_PROXY", "10.0.0.0/8")];
+    let environment =
+        [("HTTP_PROXY", &*proxy), ("https_proxy", &*proxy), ("NO_PROXY", "10.0.0.0/8")];
     let checks = [
         json!({"HTTP": format!("http://name:p%40ss@127.0.0.1:{port}/secret")}),
         json!({"HTTP": "http://web.example:8080/up?x=1"}),
@@ -144,14 +166,16 @@ fn credentials_and_proxies_are_used_as_consul_does() {
     let ours = proxied_requests(&Program::ours());
     let secret = ours["GET /secret HTTP/1.1"].to_string();
     assert!(
-        secret.contains("authorization: Basic bmFtZTpwQHNz") && secret.contains("host: 127.0.0.1:PORT"),
+        secret.contains("authorization: Basic bmFtZTpwQHNz")
+            && secret.contains("host: 127.0.0.1:PORT"),
         "{ours:#}"
     );
     assert!(ours.get("GET http://web.example:8080/up?x=1 HTTP/1.1").is_some(), "{ours:#}");
     assert!(ours.get("CONNECT secure.example:443 HTTP/1.1").is_some(), "{ours:#}");
     if let Some(oracle) = Program::oracle() {
         // The name of the HTTP library in the tunnel request is not relevant.
-        let theirs = format!("{:#}", proxied_requests(&oracle)).replace("Go-http-client/1.1", "Consul");
+        let theirs =
+            format!("{:#}", proxied_requests(&oracle)).replace("Go-http-client/1.1", "Consul");
         assert_eq!(format!("{ours:#}"), theirs);
     }
 }

@@ -1,5 +1,6 @@
-//! Tests of the command line. Commands that use an agent are run by both programs with the same real Consul agent, and
-//! must have the same stdout, stderr and exit status. The output of other commands is compared with recorded text.
+//! Tests of the command line. Commands that use an agent are run by both programs with the same
+//! real Consul agent, and must have the same stdout, stderr and exit status. The output of other
+//! commands is compared with recorded text.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -39,8 +40,8 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(|word| word.replace('~', " ")).collect()
 }
 
-/// Command lines that Consul and then Concord run in this order with one agent. Each must lead to the same state when
-/// it is run twice.
+/// Command lines that Consul and then Concord run in this order with one agent. Each must lead to
+/// the same state when it is run twice.
 const LINES: &str = "
     kv put a/b x
     kv put a/c @FOLDER/value
@@ -221,7 +222,10 @@ const LINES: &str = "
 fn commands_have_the_same_output_as_consul() {
     let oracle = Program::required_oracle();
     let different = compare(&oracle, &oracle);
-    assert!(different.is_empty(), "against Consul's agent these commands say something else:\n{different}");
+    assert!(
+        different.is_empty(),
+        "against Consul's agent these commands say something else:\n{different}"
+    );
 }
 
 #[test]
@@ -229,7 +233,10 @@ fn commands_have_the_same_output_as_consul() {
 fn commands_have_the_same_output_with_concord() {
     let oracle = Program::required_oracle();
     let different = compare(&oracle, &Program::ours());
-    assert!(different.is_empty(), "against our agent these commands say something else:\n{different}");
+    assert!(
+        different.is_empty(),
+        "against our agent these commands say something else:\n{different}"
+    );
 }
 
 /// Returns the differences between the programs with one agent.
@@ -237,8 +244,11 @@ fn compare(oracle: &Program, agent_program: &Program) -> String {
     let ours = Program::ours();
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("value"), "from a file\n").unwrap();
-    std::fs::write(dir.path().join("service.hcl"), "service { name = \"file\" port = 3 check { ttl = \"1h\" } }")
-        .unwrap();
+    std::fs::write(
+        dir.path().join("service.hcl"),
+        "service { name = \"file\" port = 3 check { ttl = \"1h\" } }",
+    )
+    .unwrap();
     let agent = Agent::server(agent_program, &["-node=n1"]);
     let address = agent.address().port(8500).to_string();
     eventually("the server in the catalog", Duration::from_secs(60), || {
@@ -251,7 +261,9 @@ fn compare(oracle: &Program, agent_program: &Program) -> String {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let theirs = normalized(run(oracle, &address, &words), line);
         // The second deregistration would fail.
-        if let Some(service) = line.strip_prefix("services deregister ").filter(|_| theirs.code == Some(0)) {
+        if let Some(service) =
+            line.strip_prefix("services deregister ").filter(|_| theirs.code == Some(0))
+        {
             let name = service.strip_prefix("-id=").unwrap_or("file");
             agent.put("/v1/agent/service/register", &format!(r#"{{"Name":"{name}"}}"#));
         }
@@ -266,11 +278,14 @@ fn compare(oracle: &Program, agent_program: &Program) -> String {
 /// Removes the columns of a table that Consul 1.8 does not have, and the alignment.
 fn without_new_columns(table: &str) -> String {
     const NEW: [&str; 3] = ["Partition", "Commit Index", "Trails Leader By"];
-    let cells =
-        |line: &str| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).map(str::to_owned).collect();
+    let cells = |line: &str| {
+        line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).map(str::to_owned).collect()
+    };
     let rows: Vec<Vec<String>> = table.lines().map(cells).collect();
     let header = rows.first().cloned().unwrap_or_default();
-    let is_old = |(at, _): &(usize, &String)| !header.get(*at).is_some_and(|name| NEW.contains(&name.as_str()));
+    let is_old = |(at, _): &(usize, &String)| {
+        !header.get(*at).is_some_and(|name| NEW.contains(&name.as_str()))
+    };
     let rendered = |row: &Vec<String>| -> Vec<String> {
         row.iter().enumerate().filter(is_old).map(|(_, cell)| cell.clone()).collect()
     };
@@ -279,7 +294,8 @@ fn without_new_columns(table: &str) -> String {
 
 /// Removes the parts of the output that may differ between two runs.
 fn normalized(printed: CommandOutput, line: &str) -> CommandOutput {
-    // Consul's client omits the response body here; Concord shows it, because it contains the reason.
+    // Consul's client omits the response body here; Concord shows it, because it contains the
+    // reason.
     let err = printed.err.replace(" code: 500\n", " code: 500 (No path to datacenter)\n");
     let keep = |text: String, is_moving: &dyn Fn(&str) -> bool| -> String {
         text.lines().filter(|line| !is_moving(line)).flat_map(|line| [line, "\n"]).collect()
@@ -296,7 +312,8 @@ fn normalized(printed: CommandOutput, line: &str) -> CommandOutput {
     if line.starts_with("members") || line.starts_with("operator raft list-peers") {
         out = without_new_columns(&out);
     }
-    // Concord has its own usage text, always on stderr. The error message before it is the same as Consul's.
+    // Concord has its own usage text, always on stderr. The error message before it is the same as
+    // Consul's.
     let err = err.split("\nUsage:").next().unwrap_or_default().trim_end().to_owned();
     if out.starts_with("Usage: ") {
         out.clear();
@@ -309,8 +326,10 @@ fn normalized(printed: CommandOutput, line: &str) -> CommandOutput {
 fn keys_are_copied_and_moved() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let address = agent.address().port(8500).to_string();
-    let done = |out: &str| CommandOutput { out: format!("{out}\n"), err: String::new(), code: Some(0) };
-    let refused = |err: &str| CommandOutput { out: String::new(), err: format!("{err}\n"), code: Some(1) };
+    let done =
+        |out: &str| CommandOutput { out: format!("{out}\n"), err: String::new(), code: Some(0) };
+    let refused =
+        |err: &str| CommandOutput { out: String::new(), err: format!("{err}\n"), code: Some(1) };
     for (line, expected) in [
         ("kv put web/a x", done("Success! Data written to: web/a")),
         ("kv put web/b/c y", done("Success! Data written to: web/b/c")),
@@ -321,7 +340,10 @@ fn keys_are_copied_and_moved() {
         ("kv move none/ x/", refused("Error! No keys with prefix: none/")),
         ("kv copy a", refused("Error! Missing SRC and DST arguments")),
         ("kv move a b c", refused("Error! Too many arguments (expected 2, got 3)")),
-        ("kv copy a /b", refused("Error! Did not copy keys: Invalid key. Key must not begin with a '/': /b")),
+        (
+            "kv copy a /b",
+            refused("Error! Did not copy keys: Invalid key. Key must not begin with a '/': /b"),
+        ),
         (
             "kv move old/ old/x/",
             refused(
@@ -331,7 +353,8 @@ fn keys_are_copied_and_moved() {
         ),
     ] {
         let words = words(line);
-        let printed = run(&Program::ours(), &address, &words.iter().map(String::as_str).collect::<Vec<_>>());
+        let printed =
+            run(&Program::ours(), &address, &words.iter().map(String::as_str).collect::<Vec<_>>());
         assert_eq!(printed, expected, "{line}");
     }
 }
@@ -371,7 +394,11 @@ fn unreachable_agents_are_told_as_by_consul() {
             assert_eq!(printed.code, Some(127), "{line}: flags come after the command");
             continue;
         }
-        assert_eq!(printed, CommandOutput { out: String::new(), err: format!("{message}\n"), code: Some(1) }, "{line}");
+        assert_eq!(
+            printed,
+            CommandOutput { out: String::new(), err: format!("{message}\n"), code: Some(1) },
+            "{line}"
+        );
     }
 }
 
@@ -389,7 +416,12 @@ fn help_goes_to_the_standard_output_and_misuse_does_not() {
         ("kv move -h", "Usage: consul kv move [options] SRC DST", "", 0),
         ("kv get -bogus", "", "flag provided but not defined: -bogus\nUsage:\n", 1),
         ("kv get -recurs", "", "(did you mean -recurse?)", 1),
-        ("join", "", "At least one address to join must be specified.\n\nUsage: consul join [options] address ...", 1),
+        (
+            "join",
+            "",
+            "At least one address to join must be specified.\n\nUsage: consul join [options] address ...",
+            1,
+        ),
         ("force-leave", "", "A single node name must be specified to force leave.\n\nUsage: ", 1),
         ("version", &format!("Consul v{CONSUL_API_VERSION}\n"), "", 0),
         ("-v", &format!("Consul v{CONSUL_API_VERSION}\n"), "", 0),
@@ -397,13 +429,24 @@ fn help_goes_to_the_standard_output_and_misuse_does_not() {
         ("version -format=x", "", "Unknown format: x", 1),
         ("keygen", "=\n", "", 0),
         ("validate", "", "Must specify at least one config file or directory", 1),
-        ("validate /nonexistent", "", "Config validation failed: config: Open failed on /nonexistent", 1),
+        (
+            "validate /nonexistent",
+            "",
+            "Config validation failed: config: Open failed on /nonexistent",
+            1,
+        ),
     ] {
         let words = words(line);
         let printed = ours(&words.iter().map(String::as_str).collect::<Vec<_>>());
         assert_eq!(printed.code, Some(code), "{line}: {printed:?}");
-        assert!(printed.out.contains(in_out) && printed.out.is_empty() == in_out.is_empty(), "{line}: {printed:?}");
-        assert!(printed.err.contains(in_err) && printed.err.is_empty() == in_err.is_empty(), "{line}: {printed:?}");
+        assert!(
+            printed.out.contains(in_out) && printed.out.is_empty() == in_out.is_empty(),
+            "{line}: {printed:?}"
+        );
+        assert!(
+            printed.err.contains(in_err) && printed.err.is_empty() == in_err.is_empty(),
+            "{line}: {printed:?}"
+        );
     }
 }
 
@@ -419,7 +462,10 @@ fn validate_reads_files_and_dirs() {
         "skipping file {}, extension must be .hcl or .json, or config format must be set\n",
         dir.path().join("notes.txt").display()
     );
-    assert_eq!(printed, CommandOutput { out: "Configuration is valid!\n".to_owned(), err: skipped, code: Some(0) });
+    assert_eq!(
+        printed,
+        CommandOutput { out: "Configuration is valid!\n".to_owned(), err: skipped, code: Some(0) }
+    );
 
     write("b.json", "{\"servr\": true, \"ports\": {\"http\": \"x\"}}");
     let file = dir.path().join("b.json");
@@ -429,5 +475,8 @@ fn validate_reads_files_and_dirs() {
          \t* 'ports.http' expected type 'int', got unconvertible type 'string' (line 1)\n",
         file.display()
     );
-    assert_eq!(validate(dir.path()), CommandOutput { out: String::new(), err: message, code: Some(1) });
+    assert_eq!(
+        validate(dir.path()),
+        CommandOutput { out: String::new(), err: message, code: Some(1) }
+    );
 }

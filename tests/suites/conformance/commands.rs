@@ -20,7 +20,12 @@ fn command(program: &Program, address: &str, dir: &Path, arguments: &[&str]) -> 
 }
 
 /// Runs a command and returns its stdout, stderr and exit status.
-fn run(program: &Program, address: &str, dir: &Path, arguments: &[&str]) -> (String, String, Option<i32>) {
+fn run(
+    program: &Program,
+    address: &str,
+    dir: &Path,
+    arguments: &[&str],
+) -> (String, String, Option<i32>) {
     let output = command(program, address, dir, arguments).output().expect("the command starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr), output.status.code())
@@ -58,17 +63,33 @@ fn exec_of_either_program_runs_on_agents_of_either() {
                 (&["exec", "seq 1 2000"], &["    n1: 1", "    n1: 1999", "    n1: 2000"], 0),
             ] {
                 let (out, err, ended) = run(&program, &address, dir.path(), arguments);
-                let who = format!("{:?} against {:?}, {arguments:?}: {out}{err}", program.path(), agent_program.path());
-                assert!(lines.iter().all(|line| out.lines().any(|printed| printed == *line)), "{who}");
+                let who = format!(
+                    "{:?} against {:?}, {arguments:?}: {out}{err}",
+                    program.path(),
+                    agent_program.path()
+                );
+                assert!(
+                    lines.iter().all(|line| out.lines().any(|printed| printed == *line)),
+                    "{who}"
+                );
                 assert!(out.ends_with("1 / 1 node(s) completed / acknowledged\n"), "{who}");
                 assert_eq!(ended, Some(code), "{who}");
             }
-            let (out, _, code) = run(&program, &address, dir.path(), &["exec", "-wait=1s", "-node=none", "true"]);
+            let (out, _, code) =
+                run(&program, &address, dir.path(), &["exec", "-wait=1s", "-node=none", "true"]);
             assert_eq!((out.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", Some(0)));
             // A command without output for longer than the wait time must still complete.
-            let (out, _, _) = run(&program, &address, dir.path(), &["exec", "-wait=1s", "-verbose", "sleep 3"]);
-            assert!(out.contains("==> n1: heartbeat received\n") && out.contains("finished with exit code 0"), "{out}");
-            assert!(out.contains("Created remote execution session: ") && out.contains("Completed in "), "{out}");
+            let (out, _, _) =
+                run(&program, &address, dir.path(), &["exec", "-wait=1s", "-verbose", "sleep 3"]);
+            assert!(
+                out.contains("==> n1: heartbeat received\n")
+                    && out.contains("finished with exit code 0"),
+                "{out}"
+            );
+            assert!(
+                out.contains("Created remote execution session: ") && out.contains("Completed in "),
+                "{out}"
+            );
         }
         let left = agent.request("GET", "/v1/kv/_rexec?keys", b"").unwrap();
         assert_eq!(left.status, 404, "keys are left behind: {}", left.text());
@@ -87,9 +108,17 @@ fn agents_ignore_exec_unless_it_is_enabled() {
     let dir = tempfile::tempdir().unwrap();
     let ran = dir.path().join("ran");
     let line = format!("touch {}", ran.display());
-    let (out, err, code) = run(&Program::ours(), &address, dir.path(), &["exec", "-wait=1s", &line]);
-    assert_eq!((out.as_str(), err.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", "", Some(0)));
-    assert!(!ran.exists() && agent.log().contains("ignoring remote exec event, disabled."), "{}", agent.log());
+    let (out, err, code) =
+        run(&Program::ours(), &address, dir.path(), &["exec", "-wait=1s", &line]);
+    assert_eq!(
+        (out.as_str(), err.as_str(), code),
+        ("0 / 0 node(s) completed / acknowledged\n", "", Some(0))
+    );
+    assert!(
+        !ran.exists() && agent.log().contains("ignoring remote exec event, disabled."),
+        "{}",
+        agent.log()
+    );
 }
 
 #[test]
@@ -133,17 +162,20 @@ fn monitor_follows_the_log_and_ends_clean() {
                 if text().contains("logged") { Ok(()) } else { Err(text()) }
             });
             if json {
-                let first: serde_json::Value = serde_json::from_str(text().lines().next().unwrap_or_default()).unwrap();
+                let first: serde_json::Value =
+                    serde_json::from_str(text().lines().next().unwrap_or_default()).unwrap();
                 assert!(first["@level"].is_string() && first["@message"].is_string(), "{first}");
             }
             kill(Pid::from_raw(i32::try_from(monitor.0.id()).unwrap()), signal).unwrap();
-            let ended = eventually("the end of the command", TIMEOUT, || match monitor.0.try_wait() {
-                Ok(Some(status)) => Ok(status),
-                other => Err(format!("{other:?}")),
-            });
+            let ended =
+                eventually("the end of the command", TIMEOUT, || match monitor.0.try_wait() {
+                    Ok(Some(status)) => Ok(status),
+                    other => Err(format!("{other:?}")),
+                });
             assert_eq!(ended.code(), Some(0));
         }
-        let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["monitor", "-log-level=zz"]);
+        let (_, err, code) =
+            run(&Program::ours(), &address, dir.path(), &["monitor", "-log-level=zz"]);
         let text = "Error starting monitor: Unexpected response code: 400 (Bad request: Unknown log level: zz)";
         assert_eq!((err.trim(), code), (text, Some(1)));
     }
@@ -159,21 +191,42 @@ fn debug_archives_have_everything_but_tokens() {
         let address = agent.address().port(8500).to_string();
         let dir = tempfile::tempdir().unwrap();
         eventually("the token", TIMEOUT, || {
-            let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["members", &format!("-token={TOKEN}")]);
+            let (_, err, code) = run(
+                &Program::ours(),
+                &address,
+                dir.path(),
+                &["members", &format!("-token={TOKEN}")],
+            );
             if code == Some(0) { Ok(()) } else { Err(err) }
         });
         let (out, err, code) = run(
             &Program::ours(),
             &address,
             dir.path(),
-            &["debug", &format!("-token={TOKEN}"), "-duration=10s", "-interval=5s", "-output=bundle"],
+            &[
+                "debug",
+                &format!("-token={TOKEN}"),
+                "-duration=10s",
+                "-interval=5s",
+                "-output=bundle",
+            ],
         );
         assert_eq!((err.as_str(), code), ("", Some(0)), "{out}");
-        assert!(out.ends_with("    Saved debug archive: bundle.tar.gz\n") && !dir.path().join("bundle").exists());
-        let unpacked = Command::new("tar").args(["xzf", "bundle.tar.gz"]).current_dir(dir.path()).status().unwrap();
+        assert!(
+            out.ends_with("    Saved debug archive: bundle.tar.gz\n")
+                && !dir.path().join("bundle").exists()
+        );
+        let unpacked = Command::new("tar")
+            .args(["xzf", "bundle.tar.gz"])
+            .current_dir(dir.path())
+            .status()
+            .unwrap();
         assert!(unpacked.success());
-        let read = |name: &str| std::fs::read_to_string(dir.path().join("bundle").join(name)).unwrap_or_default();
-        let json = |name: &str| serde_json::from_str::<serde_json::Value>(&read(name)).unwrap_or_default();
+        let read = |name: &str| {
+            std::fs::read_to_string(dir.path().join("bundle").join(name)).unwrap_or_default()
+        };
+        let json =
+            |name: &str| serde_json::from_str::<serde_json::Value>(&read(name)).unwrap_or_default();
         assert_eq!(json("agent.json")["Config"]["NodeName"], "n1");
         assert_eq!(json("members.json")[0]["Name"], "n1.dc1");
         assert!(json("host.json")["Memory"].is_object(), "{}", read("host.json"));
@@ -192,7 +245,9 @@ fn debug_archives_have_everything_but_tokens() {
                 }
                 assert!(json(&format!("{name}/metrics.json"))["Gauges"].is_array());
                 for file in ["heap.prof", "goroutine.prof", "../profile.prof", "../trace.out"] {
-                    let size = std::fs::metadata(dir.path().join("bundle").join(&name).join(file)).unwrap().len();
+                    let size = std::fs::metadata(dir.path().join("bundle").join(&name).join(file))
+                        .unwrap()
+                        .len();
                     assert!(size > 0, "{file}");
                 }
                 assert!(json(&format!("{name}/stats.json"))["raft"].is_object());
@@ -218,12 +273,17 @@ fn debug_refuses_what_it_cannot_do() {
         let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["debug", flag]);
         assert_eq!((err.trim(), code), (text, Some(1)), "{flag}");
     }
-    let (_, _, code) =
-        run(&Program::ours(), &address, dir.path(), &["debug", "-capture=agent", "-archive=false", "-output=left"]);
+    let (_, _, code) = run(
+        &Program::ours(),
+        &address,
+        dir.path(),
+        &["debug", "-capture=agent", "-archive=false", "-output=left"],
+    );
     assert!(code == Some(0) && dir.path().join("left/agent.json").is_file());
 }
 
-/// Each program creates a CA, each creates certificates with both CAs, and each agent uses all of them.
+/// Each program creates a CA, each creates certificates with both CAs, and each agent uses all of
+/// them.
 #[test]
 fn certificates_of_either_program_are_good_for_both() {
     use std::os::unix::fs::PermissionsExt as _;
@@ -231,7 +291,8 @@ fn certificates_of_either_program_are_good_for_both() {
     let nowhere = "127.0.0.1:1";
     for (number, creator) in programs().into_iter().enumerate() {
         let domain = format!("-domain=d{number}");
-        let (out, err, code) = run(&creator, nowhere, dir.path(), &["tls", "ca", "create", &domain]);
+        let (out, err, code) =
+            run(&creator, nowhere, dir.path(), &["tls", "ca", "create", &domain]);
         let files = [format!("d{number}-agent-ca.pem"), format!("d{number}-agent-ca-key.pem")];
         assert_eq!(out, format!("==> Saved {}\n==> Saved {}\n", files[0], files[1]), "{err}");
         assert_eq!(code, Some(0));
@@ -240,13 +301,17 @@ fn certificates_of_either_program_are_good_for_both() {
         for (index, signer) in programs().into_iter().enumerate() {
             for role in ["server", "client", "cli"] {
                 let flag = format!("-{role}");
-                let (out, err, code) = run(&signer, nowhere, dir.path(), &["tls", "cert", "create", &flag, &domain]);
+                let (out, err, code) =
+                    run(&signer, nowhere, dir.path(), &["tls", "cert", "create", &flag, &domain]);
                 let name = format!("dc1-{role}-d{number}-{index}");
                 let end = format!(
                     "==> Using {} and {}\n==> Saved {name}.pem\n==> Saved {name}-key.pem\n",
                     files[0], files[1]
                 );
-                assert!(out.ends_with(&end) && out.contains("WARNING") == (role == "server"), "{out}{err}");
+                assert!(
+                    out.ends_with(&end) && out.contains("WARNING") == (role == "server"),
+                    "{out}{err}"
+                );
                 assert_eq!(code, Some(0));
                 if !signer.is_oracle {
                     let key = dir.path().join(format!("{name}-key.pem"));
@@ -258,8 +323,8 @@ fn certificates_of_either_program_are_good_for_both() {
     }
 }
 
-/// Starts agents of both programs with one certificate and sends requests over HTTPS with clients of both, which use
-/// client certificates.
+/// Starts agents of both programs with one certificate and sends requests over HTTPS with clients
+/// of both, which use client certificates.
 fn serve(dir: &Path, ca: usize, index: usize) {
     let path = |name: &str| dir.join(name).display().to_string();
     let server = format!("dc1-server-d{ca}-{index}");
@@ -294,17 +359,27 @@ fn certificates_are_refused_as_by_consul() {
     let ours = Program::ours();
     let nowhere = "127.0.0.1:1";
     let missing = run(&ours, nowhere, dir.path(), &["tls", "cert", "create", "-server"]);
-    assert_eq!(missing.1, "Error reading CA: open consul-agent-ca.pem: no such file or directory\n");
-    assert_eq!(run(&ours, nowhere, dir.path(), &["tls", "ca", "create", "-name-constraint"]).2, Some(0));
+    assert_eq!(
+        missing.1,
+        "Error reading CA: open consul-agent-ca.pem: no such file or directory\n"
+    );
+    assert_eq!(
+        run(&ours, nowhere, dir.path(), &["tls", "ca", "create", "-name-constraint"]).2,
+        Some(0)
+    );
     for program in programs() {
         for (arguments, text) in [
             (&[][..], "Please provide either -server, -client, or -cli"),
             (&["-server", "-client"], "Please provide either -server, -client, or -cli"),
             (&["-client", "-node=x"], "-node requires -server"),
             (&["-server", "-ca=none"], "Error reading CA: open none: no such file or directory"),
-            (&["-server", "-key=none"], "Error reading CA key: open none: no such file or directory"),
+            (
+                &["-server", "-key=none"],
+                "Error reading CA key: open none: no such file or directory",
+            ),
         ] {
-            let arguments: Vec<&str> = ["tls", "cert", "create"].iter().chain(arguments).copied().collect();
+            let arguments: Vec<&str> =
+                ["tls", "cert", "create"].iter().chain(arguments).copied().collect();
             let (_, err, code) = run(&program, nowhere, dir.path(), &arguments);
             assert_eq!((err.trim(), code), (text, Some(1)), "{arguments:?}");
         }
@@ -366,7 +441,10 @@ fn flags(help: &str) -> Vec<String> {
 
 #[test]
 fn tokens_are_in_no_message() {
-    let agent = Agent::server(&Program::ours(), &["-node=n1", "-hcl=acl { enabled = true default_policy = \"deny\" }"]);
+    let agent = Agent::server(
+        &Program::ours(),
+        &["-node=n1", "-hcl=acl { enabled = true default_policy = \"deny\" }"],
+    );
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, TOKEN).unwrap();
@@ -408,7 +486,11 @@ fn tokens_are_in_no_message() {
         "agent -token=TOKEN",
         "agent x -token=TOKEN",
     ];
-    for address in [agent.address().port(8500).to_string(), "127.0.0.1:1".to_owned(), "no such address".to_owned()] {
+    for address in [
+        agent.address().port(8500).to_string(),
+        "127.0.0.1:1".to_owned(),
+        "no such address".to_owned(),
+    ] {
         for line in lines {
             for way in ["flag", "file", "variable", "variable of a file", "authorization"] {
                 let line = line.replace("TOKEN", TOKEN);
@@ -443,15 +525,21 @@ fn bash_completes_commands_and_flags() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("bin");
     std::fs::create_dir(&dir).unwrap();
-    std::os::unix::fs::symlink(Program::ours().path().canonicalize().unwrap(), dir.join("consul")).unwrap();
+    std::os::unix::fs::symlink(Program::ours().path().canonicalize().unwrap(), dir.join("consul"))
+        .unwrap();
     std::fs::write(home.path().join(".bashrc"), "PS1='> '\n").unwrap();
     let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default());
     let consul = |argument: &str| {
-        Command::new(dir.join("consul")).arg(argument).env("HOME", home.path()).output().expect("consul starts")
+        Command::new(dir.join("consul"))
+            .arg(argument)
+            .env("HOME", home.path())
+            .output()
+            .expect("consul starts")
     };
     assert!(consul("-autocomplete-install").status.success());
     assert!(!consul("-autocomplete-install").status.success(), "it is there already");
-    // A separate terminal, because bash completion requires one. Each tab has only one possible completion.
+    // A separate terminal, because bash completion requires one. Each tab has only one possible
+    // completion.
     let mut bash = Running(
         Command::new("script")
             .args(["-qec", "bash -i", "/dev/null"])
@@ -465,13 +553,19 @@ fn bash_completes_commands_and_flags() {
             .unwrap(),
     );
     let mut input = bash.0.stdin.take().unwrap();
-    std::io::Write::write_all(&mut input, b"consul oper\tra\tlist-p\t -h\nconsul kv get -recu\t -h | head -1\nexit\n")
-        .unwrap();
-    let text = || String::from_utf8_lossy(&std::fs::read(home.path().join("out")).unwrap_or_default()).into_owned();
+    std::io::Write::write_all(
+        &mut input,
+        b"consul oper\tra\tlist-p\t -h\nconsul kv get -recu\t -h | head -1\nexit\n",
+    )
+    .unwrap();
+    let text = || {
+        String::from_utf8_lossy(&std::fs::read(home.path().join("out")).unwrap_or_default())
+            .into_owned()
+    };
     eventually("the help of what was completed", TIMEOUT, || {
         let printed = text();
-        let all =
-            printed.contains("Usage: consul operator raft list-peers") && printed.contains("Usage: consul kv get");
+        let all = printed.contains("Usage: consul operator raft list-peers")
+            && printed.contains("Usage: consul kv get");
         if all { Ok(()) } else { Err(printed) }
     });
     drop(input);
@@ -484,12 +578,20 @@ fn misspelled_names_get_a_suggestion() {
     for (line, code, text) in [
         (&["membres"][..], 127, "Did you mean \"consul members\"?"),
         (&["kv", "gett"], 1, "Did you mean \"consul kv get\"?"),
-        (&["operator", "raft", "list-peer"], 1, "Did you mean \"consul operator raft list-peers\"?"),
+        (
+            &["operator", "raft", "list-peer"],
+            1,
+            "Did you mean \"consul operator raft list-peers\"?",
+        ),
         (&["qqqqqqqq"], 127, ""),
     ] {
         let (out, err, ended) = run(&Program::ours(), "127.0.0.1:1", Path::new("/"), line);
         assert!(out.is_empty() && err.trim_end().ends_with(text), "{line:?}: {err}");
-        assert_eq!((ended, err.contains("Did you mean")), (Some(code), !text.is_empty()), "{line:?}");
+        assert_eq!(
+            (ended, err.contains("Did you mean")),
+            (Some(code), !text.is_empty()),
+            "{line:?}"
+        );
     }
 }
 
@@ -512,7 +614,8 @@ fn agents_are_reached_by_every_kind_of_address() {
             if out == "dc1\n" { Ok(()) } else { Err(err) }
         });
         let by_flag = format!("-http-addr={address}");
-        let printed = run(&program, "127.0.0.1:1", dir.path(), &["catalog", "datacenters", &by_flag]);
+        let printed =
+            run(&program, "127.0.0.1:1", dir.path(), &["catalog", "datacenters", &by_flag]);
         assert_eq!(printed, ("dc1\n".to_owned(), String::new(), Some(0)));
     }
 }

@@ -1,12 +1,14 @@
-//! Tests of typical configuration files. The field `DebugConfig` of `/v1/agent/self` must match that of the real
-//! Consul, which is recorded in `tests/data/configurations/NAME.self.json` (`UPDATE=1` with `CONCORD_ORACLE` updates it).
-//! `different.txt` lists the differences with their reasons.
+//! Tests of typical configuration files. The field `DebugConfig` of `/v1/agent/self` must match
+//! that of the real Consul, which is recorded in `tests/data/configurations/NAME.self.json`
+//! (`UPDATE=1` with `CONCORD_ORACLE` updates it). `different.txt` lists the differences with their
+//! reasons.
 //!
-//! `tests/data/deployments` contains configuration files since 2015, many of which Consul 1.8.7 refuses. The agent must
-//! start with each of them; its warnings are recorded in `NAME.warnings` (`UPDATE=1` updates them).
+//! `tests/data/deployments` contains configuration files since 2015, many of which Consul 1.8.7
+//! refuses. The agent must start with each of them; its warnings are recorded in `NAME.warnings`
+//! (`UPDATE=1` updates them).
 //!
-//! In the files, `ADDRESS` stands for a free loopback address and `DIR` for a directory with `ca.pem`, `cert.pem` and
-//! `key.pem`.
+//! In the files, `ADDRESS` stands for a free loopback address and `DIR` for a directory with
+//! `ca.pem`, `cert.pem` and `key.pem`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -26,8 +28,8 @@ const HTTP_PORTS: &[u16] = &[8500, 18541];
 /// Token that can read the agent in the files with ACLs.
 const TOKEN: &str = "6d1b9c5e-0000-4000-8000-000000000001";
 
-/// Environment of the agents. Cloud providers in the files must not be contacted, so their metadata services point to a
-/// closed port and no credentials are inherited.
+/// Environment of the agents. Cloud providers in the files must not be contacted, so their metadata
+/// services point to a closed port and no credentials are inherited.
 const ENVIRONMENT: [(&str, &str); 3] = [
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1"),
     ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://127.0.0.1:1"),
@@ -42,7 +44,8 @@ fn files(dir: &str) -> Vec<PathBuf> {
         name.ends_with(".hcl") || (name.ends_with(".json") && !name.ends_with(".self.json"))
     };
     let only = std::env::var("CONFIGURATION").unwrap_or_default();
-    let mut files: Vec<PathBuf> = all.filter(is_input).filter(|path| path.to_string_lossy().contains(&only)).collect();
+    let mut files: Vec<PathBuf> =
+        all.filter(is_input).filter(|path| path.to_string_lossy().contains(&only)).collect();
     files.sort();
     files
 }
@@ -61,8 +64,10 @@ impl Configured {
         let (address, dir) = (LoopbackAddress::free(), tempfile::tempdir().unwrap());
         write_certificates(dir.path());
         let directory = dir.path().display().to_string();
-        let text =
-            fs::read_to_string(file).unwrap().replace("ADDRESS", &address.to_string()).replace("DIR", &directory);
+        let text = fs::read_to_string(file)
+            .unwrap()
+            .replace("ADDRESS", &address.to_string())
+            .replace("DIR", &directory);
         let own = dir.path().join(file.file_name().unwrap());
         fs::write(&own, text).unwrap();
         fs::create_dir(dir.path().join("log")).unwrap();
@@ -89,27 +94,38 @@ impl Configured {
             if let Ok(Some(status)) = self.process.0.try_wait() {
                 panic!("the agent ended with {status}:\n{}", output());
             }
-            // Consul serves HTTP before it has read its watches, which removes their fields from `DebugConfig`.
+            // Consul serves HTTP before it has read its watches, which removes their fields from
+            // `DebugConfig`.
             if self.is_oracle && !CONSUL_STARTED.iter().any(|line| output().contains(line)) {
                 return Err(output());
             }
             let send_request = |port: &u16| {
-                http::request(self.address.port(*port), "GET", "/v1/agent/self", &[("X-Consul-Token", TOKEN)], b"")
+                http::request(
+                    self.address.port(*port),
+                    "GET",
+                    "/v1/agent/self",
+                    &[("X-Consul-Token", TOKEN)],
+                    b"",
+                )
             };
-            let response = HTTP_PORTS.iter().find_map(|port| send_request(port).ok()).ok_or_else(output)?;
+            let response =
+                HTTP_PORTS.iter().find_map(|port| send_request(port).ok()).ok_or_else(output)?;
             if is_good(response.status) { Ok(response.text()) } else { Err(response.text()) }
         })
     }
 
-    /// Returns the warnings of `consul validate`, with placeholders for the address and the directory.
+    /// Returns the warnings of `consul validate`, with placeholders for the address and the
+    /// directory.
     fn warnings(&self, program: &Program) -> String {
         let output = Command::new(program.path()).arg("validate").arg(&self.file).output().unwrap();
         let text = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{} is not valid: {text}", self.file.display());
-        text.replace(&self.address.to_string(), "ADDRESS").replace(&self.dir.path().display().to_string(), "DIR")
+        text.replace(&self.address.to_string(), "ADDRESS")
+            .replace(&self.dir.path().display().to_string(), "DIR")
     }
 
-    /// Returns `DebugConfig` with the same placeholders and without values that differ at each start.
+    /// Returns `DebugConfig` with the same placeholders and without values that differ at each
+    /// start.
     fn debug_config(&mut self) -> Value {
         let text = self.answer(|status| status == 200);
         let host = nix::unistd::gethostname().unwrap().to_string_lossy().into_owned();
@@ -137,7 +153,8 @@ fn write_certificates(dir: &Path) {
     fs::write(dir.join("key.pem"), key.serialize_pem()).unwrap();
 }
 
-/// Collects the leaves by path, with list positions such as `[0]`. Empty lists and objects are leaves.
+/// Collects the leaves by path, with list positions such as `[0]`. Empty lists and objects are
+/// leaves.
 fn leaves(path: &str, value: &Value, found: &mut BTreeMap<String, Value>) {
     match value {
         Value::Object(map) if !map.is_empty() => {
@@ -178,14 +195,19 @@ fn concord_loads_each_file_like_consul() {
     for file in &files {
         let name = file.file_name().unwrap().to_string_lossy().into_owned();
         let recorded = fs::read_to_string(format!("{}.self.json", file.display()));
-        let recorded = recorded.unwrap_or_else(|error| panic!("{name} is not recorded, run with UPDATE=1: {error}"));
+        let recorded = recorded
+            .unwrap_or_else(|error| panic!("{name} is not recorded, run with UPDATE=1: {error}"));
         let (mut ours, mut theirs) = (BTreeMap::new(), BTreeMap::new());
         leaves("", &Configured::start(&program, file).debug_config(), &mut ours);
         leaves("", &serde_json::from_str(&recorded).unwrap(), &mut theirs);
         let paths: BTreeSet<&String> = ours.keys().chain(theirs.keys()).collect();
         for path in paths.into_iter().filter(|path| ours.get(*path) != theirs.get(*path)) {
-            let covers = |of: &String| of.strip_suffix('*').map_or(of == path, |start| path.starts_with(start));
-            let row = rows.iter().position(|(in_file, of)| (in_file == "*" || *in_file == name) && covers(of));
+            let covers = |of: &String| {
+                of.strip_suffix('*').map_or(of == path, |start| path.starts_with(start))
+            };
+            let row = rows
+                .iter()
+                .position(|(in_file, of)| (in_file == "*" || *in_file == name) && covers(of));
             match row {
                 Some(row) => {
                     used.insert(row);
@@ -200,7 +222,8 @@ fn concord_loads_each_file_like_consul() {
     assert!(wrong.is_empty(), "{} values differ:\n{}", wrong.len(), wrong.join("\n"));
     if std::env::var_os("CONFIGURATION").is_none() {
         assert!(files.len() >= 25, "the corpus is missing");
-        let unused: Vec<_> = rows.iter().enumerate().filter(|(row, _)| !used.contains(row)).collect();
+        let unused: Vec<_> =
+            rows.iter().enumerate().filter(|(row, _)| !used.contains(row)).collect();
         assert!(unused.is_empty(), "rows of different.txt that differ no more: {unused:?}");
     }
     println!("{} files, {} values that differ for a named reason", files.len(), used.len());
@@ -217,7 +240,8 @@ fn consul_loads_each_file_as_recorded() {
             fs::write(&golden, format!("{rendered:#}\n")).unwrap();
         }
         let recorded: Value =
-            serde_json::from_str(&fs::read_to_string(&golden).unwrap_or_default()).unwrap_or_default();
+            serde_json::from_str(&fs::read_to_string(&golden).unwrap_or_default())
+                .unwrap_or_default();
         assert_eq!(rendered, recorded, "{} is not what is recorded", file.display());
     }
 }
@@ -238,5 +262,8 @@ fn agents_start_with_files_of_every_year() {
         }
     }
     assert!(wrong.is_empty(), "other warnings than recorded:\n{}", wrong.join("\n"));
-    assert!(std::env::var_os("CONFIGURATION").is_some() || files.len() >= 20, "the files are missing");
+    assert!(
+        std::env::var_os("CONFIGURATION").is_some() || files.len() >= 20,
+        "the files are missing"
+    );
 }

@@ -1,5 +1,6 @@
-//! Check of `docs/differences.md`, which lists every intentional difference from Consul with its reason. It is
-//! generated from the conformance tests, so that it always matches the tested behavior. `UPDATE=1` updates it.
+//! Check of `docs/differences.md`, which lists every intentional difference from Consul with its
+//! reason. It is generated from the conformance tests, so that it always matches the tested
+//! behavior. `UPDATE=1` updates it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,7 +14,8 @@ Each of these answers is recorded beside the one of the real Consul in a conform
 type Found = BTreeMap<String, BTreeMap<String, Vec<String>>>;
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
+    let entries =
+        std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut files = Vec::new();
     for entry in entries {
         let path = entry.expect("an entry").path();
@@ -28,27 +30,40 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn is_request(line: &str) -> bool {
-    ["GET ", "PUT ", "POST ", "DELETE ", "RAW", "OPTIONS ", "HEAD ", "PATCH "].iter().any(|verb| line.starts_with(verb))
+    ["GET ", "PUT ", "POST ", "DELETE ", "RAW", "OPTIONS ", "HEAD ", "PATCH "]
+        .iter()
+        .any(|verb| line.starts_with(verb))
 }
 
 /// Returns the short form of a request for the list.
 fn abbreviate(request: &str) -> String {
     let mut parts = request.splitn(2, ' ');
     let (method, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    if path.is_empty() { "bytes that are no request".to_owned() } else { format!("`{method} {path}`") }
+    if path.is_empty() {
+        "bytes that are no request".to_owned()
+    } else {
+        format!("`{method} {path}`")
+    }
 }
 
 /// Collects the HTTP cases with intentional differences.
 fn of_http(dir: &Path, found: &mut Found) {
     for file in files_below(dir) {
-        let family = file.parent().and_then(Path::file_name).expect("a folder").to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        let family = file
+            .parent()
+            .and_then(Path::file_name)
+            .expect("a folder")
+            .to_string_lossy()
+            .into_owned();
+        let text = std::fs::read_to_string(&file)
+            .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         let mut request = String::new();
         for line in text.lines() {
             if is_request(line) {
                 line.clone_into(&mut request);
             } else if let Some(reason) = line.strip_prefix("=> ours because ") {
-                let requests = found.entry(family.clone()).or_default().entry(reason.to_owned()).or_default();
+                let requests =
+                    found.entry(family.clone()).or_default().entry(reason.to_owned()).or_default();
                 let rendered = abbreviate(&request);
                 if !requests.contains(&rendered) {
                     requests.push(rendered);
@@ -58,9 +73,11 @@ fn of_http(dir: &Path, found: &mut Found) {
     }
 }
 
-/// Collects the DNS queries with intentional differences; the reasons are comments after the responses.
+/// Collects the DNS queries with intentional differences; the reasons are comments after the
+/// responses.
 fn of_dns(file: &Path, found: &mut Found) {
-    let text = std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    let text =
+        std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let reasons = found.entry("DNS".to_owned()).or_default();
     let (mut question, mut last) = (String::new(), String::new());
     for line in text.lines() {
@@ -104,5 +121,8 @@ fn the_page_matches_the_test_cases() {
         std::fs::write(path, &wanted).expect("the page is written");
     }
     let page = std::fs::read_to_string(path).unwrap_or_default();
-    assert_eq!(page, wanted, "docs/differences.md is not what the cases say: run this test with UPDATE=1");
+    assert_eq!(
+        page, wanted,
+        "docs/differences.md is not what the cases say: run this test with UPDATE=1"
+    );
 }

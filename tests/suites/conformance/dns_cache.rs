@@ -1,5 +1,5 @@
-//! Tests of DNS with the agent's cache, compared with the real Consul: changes of services must appear, and results of
-//! prepared queries must not exceed the maximum age.
+//! Tests of DNS with the agent's cache, compared with the real Consul: changes of services must
+//! appear, and results of prepared queries must not exceed the maximum age.
 
 use std::time::Duration;
 
@@ -20,7 +20,9 @@ fn addresses(agent: &Agent, name: &str) -> usize {
 }
 
 fn add(agent: &Agent, number: u8) {
-    let body = format!(r#"{{"Node":"a{number}","Address":"10.0.0.{number}","Service":{{"Service":"web","Port":80}}}}"#);
+    let body = format!(
+        r#"{{"Node":"a{number}","Address":"10.0.0.{number}","Service":{{"Service":"web","Port":80}}}}"#
+    );
     agent.put("/v1/catalog/register", &body);
 }
 
@@ -32,10 +34,14 @@ fn until(agent: &Agent, name: &str, count: usize) {
 }
 
 fn start(program: &Program, age: &str) -> Agent {
-    let agent = Agent::server(program, &[&format!("-hcl=dns_config {{ use_cache = true cache_max_age = \"{age}\" }}")]);
+    let agent = Agent::server(
+        program,
+        &[&format!("-hcl=dns_config {{ use_cache = true cache_max_age = \"{age}\" }}")],
+    );
     add(&agent, 1);
-    let query =
-        agent.request("POST", "/v1/query", br#"{"Name":"find","Service":{"Service":"web"}}"#).expect("an answer");
+    let query = agent
+        .request("POST", "/v1/query", br#"{"Name":"find","Service":{"Service":"web"}}"#)
+        .expect("an answer");
     assert_eq!(query.status, 200, "{}", query.text());
     until(&agent, "web.service.consul", 1);
     until(&agent, "find.query.consul", 1);

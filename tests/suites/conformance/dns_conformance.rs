@@ -1,7 +1,8 @@
 //! Tests of DNS responses, compared with the real Consul 1.8.7 with the same catalog and queries.
 //!
-//! Both must respond as recorded in `dns/answers.txt`. For queries with an intentional difference, `dns/different.txt`
-//! contains the responses of Concord and `dns/different-consul.txt` those of Consul. `UPDATE=1` updates the files.
+//! Both must respond as recorded in `dns/answers.txt`. For queries with an intentional difference,
+//! `dns/different.txt` contains the responses of Concord and `dns/different-consul.txt` those of
+//! Consul. `UPDATE=1` updates the files.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -196,14 +197,20 @@ const SAME: &[&str] = &[
 
 /// Queries with different responses, and the reasons.
 const DIFFERENT: &[(&str, &str)] = &[
-    ("a2.node.consul AAAA", "absence comes with the SOA record, so that resolvers may remember it (RFC 2308)"),
+    (
+        "a2.node.consul AAAA",
+        "absence comes with the SOA record, so that resolvers may remember it (RFC 2308)",
+    ),
     ("a1.node.consul MX", "as above"),
     ("a1.node.consul SRV", "as above"),
     ("zz.addr.consul A", "as above"),
     ("alias1.service.consul A", "an alias is followed for the family that was asked for"),
     ("aln.node.consul A", "as above"),
     ("0A000001.addr.consul A", "the name is repeated as the client spelled it"),
-    ("service.consul A", "a name that has names below it exists, for resolvers that ask label by label (RFC 8020)"),
+    (
+        "service.consul A",
+        "a name that has names below it exists, for resolvers that ask label by label (RFC 8020)",
+    ),
     ("query.consul A", "as above"),
     ("_web.service.consul SRV", "as above"),
     ("_web._tcp.consul A", "as above"),
@@ -304,7 +311,13 @@ fn start(program: &Program, arguments: &[&str]) -> Agent {
         agent.put("/v1/catalog/register", registration);
     }
     for query in QUERIES {
-        let created = tests::http::request(agent.address().port(8500), "POST", "/v1/query", &[], query.as_bytes());
+        let created = tests::http::request(
+            agent.address().port(8500),
+            "POST",
+            "/v1/query",
+            &[],
+            query.as_bytes(),
+        );
         assert_eq!(created.map(|response| response.status).unwrap_or_default(), 200, "{query}");
     }
     // A server registers itself when it becomes the leader.
@@ -319,8 +332,9 @@ fn transcript(agent: &Agent, title: &str, questions: &[&str]) -> String {
     let server = agent.address().port(8600);
     let mut out = String::new();
     for question in questions {
-        let response =
-            Question::parse(question).send_request(server).unwrap_or_else(|error| panic!("{question}: {error}"));
+        let response = Question::parse(question)
+            .send_request(server)
+            .unwrap_or_else(|error| panic!("{question}: {error}"));
         let _ = writeln!(out, "{title}{question}\n  {}", response.trim_end().replace('\n', "\n  "));
     }
     out
@@ -329,17 +343,20 @@ fn transcript(agent: &Agent, title: &str, questions: &[&str]) -> String {
 fn reasoned_transcript(agent: &Agent, title: &str, questions: &[(&str, &str)]) -> String {
     questions
         .iter()
-        .map(|(question, reason)| transcript(agent, title, &[question]) + &format!("  # {reason}\n"))
+        .map(|(question, reason)| {
+            transcript(agent, title, &[question]) + &format!("  # {reason}\n")
+        })
         .collect()
 }
 
 fn bad_transcript(agent: &Agent) -> String {
     let mut out = String::new();
     for (title, packet) in bad_packets() {
-        let response =
-            send_malformed(agent.address().port(8600), &packet).unwrap_or_else(|error| panic!("{title}: {error}"));
-        let rendered =
-            response.map_or("silence".to_owned(), |response| format!("{:02x?}", &response[..response.len().min(12)]));
+        let response = send_malformed(agent.address().port(8600), &packet)
+            .unwrap_or_else(|error| panic!("{title}: {error}"));
+        let rendered = response.map_or("silence".to_owned(), |response| {
+            format!("{:02x?}", &response[..response.len().min(12)])
+        });
         let _ = writeln!(out, "packet: {title}\n  {rendered}");
     }
     out
@@ -366,7 +383,8 @@ fn respond_upstream(name: &str, record_type: &str) -> Option<Vec<String>> {
         "AAAA" => "AAAA fd99::9",
         _ => return None,
     };
-    let records = [format!("{name} 60 CNAME real.example.com."), format!("real.example.com. 50 {address}")];
+    let records =
+        [format!("{name} 60 CNAME real.example.com."), format!("real.example.com. 50 {address}")];
     name.eq_ignore_ascii_case("host.example.com.").then(|| records.to_vec())
 }
 
@@ -375,18 +393,28 @@ fn check(file: &str, got: &str) {
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, got).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
-    let recorded = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let recorded = std::fs::read_to_string(&path)
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     compare(&recorded, got);
 }
 
 /// Fails with all responses that differ.
 fn compare(recorded: &str, got: &str) {
-    let split = |text: &str| text.replace("\n  ", "\u{1f}").lines().map(str::to_owned).collect::<Vec<_>>();
+    let split =
+        |text: &str| text.replace("\n  ", "\u{1f}").lines().map(str::to_owned).collect::<Vec<_>>();
     let (recorded, got) = (split(recorded), split(got));
     let pairs = recorded.iter().zip(&got).filter(|(recorded, got)| recorded != got);
-    let differences: Vec<String> =
-        pairs.map(|(recorded, got)| format!("recorded {recorded}\n\ngot {got}\n").replace('\u{1f}', "\n  ")).collect();
-    assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
+    let differences: Vec<String> = pairs
+        .map(|(recorded, got)| {
+            format!("recorded {recorded}\n\ngot {got}\n").replace('\u{1f}', "\n  ")
+        })
+        .collect();
+    assert!(
+        differences.is_empty(),
+        "{} differences:\n{}",
+        differences.len(),
+        differences.join("\n")
+    );
     assert_eq!(recorded.len(), got.len(), "another number of answers than recorded");
 }
 
@@ -412,14 +440,22 @@ fn the_real_consul_answers_the_same() {
 fn a_reload_applies_dns_settings() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let file = dir.path().join("dns.hcl");
-    let write = |ttl: &str| std::fs::write(&file, format!("dns_config {{ node_ttl = \"{ttl}\" }}")).expect("writable");
+    let write = |ttl: &str| {
+        std::fs::write(&file, format!("dns_config {{ node_ttl = \"{ttl}\" }}")).expect("writable")
+    };
     write("3s");
-    let agent = Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", file.display())]);
+    let agent =
+        Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", file.display())]);
     agent.put("/v1/catalog/register", CATALOG[0]);
     let expect = |ttl: &str| {
         eventually("the TTL of the configuration", Duration::from_secs(30), || {
-            let response = Question::parse("a1.node.consul A").send_request(agent.address().port(8600))?;
-            if response.contains(&format!("a1.node.consul. {ttl} A")) { Ok(()) } else { Err(response) }
+            let response =
+                Question::parse("a1.node.consul A").send_request(agent.address().port(8600))?;
+            if response.contains(&format!("a1.node.consul. {ttl} A")) {
+                Ok(())
+            } else {
+                Err(response)
+            }
         });
     };
     expect("3");

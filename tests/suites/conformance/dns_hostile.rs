@@ -1,5 +1,5 @@
-//! Tests of malformed DNS traffic: modified datagrams, wrong and missing lengths, many concurrent queries, half-closed
-//! and slow connections. Valid queries must still get responses.
+//! Tests of malformed DNS traffic: modified datagrams, wrong and missing lengths, many concurrent
+//! queries, half-closed and slow connections. Valid queries must still get responses.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream, UdpSocket};
@@ -73,7 +73,11 @@ fn read_framed(stream: &mut TcpStream) -> Vec<u8> {
 fn rest_of(mut stream: TcpStream) -> Vec<u8> {
     let mut rest = Vec::new();
     if let Err(error) = stream.read_to_end(&mut rest) {
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the connection is not closed");
+        assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::ConnectionReset,
+            "the connection is not closed"
+        );
     }
     rest
 }
@@ -83,12 +87,19 @@ fn invalid_datagrams_do_not_block_valid_ones() {
     let (agent, address) = start();
     let mut random = StdRng::seed_from_u64(8600);
     let kinds = [RecordType::A, RecordType::SRV, RecordType::ANY, RecordType::TXT, RecordType::SOA];
-    let names = ["web.service.consul", "_web._tcp.service.consul", "n1.node.consul", "1.0.0.127.in-addr.arpa", "x"];
+    let names = [
+        "web.service.consul",
+        "_web._tcp.service.consul",
+        "n1.node.consul",
+        "1.0.0.127.in-addr.arpa",
+        "x",
+    ];
     let sender = socket();
     for round in 0..40 {
         for _ in 0..250 {
             let name = names[random.random_range(0..names.len())];
-            let mut packet = request(random.random(), name, kinds[random.random_range(0..kinds.len())]);
+            let mut packet =
+                request(random.random(), name, kinds[random.random_range(0..kinds.len())]);
             for _ in 0..random.random_range(1..6) {
                 let at = random.random_range(0..packet.len());
                 packet[at] = random.random();
@@ -135,7 +146,9 @@ fn wrong_lengths_close_only_their_own_connection() {
 fn pipelined_slow_and_half_closed_questions_are_all_answered() {
     let (_agent, address) = start();
     let mut stream = connect(address);
-    let many: Vec<u8> = (0..200).flat_map(|id| framed(&request(id, "web.service.consul", RecordType::SRV))).collect();
+    let many: Vec<u8> = (0..200)
+        .flat_map(|id| framed(&request(id, "web.service.consul", RecordType::SRV)))
+        .collect();
     stream.write_all(&many).expect("sent");
     stream.shutdown(Shutdown::Write).expect("half-closed");
     for id in 0..200 {
@@ -148,10 +161,14 @@ fn pipelined_slow_and_half_closed_questions_are_all_answered() {
         slow.flush().expect("sent");
     }
     assert_good(&read_framed(&mut slow), 9);
-    // After an invalid query between two valid ones, the agent must return an error and keep the connection open.
+    // After an invalid query between two valid ones, the agent must return an error and keep the
+    // connection open.
     let mut bad = request(2, "web.service.consul", RecordType::A);
     bad[5] = 7;
-    slow.write_all(&[framed(&bad), framed(&request(3, "web.service.consul", RecordType::A))].concat()).expect("sent");
+    slow.write_all(
+        &[framed(&bad), framed(&request(3, "web.service.consul", RecordType::A))].concat(),
+    )
+    .expect("sent");
     let refusal = Message::from_vec(&read_framed(&mut slow)).expect("a message");
     assert_eq!((refusal.metadata.id, refusal.metadata.response_code), (2, ResponseCode::FormErr));
     assert_good(&read_framed(&mut slow), 3);

@@ -1,5 +1,6 @@
-//! Tests of encrypted gossip between Concord and the Consul in `CONCORD_ORACLE`: one pool with one key, key rotations
-//! by either program, and refused members without the key. Without the variable, the tests print a message and pass.
+//! Tests of encrypted gossip between Concord and the Consul in `CONCORD_ORACLE`: one pool with one
+//! key, key rotations by either program, and refused members without the key. Without the variable,
+//! the tests print a message and pass.
 
 use std::time::Duration;
 
@@ -12,7 +13,10 @@ const NEW: &str = "qxycTi/SsePj/TZzCBmNXw==";
 
 fn alive(agent: &Agent) -> usize {
     // An agent that is starting does not respond yet.
-    let response = agent.request("GET", "/v1/agent/members", b"").map(|response| response.text()).unwrap_or_default();
+    let response = agent
+        .request("GET", "/v1/agent/members", b"")
+        .map(|response| response.text())
+        .unwrap_or_default();
     let members: Value = serde_json::from_str(&response).unwrap_or_default();
     members.as_array().map_or(0, |all| all.iter().filter(|member| member["Status"] == 1).count())
 }
@@ -20,7 +24,11 @@ fn alive(agent: &Agent) -> usize {
 fn wait_for_members(agents: &[&Agent]) {
     eventually("all are members", TIMEOUT, || {
         let counts: Vec<usize> = agents.iter().map(|agent| alive(agent)).collect();
-        if counts.iter().all(|count| *count == agents.len()) { Ok(()) } else { Err(format!("{counts:?}")) }
+        if counts.iter().all(|count| *count == agents.len()) {
+            Ok(())
+        } else {
+            Err(format!("{counts:?}"))
+        }
     });
 }
 
@@ -28,7 +36,8 @@ fn change(agent: &Agent, method: &str, key: &str) {
     let body = json!({ "Key": key }).to_string();
     // Responses are datagrams; if one is lost, the operation fails and must be repeated.
     eventually("the keys are changed", TIMEOUT, || {
-        let response = agent.request(method, "/v1/operator/keyring?relay-factor=1", body.as_bytes())?;
+        let response =
+            agent.request(method, "/v1/operator/keyring?relay-factor=1", body.as_bytes())?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
 }
@@ -39,7 +48,8 @@ fn lan_keys(agent: &Agent) -> Value {
 }
 
 fn stored_keys(agent: &Agent) -> Vec<String> {
-    let text = std::fs::read_to_string(agent.data_dir().join("serf/local.keyring")).expect("a keyring file");
+    let text = std::fs::read_to_string(agent.data_dir().join("serf/local.keyring"))
+        .expect("a keyring file");
     serde_json::from_str(&text).expect("a list of keys")
 }
 
@@ -57,7 +67,9 @@ fn rotate(server: &Agent, client: &mut Agent) {
     }
     // The keyring file takes precedence over the key on the command line, which has been removed.
     client.kill();
-    eventually("the death is known", TIMEOUT, || if alive(server) == 1 { Ok(()) } else { Err("no".to_owned()) });
+    eventually("the death is known", TIMEOUT, || {
+        if alive(server) == 1 { Ok(()) } else { Err("no".to_owned()) }
+    });
     client.restart();
     wait_for_members(&[server, client]);
 }
@@ -80,7 +92,8 @@ fn concord_rotates_the_keys_of_consul() {
     let encrypt = format!("-encrypt={OLD}");
     let ours = Agent::server(&Program::ours(), &["-node=ours", &encrypt]);
     let join = format!("-retry-join={}", ours.address());
-    let mut theirs = Agent::start(&oracle, &["-node=theirs", &encrypt, &join, "-retry-interval=1s"]);
+    let mut theirs =
+        Agent::start(&oracle, &["-node=theirs", &encrypt, &join, "-retry-interval=1s"]);
     rotate(&ours, &mut theirs);
 }
 
@@ -101,16 +114,23 @@ fn agents_without_the_key_are_refused_and_encryption_can_be_enabled_at_runtime()
     assert_eq!(alive(&theirs), 1);
     drop((wrong, plain));
 
-    // First step of enabling encryption: agents have the key but do not encrypt or require encryption.
+    // First step of enabling encryption: agents have the key but do not encrypt or require
+    // encryption.
     let lenient = "-hcl=encrypt_verify_incoming = false encrypt_verify_outgoing = false";
-    let ours = Agent::server(&Program::ours(), &["-node=ours", &format!("-encrypt={OLD}"), lenient]);
+    let ours =
+        Agent::server(&Program::ours(), &["-node=ours", &format!("-encrypt={OLD}"), lenient]);
     let join = format!("-retry-join={}", ours.address());
     let plain = Agent::start(&oracle, &["-node=plain", &join, "-retry-interval=1s"]);
     wait_for_members(&[&ours, &plain]);
     // Second step: the agent encrypts its messages but still accepts unencrypted ones.
     let second = "-hcl=encrypt_verify_incoming = false";
-    let sender = Agent::start(&Program::ours(), &["-node=sender", &format!("-encrypt={OLD}"), second, &join]);
-    eventually("the sender is in", TIMEOUT, || if alive(&sender) == 3 { Ok(()) } else { Err("not yet".to_owned()) });
+    let sender = Agent::start(
+        &Program::ours(),
+        &["-node=sender", &format!("-encrypt={OLD}"), second, &join],
+    );
+    eventually("the sender is in", TIMEOUT, || {
+        if alive(&sender) == 3 { Ok(()) } else { Err("not yet".to_owned()) }
+    });
 }
 
 #[test]
@@ -118,10 +138,13 @@ fn agents_that_miss_a_key_rotation_need_the_new_key_in_their_configuration() {
     let encrypt = format!("-encrypt={OLD}");
     let server = Agent::server(&Program::ours(), &["-node=server", &encrypt]);
     let join = format!("-retry-join={}", server.address());
-    let mut late = Agent::start(&Program::ours(), &["-node=late", &encrypt, &join, "-retry-interval=1s"]);
+    let mut late =
+        Agent::start(&Program::ours(), &["-node=late", &encrypt, &join, "-retry-interval=1s"]);
     wait_for_members(&[&server, &late]);
     late.kill();
-    eventually("the death is known", TIMEOUT, || if alive(&server) == 1 { Ok(()) } else { Err("no".to_owned()) });
+    eventually("the death is known", TIMEOUT, || {
+        if alive(&server) == 1 { Ok(()) } else { Err("no".to_owned()) }
+    });
     for (method, key) in [("POST", NEW), ("PUT", NEW), ("DELETE", OLD)] {
         change(&server, method, key);
     }
@@ -133,7 +156,8 @@ fn agents_that_miss_a_key_rotation_need_the_new_key_in_their_configuration() {
     });
     assert_eq!(alive(&server), 1, "an old key opens nothing");
     late.kill();
-    std::fs::write(late.data_dir().join("serf/local.keyring"), json!([NEW]).to_string()).expect("written");
+    std::fs::write(late.data_dir().join("serf/local.keyring"), json!([NEW]).to_string())
+        .expect("written");
     late.restart();
     wait_for_members(&[&server, &late]);
 }

@@ -1,6 +1,7 @@
-//! Tests of Concord's gossip pools with other agents: Debian's `serf`, and the Consul in `CONCORD_ORACLE`. Each test
-//! starts its own processes on loopback addresses and stops them by their process ID. If a program is missing, its test
-//! prints a message and passes; if a configured program does not work, the test fails.
+//! Tests of Concord's gossip pools with other agents: Debian's `serf`, and the Consul in
+//! `CONCORD_ORACLE`. Each test starts its own processes on loopback addresses and stops them by
+//! their process ID. If a program is missing, its test prints a message and passes; if a configured
+//! program does not work, the test fails.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -79,7 +80,8 @@ async fn pool(name: &str, tags: &[(&str, &str)], timing: Timing) -> Pool {
 }
 
 async fn pool_at(name: &str, bind: SocketAddr, tags: &[(&str, &str)], timing: Timing) -> Pool {
-    let tags: BTreeMap<_, _> = tags.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+    let tags: BTreeMap<_, _> =
+        tags.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let config = PoolConfig {
         name: name.to_owned(),
         bind,
@@ -104,7 +106,10 @@ async fn we_see(pool: &Pool, name: &str, status: Status) {
 }
 
 /// Waits for the next user event with this name.
-async fn next_event(events: &mut tokio::sync::broadcast::Receiver<PoolEvent>, name: &str) -> Vec<u8> {
+async fn next_event(
+    events: &mut tokio::sync::broadcast::Receiver<PoolEvent>,
+    name: &str,
+) -> Vec<u8> {
     let wait = async {
         loop {
             if let PoolEvent::UserEvent(event) = events.recv().await.unwrap()
@@ -175,7 +180,8 @@ async fn serf_joins_through_concord_and_events_reach_all_members() {
     let mut events = ours.events();
     let real = Serf::start("real", &[format!("-join={}", ours.local().addr)]);
     we_see(&ours, "real", Status::Alive).await;
-    real.sees("ours", |m| m["status"] == "alive" && m["tags"]["role"] == "node", "alive with tags").await;
+    real.sees("ours", |m| m["status"] == "alive" && m["tags"]["role"] == "node", "alive with tags")
+        .await;
     let seen = ours.members().iter().find(|m| *m.name == *"real").unwrap().clone();
     assert_eq!(seen.tags.get("kind"), Some("real"));
     assert_eq!(seen.addr, real.gossip);
@@ -184,7 +190,10 @@ async fn serf_joins_through_concord_and_events_reach_all_members() {
     real.sees("ours", |m| m["tags"]["role"] == "other", "with new tags").await;
     real.command(&["tags", "-set", "kind=changed"]).await;
     until("we see new tags", || async {
-        ours.members().iter().any(|m| m.tags.get("kind").is_some_and(|kind| kind == "changed")).then_some(())
+        ours.members()
+            .iter()
+            .any(|m| m.tags.get("kind").is_some_and(|kind| kind == "changed"))
+            .then_some(())
     })
     .await;
 
@@ -243,7 +252,8 @@ async fn serf_detects_a_failure_and_a_return_at_another_address() {
     let mut events = witness.events();
     first.shutdown().await;
 
-    // The member returns at another address before its failure is detected, and joins through the Serf agent.
+    // The member returns at another address before its failure is detected, and joins through the
+    // Serf agent.
     let second = pool("ours", &tags, timing.clone()).await;
     assert_eq!(second.join(&[real.gossip]).await.0, 1);
     let moved = second.local().addr;
@@ -254,7 +264,8 @@ async fn serf_detects_a_failure_and_a_return_at_another_address() {
     let there = move |m: &Value| m["status"] == "alive" && m["addr"] == moved.to_string();
     real.sees("ours", there, "alive at its new address").await;
     while let Ok(event) = events.try_recv() {
-        let lost = matches!(&event, PoolEvent::Failed(m) | PoolEvent::Leave(m) if *m.name == *"ours");
+        let lost =
+            matches!(&event, PoolEvent::Failed(m) | PoolEvent::Leave(m) if *m.name == *"ours");
         assert!(!lost, "our witness blinked: {event:?}");
     }
 
@@ -293,7 +304,13 @@ impl Consul {
             "-serf-wan-port=-1".to_owned(),
         ];
         arguments.extend_from_slice(more);
-        Consul { program: program.to_owned(), _child: start(program, &arguments), lan, http, _data: data }
+        Consul {
+            program: program.to_owned(),
+            _child: start(program, &arguments),
+            lan,
+            http,
+            _data: data,
+        }
     }
 
     async fn get(&self, path: &str) -> Option<Value> {
@@ -308,7 +325,8 @@ impl Consul {
     async fn command(&self, arguments: &[&str]) -> String {
         let http = format!("-http-addr={}", self.http);
         let (command, rest) = arguments.split_first().unwrap();
-        let output = Command::new(&self.program).arg(command).arg(http).args(rest).output().await.unwrap();
+        let output =
+            Command::new(&self.program).arg(command).arg(http).args(rest).output().await.unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -383,5 +401,8 @@ async fn consul_keeps_our_health_in_its_catalog() {
     server.health("ours", "passing").await;
     back.leave(TIMEOUT).await;
     back.shutdown().await;
-    until("Consul forgets us", || async { (server.knows("ours").await == Some(false)).then_some(()) }).await;
+    until("Consul forgets us", || async {
+        (server.knows("ours").await == Some(false)).then_some(())
+    })
+    .await;
 }

@@ -1,5 +1,5 @@
-//! Compares the responses of Concord and the real Consul with the recorded ones. See `tests::conformance` for how to
-//! add cases.
+//! Compares the responses of Concord and the real Consul with the recorded ones. See
+//! `tests::conformance` for how to add cases.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use tests::Program;
 use tests::conformance::run_all;
 
-/// The programs run one after the other, because they update the same files and timings are more reliable with less
-/// load.
+/// The programs run one after the other, because they update the same files and timings are more
+/// reliable with less load.
 static TURN: Mutex<()> = Mutex::new(());
 
 fn check(program: &Program) {

@@ -52,7 +52,9 @@ impl Datacenter {
         let ca = TestCa::new("migration");
         ca.issue("agent", &["server.dc1.consul"], 2100);
         let old = Cluster::start(&consul, servers, &[&settings(&ca), ISSUES_CERTIFICATES]);
-        wait_for(&old.servers[0], "/v1/connect/ca/roots", |roots| roots["Roots"][0]["Active"] == true);
+        wait_for(&old.servers[0], "/v1/connect/ca/roots", |roots| {
+            roots["Roots"][0]["Active"] == true
+        });
         // Each server leaves the legacy mode of ACLs by itself.
         for server in &old.servers {
             wait_for(server, "/v1/acl/tokens", Value::is_array);
@@ -65,8 +67,13 @@ impl Datacenter {
     }
 
     fn client(&self, name: &str) -> Agent {
-        let agent = Agent::start(&self.consul, &[&format!("-node={name}"), &self.join(), &settings(&self.ca)]);
-        wait_for(&agent, &format!("/v1/health/node/{name}"), |checks| checks[0]["Status"] == "passing");
+        let agent = Agent::start(
+            &self.consul,
+            &[&format!("-node={name}"), &self.join(), &settings(&self.ca)],
+        );
+        wait_for(&agent, &format!("/v1/health/node/{name}"), |checks| {
+            checks[0]["Status"] == "passing"
+        });
         agent
     }
 
@@ -85,10 +92,19 @@ impl Datacenter {
     fn new_servers(&self, count: usize, token: &str) -> Cluster {
         let settings = settings(&self.ca).replace(&format!("default = \"{MANAGEMENT}\""), "");
         let start = |number| {
-            let (name, expect) = (format!("-node=new{number}"), format!("-bootstrap-expect={count}"));
+            let (name, expect) =
+                (format!("-node=new{number}"), format!("-bootstrap-expect={count}"));
             Agent::start(
                 &Program::ours(),
-                &["-server", &name, &expect, &self.join(), &self.source(token), &settings, ISSUES_CERTIFICATES],
+                &[
+                    "-server",
+                    &name,
+                    &expect,
+                    &self.join(),
+                    &self.source(token),
+                    &settings,
+                    ISSUES_CERTIFICATES,
+                ],
             )
         };
         let new = Cluster { servers: (0..count).map(start).collect() };
@@ -114,8 +130,15 @@ fn migrate(agent: &Agent, arguments: &[&str]) -> (bool, String) {
     let token = format!("-token={MANAGEMENT}");
     let address = format!("-http-addr={}", agent.address().port(8500));
     let mut command = std::process::Command::new(Program::ours().path());
-    let output = command.args(["migrate", arguments[0], &token, &address]).args(&arguments[1..]).output().unwrap();
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    let output = command
+        .args(["migrate", arguments[0], &token, &address])
+        .args(&arguments[1..])
+        .output()
+        .unwrap();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
 }
 
 fn assert_refused(agent: &Agent, arguments: &[&str], cause: &str) {
@@ -142,7 +165,9 @@ fn replace(agent: &mut Agent, program: &Program) {
 }
 
 fn put(address: SocketAddr, path: &str, body: &str) -> Option<Value> {
-    let response = http::request_within(Duration::from_secs(20), address, "PUT", path, body.as_bytes()).ok()?;
+    let response =
+        http::request_within(Duration::from_secs(20), address, "PUT", path, body.as_bytes())
+            .ok()?;
     (response.status == 200).then(|| serde_json::from_slice(&response.body).unwrap_or_default())
 }
 
@@ -184,15 +209,17 @@ impl Load {
 
     fn watch(&self, agent: SocketAddr, path: &str) {
         let mut index = 0;
-        self.repeat(|| match http::request(agent, "GET", &format!("{path}index={index}&wait=1s"), &[], b"") {
-            Ok(response) if response.status == 200 && response.index() < index => {
-                Err(format!("the index of {path} went from {index} to {}", response.index()))
+        self.repeat(|| {
+            match http::request(agent, "GET", &format!("{path}index={index}&wait=1s"), &[], b"") {
+                Ok(response) if response.status == 200 && response.index() < index => {
+                    Err(format!("the index of {path} went from {index} to {}", response.index()))
+                }
+                Ok(response) if response.status == 200 => {
+                    index = response.index();
+                    Ok(())
+                }
+                _ => Ok(()),
             }
-            Ok(response) if response.status == 200 => {
-                index = response.index();
-                Ok(())
-            }
-            _ => Ok(()),
         });
     }
 
@@ -203,7 +230,9 @@ impl Load {
                 Ok(())
             }
             // An agent that has just started knows no server yet.
-            Ok(answer) if !answer.contains("ServFail") => Err(format!("an instance is missing: {answer}")),
+            Ok(answer) if !answer.contains("ServFail") => {
+                Err(format!("an instance is missing: {answer}"))
+            }
             _ => Ok(()),
         });
     }
@@ -236,10 +265,14 @@ fn create_session(agent: &Agent, body: &str) -> String {
     created["ID"].as_str().unwrap().to_owned()
 }
 
-/// Registers the service `web` with a check that passes, and returns a session that depends on the check.
+/// Registers the service `web` with a check that passes, and returns a session that depends on the
+/// check.
 fn serve_web(agent: &Agent, target: &TcpListener) -> String {
     let check = json!({"TCP": target.local_addr().unwrap().to_string(), "Interval": "2s"});
-    agent.put("/v1/agent/service/register", &json!({"Name": "web", "Port": 80, "Check": check}).to_string());
+    agent.put(
+        "/v1/agent/service/register",
+        &json!({"Name": "web", "Port": 80, "Check": check}).to_string(),
+    );
     let node = agent.get_json("/v1/agent/self")["Config"]["NodeName"].as_str().unwrap().to_owned();
     wait_for(agent, &format!("/v1/health/node/{node}"), |checks| checks[1]["Status"] == "passing");
     create_session(agent, r#"{"TTL":"60s","ServiceChecks":[{"ID":"service:web"}]}"#)
@@ -259,7 +292,8 @@ fn a_cluster_under_load_moves_with_its_locks_and_can_move_back() {
     assert!(complete(&clients[0], &["plan"]).contains("3 servers and 2 client agents"));
 
     let addresses = clients.each_ref().map(Agent::address);
-    let mut users = KeyUsers::start(Arc::new(Mutex::new(addresses.map(|it| it.port(8500)).to_vec())), 43, "");
+    let mut users =
+        KeyUsers::start(Arc::new(Mutex::new(addresses.map(|it| it.port(8500)).to_vec())), 43, "");
     let load = Load::default();
     let new = std::thread::scope(|scope| {
         let _stop = StopOnDrop(&load);
@@ -286,24 +320,36 @@ fn a_cluster_under_load_moves_with_its_locks_and_can_move_back() {
     });
     users.stop();
     let history = users.check_history(Duration::ZERO);
-    println!("{} operations on {} keys, {:?} acquisitions of the lock", history.calls, history.keys, load.acquisitions);
+    println!(
+        "{} operations on {} keys, {:?} acquisitions of the lock",
+        history.calls, history.keys, load.acquisitions
+    );
     assert_eq!((history.broken, load.faults.into_inner().unwrap()), (vec![], vec![]));
     assert_eq!(clients[1].get_json("/v1/kv/held"), held);
     assert_eq!(clients[1].get_json("/v1/connect/ca/roots")["ActiveRootID"], roots["ActiveRootID"]);
     wait_for(&clients[0], "/v1/catalog/service/consul", |servers| {
-        servers.as_array().is_some_and(|all| all.len() == 3 && all.iter().all(|it| it["Node"].as_str() > Some("new")))
+        servers.as_array().is_some_and(|all| {
+            all.len() == 3 && all.iter().all(|it| it["Node"].as_str() > Some("new"))
+        })
     });
     assert_refused(&new.servers[0], &["abort"], "switched already");
     move_back(&clients[0], &datacenter.consul, &datacenter.ca);
 }
 
-/// Checks that each of two agents finds what the other one registers, and that sessions get the node of their agent.
+/// Checks that each of two agents finds what the other one registers, and that sessions get the
+/// node of their agent.
 fn register_on_both_sides(clients: &[Agent; 2]) {
-    for (own, other, name) in [(&clients[0], &clients[1], "moved"), (&clients[1], &clients[0], "staying")] {
+    for (own, other, name) in
+        [(&clients[0], &clients[1], "moved"), (&clients[1], &clients[0], "staying")]
+    {
         let service = json!({"Name": name, "Port": 1, "Connect": {"SidecarService": {}}, "Check": {"TTL": "1h"}});
         own.put("/v1/agent/service/register", &service.to_string());
-        for path in [format!("/v1/health/connect/{name}"), format!("/v1/health/connect/{name}?stale")] {
-            wait_for(other, &path, |found| found[0]["Service"]["Proxy"]["DestinationServiceName"] == name);
+        for path in
+            [format!("/v1/health/connect/{name}"), format!("/v1/health/connect/{name}?stale")]
+        {
+            wait_for(other, &path, |found| {
+                found[0]["Service"]["Proxy"]["DestinationServiceName"] == name
+            });
         }
     }
     clients[0].put("/v1/agent/service/deregister/moved", "");
@@ -315,11 +361,15 @@ fn register_on_both_sides(clients: &[Agent; 2]) {
 
 /// Exports the state of Concord, and compares it with that of a Consul that has restored it.
 fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
-    ours.put("/v1/config", r#"{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http"}}"#);
+    ours.put(
+        "/v1/config",
+        r#"{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http"}}"#,
+    );
     ours.put("/v1/config", r#"{"Kind":"service-resolver","Name":"web","ConnectTimeout":"7s"}"#);
     ours.put("/v1/connect/intentions/exact?source=a&destination=web", r#"{"Action":"deny"}"#);
     ours.put("/v1/acl/policy", r#"{"Name":"reader","Rules":"key \"held\" { policy = \"read\" }"}"#);
-    let token = ours.put("/v1/acl/token", r#"{"Policies":[{"Name":"reader"}],"ExpirationTTL":"1h"}"#);
+    let token =
+        ours.put("/v1/acl/token", r#"{"Policies":[{"Name":"reader"}],"ExpirationTTL":"1h"}"#);
     let token: Value = serde_json::from_str(&token).unwrap();
     let query = json!({"Name": "q", "Service": {"Service": "web"}}).to_string();
     assert_eq!(ours.request("POST", "/v1/query", query.as_bytes()).unwrap().status, 200);
@@ -328,12 +378,18 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     let _ = ours.output_of(&["snapshot", "save", &saved]);
     let export = |flags: &[&str]| {
         let mut command = std::process::Command::new(Program::ours().path());
-        command.args(["migrate", "export", "-to=1.8.7"]).args(flags).args([&saved, &exported]).output().unwrap()
+        command
+            .args(["migrate", "export", "-to=1.8.7"])
+            .args(flags)
+            .args([&saved, &exported])
+            .output()
+            .unwrap()
     };
     assert!(String::from_utf8_lossy(&export(&[]).stderr).contains("the TTLs of keys"));
     assert!(export(&["-partial"]).status.success());
 
-    let l7 = json!({"Permissions": [{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]}).to_string();
+    let l7 =
+        json!({"Permissions": [{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]}).to_string();
     ours.put("/v1/connect/intentions/exact?source=b&destination=web", &l7);
     let state = std::fs::read(&exported).unwrap();
     std::fs::remove_file(&exported).unwrap();
@@ -342,7 +398,10 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     ours.request("DELETE", "/v1/connect/intentions/exact?source=b&destination=web", b"").unwrap();
 
     // With the name of the lock's node, it does not remove that node after the restore.
-    let id = format!("-node-id={}", ours.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().unwrap());
+    let id = format!(
+        "-node-id={}",
+        ours.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().unwrap()
+    );
     let theirs = Agent::server(consul, &["-node=c1", &id, &settings(ca)]);
     eventually("the restore", TIMEOUT, || {
         let response = theirs.request("PUT", "/v1/snapshot", &state)?;
@@ -359,7 +418,11 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
         ("/v1/session/node/c1?", "/0/Node"),
         ("/v1/query", "/0/ID"),
     ] {
-        let wanted = ours.get_json(path).pointer(field).cloned().unwrap_or_else(|| panic!("{path} lacks {field}"));
+        let wanted = ours
+            .get_json(path)
+            .pointer(field)
+            .cloned()
+            .unwrap_or_else(|| panic!("{path} lacks {field}"));
         wait_for(&theirs, path, |found| found.pointer(field) == Some(&wanted));
     }
     wait_for(&theirs, "/v1/agent/connect/ca/leaf/web", |leaf| leaf["CertPEM"].is_string());
@@ -381,7 +444,14 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
     // The servers of Consul have a default token, which callers without a token must not get.
     assert_eq!(new.servers[0].request("PUT", "/v1/kv/held", b"forged").unwrap().status, 403);
     for path in ["/v1/kv/a?ttl=1h", "/v1/kv/a/?move-from=held", "/v1/snapshot"] {
-        assert!(client.request("PUT", path, b"").unwrap().text().contains("until the migration is switched"), "{path}");
+        assert!(
+            client
+                .request("PUT", path, b"")
+                .unwrap()
+                .text()
+                .contains("until the migration is switched"),
+            "{path}"
+        );
     }
 
     wait_for_status(&client, |status| status["MovedClients"] == json!(["c1"]));
@@ -389,12 +459,21 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
     let sidecar = json!({"SidecarService": {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 9}]}}});
     let late = json!({"Name": "late", "Port": 1, "Connect": sidecar, "Check": {"TTL": "10m"}});
     // The token is newer than the copy.
-    let token = datacenter.old.servers[0].put("/v1/acl/token", r#"{"ServiceIdentities":[{"ServiceName":"late"}]}"#);
+    let token = datacenter.old.servers[0]
+        .put("/v1/acl/token", r#"{"ServiceIdentities":[{"ServiceName":"late"}]}"#);
     let token: Value = serde_json::from_str(&token).unwrap();
-    client.put(&format!("/v1/agent/service/register?token={}", token["SecretID"].as_str().unwrap()), &late.to_string());
+    client.put(
+        &format!("/v1/agent/service/register?token={}", token["SecretID"].as_str().unwrap()),
+        &late.to_string(),
+    );
     replace(&mut client, &datacenter.consul);
     let count = |path| client.get_json(path).as_object().unwrap().len();
-    assert_eq!((count("/v1/agent/services"), count("/v1/agent/checks")), (2, 3), "{}", client.log());
+    assert_eq!(
+        (count("/v1/agent/services"), count("/v1/agent/checks")),
+        (2, 3),
+        "{}",
+        client.log()
+    );
     assert!(complete(&new.servers[0], &["abort"]).contains("aborted"));
     assert_refused(&new.servers[0], &["switch"], "was aborted");
     client.put("/v1/kv/while-aborted", "");
@@ -404,14 +483,19 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
     for cluster in [&mut datacenter.old, &mut new] {
         let leader = cluster.leader();
         cluster.servers[leader].kill();
-        eventually("a write", TIMEOUT, || put(client.address().port(8500), "/v1/kv/failover", "").ok_or(String::new()));
+        eventually("a write", TIMEOUT, || {
+            put(client.address().port(8500), "/v1/kv/failover", "").ok_or(String::new())
+        });
         cluster.servers[leader].restart();
     }
 
-    let direct = create_session(&datacenter.old.servers[datacenter.old.leader()], r#"{"Name":"direct"}"#);
+    let direct =
+        create_session(&datacenter.old.servers[datacenter.old.leader()], r#"{"Name":"direct"}"#);
     eventually("a refusal", TIMEOUT, || match migrate(&client, &["switch"]) {
         (true, output) => panic!("{output}"),
-        (false, output) if output.contains("the session \"direct\" belongs to Consul's server") => Ok(()),
+        (false, output) if output.contains("the session \"direct\" belongs to Consul's server") => {
+            Ok(())
+        }
         (false, output) => Err(output),
     });
     client.put(&format!("/v1/session/destroy/{direct}"), "");
@@ -472,7 +556,10 @@ fn nothing_is_copied_with_a_wrong_token_to_open_servers_or_over_other_data() {
     assert_eq!(open.request("PUT", "/v1/kv/a", b"").unwrap().status, 403);
 
     let dir = tempfile::tempdir().unwrap();
-    let mut used = Agent::server(&Program::ours(), &["-node=used", &format!("-config-dir={}", dir.path().display())]);
+    let mut used = Agent::server(
+        &Program::ours(),
+        &["-node=used", &format!("-config-dir={}", dir.path().display())],
+    );
     used.put("/v1/kv/own", "");
     std::fs::write(dir.path().join("migration.hcl"), source.trim_start_matches("-hcl=")).unwrap();
     used.restart();
@@ -495,14 +582,19 @@ fn more_watchers_than_consul_accepts_connections_do_not_block_writes() {
     let mut clients = [datacenter.client("c1"), datacenter.client("c2")];
     clients.iter_mut().for_each(|client| replace(client, &Program::ours()));
     let watch = |number: usize| {
-        let (address, path) = (clients[number % 2].address().port(8500), format!("{path}&raw&index={index}"));
-        move || http::request_within(TIMEOUT, address, "GET", &path, b"").map(|response| response.text())
+        let (address, path) =
+            (clients[number % 2].address().port(8500), format!("{path}&raw&index={index}"));
+        move || {
+            http::request_within(TIMEOUT, address, "GET", &path, b"")
+                .map(|response| response.text())
+        }
     };
     let started = Instant::now();
     let watchers: Vec<_> = (0..260).map(|number| std::thread::spawn(watch(number))).collect();
     wait_for(&datacenter.old.servers[0], "/v1/agent/metrics", |metrics| {
         let is_full = |it: &Value| {
-            it["Name"].as_str().unwrap().ends_with("queries_blocking") && it["Value"].as_f64() >= Some(90.0)
+            it["Name"].as_str().unwrap().ends_with("queries_blocking")
+                && it["Value"].as_f64() >= Some(90.0)
         };
         metrics["Gauges"].as_array().is_some_and(|all| all.iter().any(is_full))
     });
@@ -527,7 +619,8 @@ fn a_client_with_auto_encrypt_finds_the_new_servers_and_keeps_its_slow_checks() 
         { id = "slow" name = "slow" args = ["sleep", "3"] interval = "1s" },
         { id = "ttl" name = "ttl" ttl = "10m" },
     ]"#;
-    let mut client = Agent::start(&datacenter.consul, &["-node=c1", &datacenter.join(), &own, checks]);
+    let mut client =
+        Agent::start(&datacenter.consul, &["-node=c1", &datacenter.join(), &own, checks]);
     let new = datacenter.new_servers(1, MANAGEMENT);
     complete(&new.servers[0], &["follow"]);
     let passing = |checks: &Value, count| checks.to_string().matches("passing").count() >= count;
@@ -536,7 +629,9 @@ fn a_client_with_auto_encrypt_finds_the_new_servers_and_keeps_its_slow_checks() 
     wait_for(&client, "/v1/health/node/c1?stale", |checks| passing(checks, 3));
     let session = create_session(&client, r#"{"NodeChecks":["serfHealth","slow","ttl"]}"#);
     let path = format!("/v1/session/info/{session}");
-    wait_for(&new.servers[0], &format!("{path}?stale&token={MANAGEMENT}"), |found| found[0]["ID"] == *session);
+    wait_for(&new.servers[0], &format!("{path}?stale&token={MANAGEMENT}"), |found| {
+        found[0]["ID"] == *session
+    });
     replace(&mut client, &Program::ours());
     // Its first synchronization includes this service.
     client.put("/v1/agent/service/register", r#"{"Name":"after"}"#);

@@ -1,5 +1,5 @@
-//! Tests of auth methods, binding rules, login and logout with Concord and the real Consul. OIDC, which is an
-//! Enterprise feature in Consul, is only tested with Concord.
+//! Tests of auth methods, binding rules, login and logout with Concord and the real Consul. OIDC,
+//! which is an Enterprise feature in Consul, is only tested with Concord.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -25,18 +25,27 @@ fn now() -> u64 {
 fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> (u16, String) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let address = agent.address().port(8500);
-    let response =
-        http::request(address, method, &format!("/v1/{path}"), &[("X-Consul-Token", token)], body.as_bytes());
+    let response = http::request(
+        address,
+        method,
+        &format!("/v1/{path}"),
+        &[("X-Consul-Token", token)],
+        body.as_bytes(),
+    );
     let response = response.expect("an answer");
     (response.status, response.text())
 }
 
 fn start(program: &Program) -> Agent {
-    let config = format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#);
+    let config = format!(
+        r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#
+    );
     let agent = Agent::server(program, &["-node=n1", &config]);
-    eventually("the new ACL system", TIMEOUT, || match call(&agent, "GET", "acl/policies", ROOT, &Value::Null) {
-        (200, _) => Ok(()),
-        (status, text) => Err(format!("{status} {text}")),
+    eventually("the new ACL system", TIMEOUT, || {
+        match call(&agent, "GET", "acl/policies", ROOT, &Value::Null) {
+            (200, _) => Ok(()),
+            (status, text) => Err(format!("{status} {text}")),
+        }
     });
     agent
 }
@@ -97,16 +106,22 @@ fn tokens_of_an_issuer_with_a_key_set() {
         assert_eq!(token["Roles"][0]["Name"], "ops");
         assert_eq!((&token["Local"], &token["AuthMethod"]), (&json!(false), &json!("j")));
         assert!(token["ExpirationTime"].is_string(), "{token}");
-        // The Kelvin sign must not be folded to a `k`, which would give its bearer the identity of another service.
+        // The Kelvin sign must not be folded to a `k`, which would give its bearer the identity of
+        // another service.
         assert!(
             program.path() != Program::ours().path()
                 || login(&agent, "j", &sign(&claims("\u{212a}ey", json!(["dev"])))).is_err()
         );
         // The token must have exactly the permissions of its identity.
         let secret = token["SecretID"].as_str().expect("a secret");
-        let register = |name: &str| call(&agent, "PUT", "agent/service/register", secret, &json!({"Name": name})).0;
+        let register = |name: &str| {
+            call(&agent, "PUT", "agent/service/register", secret, &json!({"Name": name})).0
+        };
         assert_eq!((register("app-boss"), register("other")), (200, 403));
-        assert_eq!(login(&agent, "j", &sign(&claims("x", json!([])))), Err((403, "Permission denied".to_owned())));
+        assert_eq!(
+            login(&agent, "j", &sign(&claims("x", json!([])))),
+            Err((403, "Permission denied".to_owned()))
+        );
         assert_eq!(call(&agent, "POST", "acl/logout", secret, &Value::Null).0, 200);
         assert_eq!(register("app-boss"), 403, "it is no token any more");
         // From here on, the issuer signs with another key.
@@ -155,13 +170,18 @@ fn tokens_of_an_issuer_that_describes_itself() {
             &json!({"AuthMethod": "d", "BindType": "service", "BindName": "${value.deep}"}),
         );
         let token = signer.sign(&json!({"iss": issuer.url(), "exp": now() + 60, "a": {"b": "x1"}}));
-        assert_eq!(login(&agent, "d", &token).expect("a token")["ServiceIdentities"][0]["ServiceName"], "x1");
-        let token = signer.sign(&json!({"iss": "https://elsewhere", "exp": now() + 60, "a": {"b": "x1"}}));
+        assert_eq!(
+            login(&agent, "d", &token).expect("a token")["ServiceIdentities"][0]["ServiceName"],
+            "x1"
+        );
+        let token =
+            signer.sign(&json!({"iss": "https://elsewhere", "exp": now() + 60, "a": {"b": "x1"}}));
         assert_eq!(login(&agent, "d", &token).expect_err("another issuer").0, 500);
     }
 }
 
-/// Returns the response of the Kubernetes API server to a token review. Tokens are identified by their signatures.
+/// Returns the response of the Kubernetes API server to a token review. Tokens are identified by
+/// their signatures.
 fn kubernetes(request: &Request, reviewer: &str) -> (u16, String) {
     if request.header("authorization") != format!("Bearer {reviewer}") {
         return (401, String::new());
@@ -169,12 +189,17 @@ fn kubernetes(request: &Request, reviewer: &str) -> (u16, String) {
     match (request.method.as_str(), request.path.as_str()) {
         ("POST", "/apis/authentication.k8s.io/v1/tokenreviews") => {
             let asked: Value = serde_json::from_str(&request.body).expect("a review");
-            let status = match asked["spec"]["token"].as_str().expect("a token").rsplit('.').next() {
+            let status = match asked["spec"]["token"].as_str().expect("a token").rsplit('.').next()
+            {
                 Some("d2Vi") => {
                     json!({"authenticated": true, "user": {"username": "system:serviceaccount:shop:web", "uid": "u1"}})
                 }
-                Some("dXNlcg") => json!({"authenticated": true, "user": {"username": "admin", "uid": "u2"}}),
-                Some("b2xk") => json!({"authenticated": false, "error": "[invalid bearer token, Token has expired]"}),
+                Some("dXNlcg") => {
+                    json!({"authenticated": true, "user": {"username": "admin", "uid": "u2"}})
+                }
+                Some("b2xk") => {
+                    json!({"authenticated": false, "error": "[invalid bearer token, Token has expired]"})
+                }
                 _ => json!({"authenticated": false}),
             };
             let review = json!({"kind": "TokenReview", "apiVersion": "authentication.k8s.io/v1", "metadata": {},
@@ -186,14 +211,20 @@ fn kubernetes(request: &Request, reviewer: &str) -> (u16, String) {
                 "namespace": "shop", "uid": "u1", "annotations": {"consul.hashicorp.com/service-name": "frontend"}}});
             (200, account.to_string())
         }
-        _ => (404, json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404}).to_string()),
+        _ => (
+            404,
+            json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404})
+                .to_string(),
+        ),
     }
 }
 
 #[test]
 fn service_accounts_of_kubernetes() {
     let part = URL_SAFE_NO_PAD.encode(r#"{"alg":"RS256"}"#);
-    let named = |name: &str| format!("{part}.{}.{}", URL_SAFE_NO_PAD.encode("{}"), URL_SAFE_NO_PAD.encode(name));
+    let named = |name: &str| {
+        format!("{part}.{}.{}", URL_SAFE_NO_PAD.encode("{}"), URL_SAFE_NO_PAD.encode(name))
+    };
     let reviewer = named("reviewer");
     let secret = reviewer.clone();
     let server = HttpsServer::start(move |request| kubernetes(request, &secret));
@@ -215,7 +246,12 @@ fn service_accounts_of_kubernetes() {
             ("old", "lookup failed: [invalid bearer token, Token has expired]"),
             ("nobody", "lookup failed: service account jwt not valid"),
         ] {
-            assert_eq!(login(&agent, "k", &named(name)), Err((500, reason.to_owned())), "{}", program.path().display());
+            assert_eq!(
+                login(&agent, "k", &named(name)),
+                Err((500, reason.to_owned())),
+                "{}",
+                program.path().display()
+            );
         }
         // Users with read permission must not see secrets in Concord.
         if !program.is_oracle {
@@ -230,7 +266,8 @@ fn service_accounts_of_kubernetes() {
 
 type Requests = Vec<(&'static str, &'static str, Value)>;
 
-/// Returns requests about ACLs that both programs must answer identically, except for the order of fields.
+/// Returns requests about ACLs that both programs must answer identically, except for the order of
+/// fields.
 fn requests() -> Requests {
     let mut all = about_methods();
     all.extend(about_rules());
@@ -266,7 +303,11 @@ fn about_methods() -> Requests {
         ("PUT", method, with("Config.ClaimMappings", json!({"a": "x", "b": "x"}))),
         ("PUT", method, with("Config.ListClaimMappings", json!({"a": "x", "b": "x"}))),
         ("PUT", method, json!({"Name": "k", "Type": "kubernetes"})),
-        ("PUT", method, json!({"Name": "k", "Type": "kubernetes", "Config": {"Host": "https://127.0.0.1:1"}})),
+        (
+            "PUT",
+            method,
+            json!({"Name": "k", "Type": "kubernetes", "Config": {"Host": "https://127.0.0.1:1"}}),
+        ),
         (
             "PUT",
             method,
@@ -327,7 +368,8 @@ fn about_rules() -> Requests {
     ]
 }
 
-/// Responses of newer versions, which name the missing object: method, path, status and the start of the text.
+/// Responses of newer versions, which name the missing object: method, path, status and the start
+/// of the text.
 const NEWER: &[(&str, &str, u16, &str)] = &[
     ("GET", "acl/auth-method/none", 404, "Requested auth method does not exist: ACL not found"),
     ("DELETE", "acl/auth-method/none", 404, "Cannot find auth method to delete"),
@@ -337,7 +379,12 @@ const NEWER: &[(&str, &str, u16, &str)] = &[
         404,
         "Requested binding rule does not exist: ACL not found",
     ),
-    ("DELETE", "acl/binding-rule/11111111-1111-1111-1111-111111111111", 404, "Cannot find binding rule to delete"),
+    (
+        "DELETE",
+        "acl/binding-rule/11111111-1111-1111-1111-111111111111",
+        404,
+        "Cannot find binding rule to delete",
+    ),
     ("POST", "acl/login", 403, "ACL not found: auth method"),
 ];
 
@@ -372,11 +419,15 @@ fn methods_and_rules_are_refused_in_the_same_words() {
         // Concord supports one more type.
         let our_text = our_text.replace("[jwt kubernetes oidc]", "[jwt kubernetes]");
         let our_text = our_text.replace("invalid JSON: the text is empty", "EOF");
-        let is_newer =
-            NEWER.iter().any(|row| (row.0, row.1, row.2) == (method, path, our_status) && our_text.starts_with(row.3));
-        if !is_newer && (our_status != their_status || comparable(&our_text) != comparable(&their_text)) {
-            differences
-                .push(format!("{method} {path} {body}\n  {our_status} {our_text}\n  {their_status} {their_text}"));
+        let is_newer = NEWER.iter().any(|row| {
+            (row.0, row.1, row.2) == (method, path, our_status) && our_text.starts_with(row.3)
+        });
+        if !is_newer
+            && (our_status != their_status || comparable(&our_text) != comparable(&their_text))
+        {
+            differences.push(format!(
+                "{method} {path} {body}\n  {our_status} {our_text}\n  {their_status} {their_text}"
+            ));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
@@ -397,7 +448,8 @@ fn decoded(text: &str) -> String {
         bytes.push(match byte {
             b'%' => {
                 let digits = [rest.next().expect("a digit"), rest.next().expect("a digit")];
-                u8::from_str_radix(std::str::from_utf8(&digits).expect("ASCII"), 16).expect("a digit")
+                u8::from_str_radix(std::str::from_utf8(&digits).expect("ASCII"), 16)
+                    .expect("a digit")
             }
             byte => byte,
         });
@@ -407,7 +459,9 @@ fn decoded(text: &str) -> String {
 
 fn form(text: &str, name: &str) -> String {
     let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-    decoded(pairs.filter(|(key, _)| *key == name).map(|(_, value)| value).next().unwrap_or_default())
+    decoded(
+        pairs.filter(|(key, _)| *key == name).map(|(_, value)| value).next().unwrap_or_default(),
+    )
 }
 
 impl Provider {
@@ -422,15 +476,21 @@ impl Provider {
             "/jwks" => (200, self.signer.key_set()),
             "/token" => {
                 let password = format!("Basic {}", STANDARD.encode("us:p%2Fw"));
-                let challenge = URL_SAFE_NO_PAD.encode(sha256(form(&request.body, "code_verifier")));
+                let challenge =
+                    URL_SAFE_NO_PAD.encode(sha256(form(&request.body, "code_verifier")));
                 let code = form(&request.body, "code");
-                let at = self.logins.iter().position(|login| login.0 == code && login.1 == challenge);
+                let at =
+                    self.logins.iter().position(|login| login.0 == code && login.1 == challenge);
                 match at.filter(|_| request.header("authorization") == password) {
                     Some(at) => {
                         let (_, _, nonce) = self.logins.remove(at);
                         let claims = json!({"iss": url, "aud": "us", "sub": "1", "exp": now() + 60, "nonce": nonce,
                             "name": "ann", "groups": ["eng"]});
-                        (200, json!({"access_token": "a", "id_token": self.signer.sign(&claims)}).to_string())
+                        (
+                            200,
+                            json!({"access_token": "a", "id_token": self.signer.sign(&claims)})
+                                .to_string(),
+                        )
                     }
                     None => (400, json!({"error": "invalid_grant"}).to_string()),
                 }
@@ -443,7 +503,10 @@ impl Provider {
     fn log_in(&mut self, url: &str, code: &str) -> String {
         let (to, query) = url.split_once('?').expect("a query");
         assert_eq!(to, format!("{}/authorize", self.url));
-        assert_eq!((form(query, "client_id"), form(query, "response_type")), ("us".to_owned(), "code".to_owned()));
+        assert_eq!(
+            (form(query, "client_id"), form(query, "response_type")),
+            ("us".to_owned(), "code".to_owned())
+        );
         assert_eq!(
             (form(query, "scope"), form(query, "code_challenge_method")),
             ("openid groups".to_owned(), "S256".to_owned())
@@ -454,9 +517,15 @@ impl Provider {
 }
 
 fn provider() -> (HttpsServer, Arc<Mutex<Provider>>) {
-    let provider = Arc::new(Mutex::new(Provider { signer: Signer::new(), url: String::new(), logins: Vec::new() }));
+    let provider = Arc::new(Mutex::new(Provider {
+        signer: Signer::new(),
+        url: String::new(),
+        logins: Vec::new(),
+    }));
     let responses = Arc::clone(&provider);
-    let server = HttpsServer::start(move |request| responses.lock().expect("nobody panicked").answer(request));
+    let server = HttpsServer::start(move |request| {
+        responses.lock().expect("nobody panicked").answer(request)
+    });
     provider.lock().expect("nobody panicked").url = server.url();
     (server, provider)
 }
@@ -522,7 +591,8 @@ fn users_log_in_through_an_oidc_provider() {
 /// Runs a command. Returns whether it succeeded, and its complete output.
 fn output_of(mut command: Command) -> (bool, String) {
     let output = command.output().expect("it runs");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    let text = String::from_utf8_lossy(&output.stdout).into_owned()
+        + &String::from_utf8_lossy(&output.stderr);
     (output.status.success(), text)
 }
 
@@ -530,7 +600,10 @@ fn output_of(mut command: Command) -> (bool, String) {
 fn the_command_line_logs_in_and_out() {
     let signer = Signer::new();
     let (server, provider) = provider();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
+    let port = std::net::TcpListener::bind("127.0.0.1:0")
+        .and_then(|l| l.local_addr())
+        .expect("a free port")
+        .port();
     let listen = format!("localhost:{port}");
     let agent = with_provider(&server, &format!("http://{listen}/oidc/callback"));
     let dir = tempfile::tempdir().expect("a folder");
@@ -542,35 +615,72 @@ fn the_command_line_logs_in_and_out() {
         command
     };
     let run = |words: &[&str], token: &str| output_of(consul(words, token));
-    let config = json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"name": "name"}}).to_string();
-    let (done, rendered) =
-        run(&["acl", "auth-method", "create", "-name=j", "-type=jwt", "-config", &config, "-max-token-ttl=5m"], ROOT);
+    let config =
+        json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"name": "name"}})
+            .to_string();
+    let (done, rendered) = run(
+        &[
+            "acl",
+            "auth-method",
+            "create",
+            "-name=j",
+            "-type=jwt",
+            "-config",
+            &config,
+            "-max-token-ttl=5m",
+        ],
+        ROOT,
+    );
     assert!(
         done && rendered
             .starts_with("Name:          j\nType:          jwt\nDescription:   \nMaxTokenTTL:   5m0s\nConfig:\n{\n"),
         "{rendered}"
     );
     let (done, rendered) = run(
-        &["acl", "binding-rule", "create", "-method=j", "-bind-name", "s-${value.name}", "-selector", "value.name!=x"],
+        &[
+            "acl",
+            "binding-rule",
+            "create",
+            "-method=j",
+            "-bind-name",
+            "s-${value.name}",
+            "-selector",
+            "value.name!=x",
+        ],
         ROOT,
     );
     assert!(
-        done && rendered
-            .ends_with("BindType:     service\nBindName:     s-${value.name}\nSelector:     value.name!=x\n\n"),
+        done && rendered.ends_with(
+            "BindType:     service\nBindName:     s-${value.name}\nSelector:     value.name!=x\n\n"
+        ),
         "{rendered}"
     );
-    std::fs::write(file("bearer"), signer.sign(&json!({"exp": now() + 60, "name": "w"}))).expect("written");
-    let (bearer, sink) =
-        (format!("-bearer-token-file={}", file("bearer")), format!("-token-sink-file={}", file("sink")));
-    assert_eq!(run(&["login", "-method=j", &bearer, &sink, "-meta=a=b"], ""), (true, String::new()));
+    std::fs::write(file("bearer"), signer.sign(&json!({"exp": now() + 60, "name": "w"})))
+        .expect("written");
+    let (bearer, sink) = (
+        format!("-bearer-token-file={}", file("bearer")),
+        format!("-token-sink-file={}", file("sink")),
+    );
+    assert_eq!(
+        run(&["login", "-method=j", &bearer, &sink, "-meta=a=b"], ""),
+        (true, String::new())
+    );
     let secret = std::fs::read_to_string(file("sink")).expect("the sink");
     assert_eq!(
-        (secret.len(), std::fs::metadata(file("sink")).expect("the sink").permissions().mode() & 0o777),
+        (
+            secret.len(),
+            std::fs::metadata(file("sink")).expect("the sink").permissions().mode() & 0o777
+        ),
         (36, 0o600)
     );
-    assert!(run(&["acl", "token", "read", "-self"], &secret).1.contains("token created via login: {\"a\":\"b\"}"));
+    assert!(
+        run(&["acl", "token", "read", "-self"], &secret)
+            .1
+            .contains("token created via login: {\"a\":\"b\"}")
+    );
     assert_eq!(run(&["logout"], &secret), (true, String::new()));
-    let refused = "Error destroying token: Unexpected response code: 403 (ACL not found)\n".to_owned();
+    let refused =
+        "Error destroying token: Unexpected response code: 403 (ACL not found)\n".to_owned();
     assert_eq!(run(&["logout"], &secret), (false, refused));
     // Simulates the browser.
     let listening = format!("-oidc-callback-listen-addr={listen}");
@@ -588,14 +698,22 @@ fn the_command_line_logs_in_and_out() {
     let address = std::net::ToSocketAddrs::to_socket_addrs(&*listen)
         .expect("localhost")
         .find(|a| std::net::TcpStream::connect(a).is_ok());
-    let response =
-        http::request(address.expect("it listens"), "GET", &format!("/oidc/callback?code=c1&state={state}"), &[], b"");
+    let response = http::request(
+        address.expect("it listens"),
+        "GET",
+        &format!("/oidc/callback?code=c1&state={state}"),
+        &[],
+        b"",
+    );
     assert_eq!(response.expect("an answer").status, 200);
     assert!(child.wait().expect("it ends").success());
     drop(out.read_to_string(&mut line));
     let secret = std::fs::read_to_string(file("sink")).expect("the sink");
     assert!(run(&["acl", "token", "read", "-self"], &secret).1.contains("dev-ann"));
-    for words in [&["acl", "auth-method", "delete", "-name=j"][..], &["acl", "auth-method", "read", "-name=j"]] {
+    for words in [
+        &["acl", "auth-method", "delete", "-name=j"][..],
+        &["acl", "auth-method", "read", "-name=j"],
+    ] {
         println!("{}", run(words, ROOT).1);
     }
     assert_eq!(run(&["acl", "binding-rule", "list", "-method=j"], ROOT), (true, "\n".to_owned()));

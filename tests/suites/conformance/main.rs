@@ -1,5 +1,5 @@
-//! Tests of behavior that must match Consul: recorded responses, formats and protocols. Most tests also use the real
-//! Consul 1.8.7.
+//! Tests of behavior that must match Consul: recorded responses, formats and protocols. Most tests
+//! also use the real Consul 1.8.7.
 
 mod acl_lifecycle;
 mod acl_matrix;

@@ -1,5 +1,6 @@
-//! Tests of metrics. A running cluster must provide all metrics of the chart's dashboard, and all those of the Consul
-//! in `CONCORD_ORACLE` after the same requests, except those listed in `tests/data/metrics/missing.txt`.
+//! Tests of metrics. A running cluster must provide all metrics of the chart's dashboard, and all
+//! those of the Consul in `CONCORD_ORACLE` after the same requests, except those listed in
+//! `tests/data/metrics/missing.txt`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use tests::dns::Question;
 use tests::{Agent, Program, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const TELEMETRY: &str = "-hcl=telemetry { prometheus_retention_time = \"10m\" disable_hostname = true }";
+const TELEMETRY: &str =
+    "-hcl=telemetry { prometheus_retention_time = \"10m\" disable_hostname = true }";
 
 /// Sends requests of every type to generate metrics. The responses are ignored.
 fn walk(agent: &Agent) {
@@ -40,7 +42,8 @@ fn walk(agent: &Agent) {
             let response = agent.request(method, path, body.as_bytes());
             assert!(response.is_ok(), "round {round}: {method} {path}: {response:?}");
         }
-        let mut octets: Vec<String> = agent.address().to_string().split('.').map(str::to_owned).collect();
+        let mut octets: Vec<String> =
+            agent.address().to_string().split('.').map(str::to_owned).collect();
         octets.reverse();
         let reverse = format!("{}.in-addr.arpa PTR", octets.join("."));
         for question in ["consul.service.consul A", &reverse] {
@@ -61,14 +64,21 @@ fn scraped(agent: &Agent) -> BTreeSet<String> {
 
 /// The metric names in a PromQL expression.
 fn names(expression: &str) -> impl Iterator<Item = String> {
-    let words = expression.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != ':');
-    words.filter(|word| word.starts_with("consul_") || word.starts_with("process_")).map(str::to_owned)
+    let words = expression
+        .split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != ':');
+    words
+        .filter(|word| word.starts_with("consul_") || word.starts_with("process_"))
+        .map(str::to_owned)
 }
 
 fn queried_metrics(dashboard: &Value) -> BTreeSet<String> {
     let panels = dashboard["panels"].as_array().expect("panels");
     let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
-    targets.flat_map(|target| names(target["expr"].as_str().expect("an expression")).collect::<Vec<_>>()).collect()
+    targets
+        .flat_map(|target| {
+            names(target["expr"].as_str().expect("an expression")).collect::<Vec<_>>()
+        })
+        .collect()
 }
 
 #[test]
@@ -77,7 +87,8 @@ fn a_scrape_has_every_metric_of_the_dashboard() {
     let dashboard: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let wanted = queried_metrics(&dashboard);
     assert!(wanted.len() > 30, "the dashboard is missing: {wanted:?}");
-    let first = Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=3", "-node=s1", TELEMETRY]);
+    let first =
+        Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=3", "-node=s1", TELEMETRY]);
     let join = format!("-retry-join={}", first.address());
     let others = ["s2", "s3"].map(|name| {
         let name = format!("-node={name}");
@@ -99,7 +110,9 @@ fn a_scrape_has_every_metric_of_the_dashboard() {
 fn kinds(agent: &Agent) -> BTreeSet<String> {
     let text = agent.request("GET", "/v1/agent/metrics?format=prometheus", b"").unwrap().text();
     let rows = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    rows.filter(|row| row.starts_with("consul_") || row.starts_with("process_")).map(str::to_owned).collect()
+    rows.filter(|row| row.starts_with("consul_") || row.starts_with("process_"))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
@@ -112,7 +125,8 @@ fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .map(|line| line.split_once(' ').expect("a name and a reason"))
         .collect();
-    let (ours, theirs) = (Agent::server(&Program::ours(), &[TELEMETRY]), Agent::server(&oracle, &[TELEMETRY]));
+    let (ours, theirs) =
+        (Agent::server(&Program::ours(), &[TELEMETRY]), Agent::server(&oracle, &[TELEMETRY]));
     walk(&theirs);
     walk(&ours);
     let theirs = kinds(&theirs);
@@ -120,15 +134,25 @@ fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
         let ours = kinds(&ours);
         let is_exception = |row: &str| {
             let name = row.split(' ').next().unwrap_or_default();
-            exceptions
-                .iter()
-                .any(|(wanted, _)| wanted.strip_suffix('*').map_or(name == *wanted, |head| name.starts_with(head)))
+            exceptions.iter().any(|(wanted, _)| {
+                wanted.strip_suffix('*').map_or(name == *wanted, |head| name.starts_with(head))
+            })
         };
-        let missing: Vec<&String> = theirs.iter().filter(|row| !ours.contains(*row) && !is_exception(row)).collect();
-        if missing.is_empty() { Ok(()) } else { Err(format!("missing, and no reason is named: {missing:#?}")) }
+        let missing: Vec<&String> =
+            theirs.iter().filter(|row| !ours.contains(*row) && !is_exception(row)).collect();
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("missing, and no reason is named: {missing:#?}"))
+        }
     });
     // The JSON format has the same names: gauges, counters and samples of the last interval.
-    let (gauges, points) = (ours.get_json("/v1/agent/metrics")["Gauges"].take(), ours.get_json("/v1/agent/metrics"));
+    let (gauges, points) =
+        (ours.get_json("/v1/agent/metrics")["Gauges"].take(), ours.get_json("/v1/agent/metrics"));
     assert!(gauges.to_string().contains("consul.runtime.alloc_bytes"), "{gauges}");
-    assert!(points["Points"].is_array() && points["Counters"].is_array() && points["Samples"].is_array());
+    assert!(
+        points["Points"].is_array()
+            && points["Counters"].is_array()
+            && points["Samples"].is_array()
+    );
 }

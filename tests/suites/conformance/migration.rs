@@ -1,5 +1,6 @@
-//! Test of the migration from the real Consul: restores a snapshot with one object of each type. Every list must match
-//! that of the original server, before and after a restart. Damaged or truncated snapshots must not change anything.
+//! Test of the migration from the real Consul: restores a snapshot with one object of each type.
+//! Every list must match that of the original server, before and after a restart. Damaged or
+//! truncated snapshots must not change anything.
 
 use std::io::Write as _;
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +14,8 @@ const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 const SETTINGS: &str = r#"-hcl=primary_datacenter = "dc1" connect { enabled = true } acl { enabled = true default_policy = "allow"
     tokens { master = "11111111-2222-4333-8444-555555555555" } }"#;
 
-/// Requests that fill the original server, in this order. `SESSION` stands for the ID of the first session.
+/// Requests that fill the original server, in this order. `SESSION` stands for the ID of the first
+/// session.
 const FILLING: &[(&str, &str, &str)] = &[
     ("PUT", "kv/app/text?flags=42", "hello"),
     ("PUT", "kv/app/empty", ""),
@@ -47,8 +49,16 @@ const FILLING: &[(&str, &str, &str)] = &[
         r#"{"Node": "ext1", "Coord": {"Vec": [0.1, 0.2, 0, 0, 0, 0, 0, 0], "Error": 1.0,
         "Adjustment": 0.01, "Height": 0.001}}"#,
     ),
-    ("PUT", "session/create", r#"{"Name": "s1", "Node": "ext1", "Checks": [], "LockDelay": "7s", "TTL": "3600s"}"#),
-    ("PUT", "session/create", r#"{"Name": "s2", "Node": "ext1", "Checks": [], "Behavior": "delete"}"#),
+    (
+        "PUT",
+        "session/create",
+        r#"{"Name": "s1", "Node": "ext1", "Checks": [], "LockDelay": "7s", "TTL": "3600s"}"#,
+    ),
+    (
+        "PUT",
+        "session/create",
+        r#"{"Name": "s2", "Node": "ext1", "Checks": [], "Behavior": "delete"}"#,
+    ),
     ("PUT", "kv/lock/x?acquire=SESSION", "held"),
     (
         "POST",
@@ -82,7 +92,11 @@ const FILLING: &[(&str, &str, &str)] = &[
         "SecretID": "cccccccc-2222-4333-8444-555555555555", "Description": "t", "Policies": [{"Name": "pol1"}],
         "Roles": [{"Name": "role1"}], "ExpirationTTL": "23h", "NodeIdentities": [{"NodeName": "n", "Datacenter": "dc1"}]}"#,
     ),
-    ("PUT", "acl/create", r#"{"Name": "old", "Type": "client", "Rules": "key \"\" { policy = \"write\" }"}"#),
+    (
+        "PUT",
+        "acl/create",
+        r#"{"Name": "old", "Type": "client", "Rules": "key \"\" { policy = \"write\" }"}"#,
+    ),
     (
         "PUT",
         "acl/auth-method",
@@ -117,7 +131,11 @@ const FILLING: &[(&str, &str, &str)] = &[
         "Subsets": {"v1": {"Filter": "Service.Meta.m == 1", "OnlyPassing": true}},
         "Failover": {"*": {"Datacenters": ["dc2"]}}}"#,
     ),
-    ("PUT", "config", r#"{"Kind": "service-resolver", "Name": "old", "Redirect": {"Service": "plain"}}"#),
+    (
+        "PUT",
+        "config",
+        r#"{"Kind": "service-resolver", "Name": "old", "Redirect": {"Service": "plain"}}"#,
+    ),
     (
         "PUT",
         "config",
@@ -148,7 +166,11 @@ const FILLING: &[(&str, &str, &str)] = &[
         r#"{"SourceName": "a", "DestinationName": "web", "Action": "deny",
         "Description": "dd", "Meta": {"x": "y"}}"#,
     ),
-    ("POST", "connect/intentions", r#"{"SourceName": "*", "DestinationName": "web", "Action": "allow"}"#),
+    (
+        "POST",
+        "connect/intentions",
+        r#"{"SourceName": "*", "DestinationName": "web", "Action": "allow"}"#,
+    ),
     (
         "PUT",
         "connect/ca/configuration",
@@ -213,14 +235,17 @@ const QUESTIONS: &[&str] = &[
 
 fn send_request(agent: &Agent, method: &str, path: &str, body: &[u8]) -> http::Response {
     let path = format!("/v1/{path}");
-    http::request(agent.address().port(8500), method, &path, &[("X-Consul-Token", ROOT)], body).expect("an answer")
+    http::request(agent.address().port(8500), method, &path, &[("X-Consul-Token", ROOT)], body)
+        .expect("an answer")
 }
 
 fn fill(agent: &Agent, certificate: &str) -> String {
     let mut session = String::new();
     for (method, path, body) in FILLING {
         let path = path.replace("SESSION", &session);
-        let body = body.replace("SESSION", &session).replace("CERTIFICATE", &certificate.replace('\n', "\\n"));
+        let body = body
+            .replace("SESSION", &session)
+            .replace("CERTIFICATE", &certificate.replace('\n', "\\n"));
         let response = send_request(agent, method, &path, body.as_bytes());
         assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
         if path == "session/create" && session.is_empty() {
@@ -247,8 +272,11 @@ fn compared(agent: &Agent, question: &str) -> Value {
         Value::Array(rows) => {
             rows.retain(|row| !matches!(row["Node"].as_str(), Some("old1" | "new1")));
             if question == "acl/policies" {
-                // The description of built-in policies is newer than in Consul 1.8, and written after the restore.
-                rows.retain(|row| !row["ID"].as_str().is_some_and(|id| id.starts_with(BUILTIN_POLICIES)));
+                // The description of built-in policies is newer than in Consul 1.8, and written
+                // after the restore.
+                rows.retain(|row| {
+                    !row["ID"].as_str().is_some_and(|id| id.starts_with(BUILTIN_POLICIES))
+                });
             }
             if question.starts_with("acl/") {
                 // Consul returns these lists in an unspecified order.
@@ -280,12 +308,15 @@ fn strip_computed_fields(value: &mut Value) {
         Value::Object(by_name) => by_name.values_mut().collect(),
         list => vec![list],
     };
-    for row in lists.into_iter().filter_map(Value::as_array_mut).flatten().filter_map(Value::as_object_mut) {
+    for row in
+        lists.into_iter().filter_map(Value::as_array_mut).flatten().filter_map(Value::as_object_mut)
+    {
         row.retain(|field, _| KEPT.contains(&field.as_str()));
     }
 }
 
-/// Removes the exposed ports of checks, empty blocks of defaults, and the tagged addresses that servers add to mesh services since Consul 1.11.
+/// Removes the exposed ports of checks, empty blocks of defaults, and the tagged addresses that
+/// servers add to mesh services since Consul 1.11.
 fn hide_newer_fields(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_newer_fields),
@@ -298,7 +329,9 @@ fn hide_newer_fields(value: &mut Value) {
             fields.values_mut().for_each(hide_newer_fields);
             fields.retain(|name, value| {
                 let addresses = value.as_object_mut().filter(|_| name.ends_with("TaggedAddresses"));
-                addresses.is_none_or(|addresses| addresses.remove("consul-virtual").is_none() || !addresses.is_empty())
+                addresses.is_none_or(|addresses| {
+                    addresses.remove("consul-virtual").is_none() || !addresses.is_empty()
+                })
             });
         }
         _ => {}
@@ -325,7 +358,12 @@ fn refuse_what_is_damaged(ours: &Agent, archive: &[u8]) {
     for bad in [&damaged[..], &archive[..archive.len() / 2], b"no archive"] {
         let refused = send_request(ours, "PUT", "snapshot", bad);
         assert_eq!(refused.status, 500, "{}", refused.text());
-        assert_eq!(send_request(ours, "GET", "kv/?recurse", b"").json(), before, "{}", refused.text());
+        assert_eq!(
+            send_request(ours, "GET", "kv/?recurse", b"").json(),
+            before,
+            "{}",
+            refused.text()
+        );
     }
 }
 
@@ -339,7 +377,8 @@ fn signs_with_the_key_that_came_along(ours: &Agent) {
     let leaf = send_request(ours, "GET", "agent/connect/ca/leaf/web", b"");
     assert_eq!(leaf.status, 200, "{}", leaf.text());
     let (root, leaf) = (der(&roots["Roots"][0]["RootCert"]), der(&leaf.json()["CertPEM"]));
-    let (root, leaf) = (root.parse_x509().expect("a certificate"), leaf.parse_x509().expect("a certificate"));
+    let (root, leaf) =
+        (root.parse_x509().expect("a certificate"), leaf.parse_x509().expect("a certificate"));
     leaf.verify_signature(Some(root.public_key())).expect("it is signed by the root");
 }
 
@@ -365,7 +404,11 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
     eventually("tokens of the old kind to get accessors", TIMEOUT, || {
         let tokens = send_request(&theirs, "GET", "acl/tokens", b"").json();
         let is_new = |token: &Value| token["AccessorID"] != "";
-        if tokens.as_array().is_some_and(|all| all.iter().all(is_new)) { Ok(()) } else { Err(tokens.to_string()) }
+        if tokens.as_array().is_some_and(|all| all.iter().all(is_new)) {
+            Ok(())
+        } else {
+            Err(tokens.to_string())
+        }
     });
     let dir = tempfile::tempdir().expect("a folder");
     let file = dir.path().join("theirs.snap");
@@ -381,18 +424,28 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
     refuse_what_is_damaged(&ours, &archive.body);
     let file = file.display().to_string();
     let inspected = ours.output_of(&["snapshot", "inspect", &file]);
-    assert!(!inspected.contains("leaves out") || inspected.contains("leaves out 1 x FederationState"), "{inspected}");
+    assert!(
+        !inspected.contains("leaves out") || inspected.contains("leaves out 1 x FederationState"),
+        "{inspected}"
+    );
     let head = theirs.output_of(&["snapshot", "inspect", &file]);
-    assert_eq!(inspected.split("\n\n").next(), Some(head.trim_end()), "the same as Consul says, and more");
+    assert_eq!(
+        inspected.split("\n\n").next(),
+        Some(head.trim_end()),
+        "the same as Consul says, and more"
+    );
     let restored = ours.output_of(&["snapshot", "restore", &format!("-token={ROOT}"), &file]);
     assert_eq!(restored, "Restored snapshot\n");
 
     let wanted: Vec<Value> = QUESTIONS.iter().map(|question| compared(&theirs, question)).collect();
     for lives in 1..=2 {
-        let found = QUESTIONS.iter().map(|question| compared(&ours, question)).zip(&wanted).zip(QUESTIONS);
+        let found =
+            QUESTIONS.iter().map(|question| compared(&ours, question)).zip(&wanted).zip(QUESTIONS);
         let differences: Vec<String> = found
             .filter(|((ours, theirs), _)| ours != *theirs)
-            .map(|((ours, theirs), question)| format!("{question}\n  ours:   {ours}\n  theirs: {theirs}"))
+            .map(|((ours, theirs), question)| {
+                format!("{question}\n  ours:   {ours}\n  theirs: {theirs}")
+            })
             .collect();
         assert!(differences.is_empty(), "life {lives}:\n{}", differences.join("\n"));
         assert_eq!(send_request(&ours, "GET", "kv/mine", b"").status, 404);
@@ -402,13 +455,28 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
         }
     }
     signs_with_the_key_that_came_along(&ours);
-    // The restored lock must be held: other sessions cannot acquire it, and its owner can release it.
-    let other =
-        send_request(&ours, "PUT", "session/create", &json!({"Node": "ext1", "Checks": []}).to_string().into_bytes());
+    // The restored lock must be held: other sessions cannot acquire it, and its owner can release
+    // it.
+    let other = send_request(
+        &ours,
+        "PUT",
+        "session/create",
+        &json!({"Node": "ext1", "Checks": []}).to_string().into_bytes(),
+    );
     let other = other.json()["ID"].as_str().expect("an id").to_owned();
-    assert_eq!(send_request(&ours, "PUT", &format!("kv/lock/x?acquire={other}"), b"").text().trim(), "false");
-    assert_eq!(send_request(&ours, "PUT", &format!("kv/lock/x?release={session}"), b"free").text().trim(), "true");
-    assert!(send_request(&ours, "PUT", &format!("session/renew/{session}"), b"").text().contains(&session));
+    assert_eq!(
+        send_request(&ours, "PUT", &format!("kv/lock/x?acquire={other}"), b"").text().trim(),
+        "false"
+    );
+    assert_eq!(
+        send_request(&ours, "PUT", &format!("kv/lock/x?release={session}"), b"free").text().trim(),
+        "true"
+    );
+    assert!(
+        send_request(&ours, "PUT", &format!("session/renew/{session}"), b"")
+            .text()
+            .contains(&session)
+    );
     // A prepared query must still be deleted with its session.
     assert_eq!(send_request(&ours, "GET", "query/bound/execute", b"").status, 200);
     assert_eq!(send_request(&ours, "PUT", &format!("session/destroy/{session}"), b"").status, 200);

@@ -21,7 +21,8 @@ fn proxies_of_both_programs_understand_each_other() {
         let upstream = format!("{name}:{}", address.port(port + 1));
         let inbound = ["-service", &name, "-listen", &listen, "-service-addr", &local, "-register"];
         let _called = RunningProxy::start(called, &agent, &inbound);
-        let _caller = RunningProxy::start(caller, &agent, &["-service", "web", "-upstream", &upstream]);
+        let _caller =
+            RunningProxy::start(caller, &agent, &["-service", "web", "-upstream", &upstream]);
         eventually(&format!("a connection to {name}"), TIMEOUT, || connect(address.port(port + 1)));
     }
 }

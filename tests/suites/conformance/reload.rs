@@ -1,5 +1,6 @@
-//! Tests of reloads by signal and over HTTP: settings that are applied, settings that require a restart and are logged,
-//! and settings for all HTTP requests, which must match the Consul in `CONCORD_ORACLE`.
+//! Tests of reloads by signal and over HTTP: settings that are applied, settings that require a
+//! restart and are logged, and settings for all HTTP requests, which must match the Consul in
+//! `CONCORD_ORACLE`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -62,10 +63,16 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
     assert!(log.contains("[DEBUG]"), "the level did not change");
     for (key, text) in [
         ("node_meta", "Setting changed: key=\"node_meta\""),
-        ("performance.raft_multiplier", "restart the agent to apply it: key=\"performance.raft_multiplier\""),
+        (
+            "performance.raft_multiplier",
+            "restart the agent to apply it: key=\"performance.raft_multiplier\"",
+        ),
         ("domain", "restart the agent to apply it: key=\"domain\""),
     ] {
-        let line = log.lines().find(|line| line.contains(key)).unwrap_or_else(|| panic!("{key} is not named:\n{log}"));
+        let line = log
+            .lines()
+            .find(|line| line.contains(key))
+            .unwrap_or_else(|| panic!("{key} is not named:\n{log}"));
         let (message, _) = text.split_once(':').unwrap();
         assert!(line.contains(message), "{line}");
     }
@@ -78,8 +85,8 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
     assert!(agent.get_json("/v1/agent/services").get("new").is_some());
 }
 
-/// Returns the effects of the settings below on requests: method and path, status, body (of refused ones), and whether
-/// the added header is present.
+/// Returns the effects of the settings below on requests: method and path, status, body (of refused
+/// ones), and whether the added header is present.
 fn answers(program: &Program) -> Vec<(String, u16, String, bool)> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.json");
@@ -108,7 +115,12 @@ fn answers(program: &Program) -> Vec<(String, u16, String, bool)> {
     let send_request = |(method, path): (&str, &str)| {
         let response = http::request(agent.address().port(8500), method, path, &[], b"").unwrap();
         let body = if response.status == 403 { response.text() } else { String::new() };
-        (format!("{method} {path}"), response.status, body, response.header("X-Mine") == Some("yes"))
+        (
+            format!("{method} {path}"),
+            response.status,
+            body,
+            response.header("X-Mine") == Some("yes"),
+        )
     };
     requests.map(send_request).into()
 }
@@ -116,7 +128,10 @@ fn answers(program: &Program) -> Vec<(String, u16, String, bool)> {
 #[test]
 fn blocked_endpoints_writers_and_headers_are_as_consuls() {
     let ours = answers(&Program::ours());
-    assert!(ours.contains(&("PUT /v1/kv/a".to_owned(), 403, "Access is restricted".to_owned(), true)), "{ours:?}");
+    assert!(
+        ours.contains(&("PUT /v1/kv/a".to_owned(), 403, "Access is restricted".to_owned(), true)),
+        "{ours:?}"
+    );
     if let Some(oracle) = Program::oracle() {
         assert_eq!(ours, answers(&oracle));
     }

@@ -1,5 +1,5 @@
-//! Test of checks after an agent's restart, compared with the real Consul: TTL checks that have not expired keep their
-//! status, all others are critical until they run, and maintenance mode is kept.
+//! Test of checks after an agent's restart, compared with the real Consul: TTL checks that have not
+//! expired keep their status, all others are critical until they run, and maintenance mode is kept.
 
 use std::time::Duration;
 
@@ -40,9 +40,15 @@ fn known(agent: &Agent) -> Value {
     let mut rendered = serde_json::Map::new();
     for (id, check) in checks.as_object().expect("an object") {
         // A check that ran or expired since the start may have new output.
-        let output = if check["Type"] == "ttl" && id != "ttl-lapsing" { &check["Output"] } else { &Value::Null };
-        rendered
-            .insert(id.clone(), json!([check["Status"], output, check["Notes"], check["Type"], check["ServiceID"]]));
+        let output = if check["Type"] == "ttl" && id != "ttl-lapsing" {
+            &check["Output"]
+        } else {
+            &Value::Null
+        };
+        rendered.insert(
+            id.clone(),
+            json!([check["Status"], output, check["Notes"], check["Type"], check["ServiceID"]]),
+        );
     }
     json!({"services": services, "checks": rendered})
 }
@@ -57,7 +63,9 @@ fn after_a_restart(program: &Program) -> Value {
     eventually("the catalog", TIMEOUT, || {
         let rows = agent.get_json("/v1/health/checks/web");
         let rows = rows.as_array().expect("a list");
-        let status = |id: &str| rows.iter().find(|row| row["CheckID"] == id).map(|row| row["Status"].clone());
+        let status = |id: &str| {
+            rows.iter().find(|row| row["CheckID"] == id).map(|row| row["Status"].clone())
+        };
         let (warning, http) = (status("ttl-warning"), status("http"));
         if (warning, http) == (Some(json!("warning")), Some(json!("critical"))) {
             Ok(())

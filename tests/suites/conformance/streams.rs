@@ -1,4 +1,5 @@
-//! Tests of change streams and paginated lists: which events are sent, and how a client resumes a stream.
+//! Tests of change streams and paginated lists: which events are sent, and how a client resumes a
+//! stream.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -26,7 +27,8 @@ impl Stream {
         let mut socket = TcpStream::connect(agent.address().port(8500)).expect("the agent listens");
         socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let last = last.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
-        write!(socket, "GET {path} HTTP/1.1\r\nHost: x\r\n{last}\r\n").expect("the request is taken");
+        write!(socket, "GET {path} HTTP/1.1\r\nHost: x\r\n{last}\r\n")
+            .expect("the request is taken");
         Self(BufReader::new(socket))
     }
 
@@ -35,7 +37,10 @@ impl Stream {
         let mut event = Event { kind: String::new(), id: None, data: Value::Null };
         loop {
             let mut line = String::new();
-            assert!(self.0.read_line(&mut line).expect("an event in time") > 0, "the stream has ended");
+            assert!(
+                self.0.read_line(&mut line).expect("an event in time") > 0,
+                "the stream has ended"
+            );
             if let Some(id) = line.strip_prefix("id: ") {
                 event.id = id.trim().parse().ok();
             } else if let Some(kind) = line.strip_prefix("event: ") {
@@ -70,7 +75,10 @@ fn a_prefix_is_streamed_change_by_change() {
     agent.put("/v1/kv/other", "2");
     agent.put("/v1/kv/s/a", "2");
     let put = stream.event();
-    assert_eq!((put.kind.as_str(), &put.data["Key"], &put.data["Value"]), ("put", &json!("s/a"), &json!("Mg==")));
+    assert_eq!(
+        (put.kind.as_str(), &put.data["Key"], &put.data["Value"]),
+        ("put", &json!("s/a"), &json!("Mg=="))
+    );
     assert_eq!(put.id, put.data["ModifyIndex"].as_u64());
 
     // Deleting a key does not delete the keys below it.
@@ -81,9 +89,13 @@ fn a_prefix_is_streamed_change_by_change() {
     gone.sort();
     assert_eq!(gone, ["delete s/tree/1", "delete s/tree/2"]);
 
-    // When a tree is deleted that contains the prefix, the client must receive an event to discard its data.
+    // When a tree is deleted that contains the prefix, the client must receive an event to discard
+    // its data.
     agent.request("DELETE", "/v1/kv/s?recurse", b"").expect("an answer");
-    assert_eq!((stream.event().kind, stream.event().kind), ("reset".to_owned(), "current".to_owned()));
+    assert_eq!(
+        (stream.event().kind, stream.event().kind),
+        ("reset".to_owned(), "current".to_owned())
+    );
 }
 
 #[test]
@@ -99,7 +111,8 @@ fn a_client_resumes_a_stream() {
     assert_eq!((stream.brief(), stream.brief()), ("put r/b".to_owned(), "current ".to_owned()));
     drop(stream);
 
-    // Individual deletions in the meantime are not known, so all data is sent again with a corresponding event.
+    // Individual deletions in the meantime are not known, so all data is sent again with a
+    // corresponding event.
     agent.request("DELETE", "/v1/kv/r/b", b"").expect("an answer");
     let mut stream = Stream::open(&agent, &format!("/v1/kv/r/?stream&index={index}"), None);
     let events = [stream.brief(), stream.brief(), stream.brief()];
@@ -122,7 +135,10 @@ fn instances_are_streamed_one_by_one() {
         let event = stream.event();
         format!("{} {}", event.kind, event.data["Node"]["Node"].as_str().unwrap_or_default())
     };
-    assert_eq!([node(&mut stream), node(&mut stream), node(&mut stream)], ["put n1", "put n2", "current "]);
+    assert_eq!(
+        [node(&mut stream), node(&mut stream), node(&mut stream)],
+        ["put n1", "put n2", "current "]
+    );
     register("n2", 2);
     assert_eq!([node(&mut stream), node(&mut stream)], ["put n2", "current "]);
     agent.put("/v1/catalog/deregister", r#"{"Node": "n1"}"#);
@@ -139,7 +155,9 @@ fn lists_come_in_pages() {
     assert_eq!(agent.get_json("/v1/kv/p/?keys&limit=2"), json!(["p/a", "p/b/c"]));
     assert_eq!(agent.get_json("/v1/kv/p/?keys&limit=2&after=p/b/c"), json!(["p/b/d", "p/e"]));
     assert_eq!(agent.get_json("/v1/kv/p/?keys&depth=1"), json!(["p/a", "p/b/", "p/e"]));
-    let keys = |list: Value| list.as_array().expect("a list").iter().map(|row| row["Key"].clone()).collect::<Value>();
+    let keys = |list: Value| {
+        list.as_array().expect("a list").iter().map(|row| row["Key"].clone()).collect::<Value>()
+    };
     assert_eq!(keys(agent.get_json("/v1/kv/p/?recurse&limit=1&after=p/a")), json!(["p/b/c"]));
     assert_eq!(keys(agent.get_json("/v1/kv/p/?recurse&depth=1")), json!(["p/a", "p/e"]));
     let refused = agent.request("GET", "/v1/kv/p/?keys&limit=x", b"").expect("an answer");
@@ -147,16 +165,24 @@ fn lists_come_in_pages() {
 
     for node in ["n1", "n2", "n3"] {
         for service in ["web", "db"] {
-            let body = json!({"Node": node, "Address": "10.0.0.1", "Service": {"Service": service}});
+            let body =
+                json!({"Node": node, "Address": "10.0.0.1", "Service": {"Service": service}});
             agent.put("/v1/catalog/register", &body.to_string());
         }
     }
-    let nodes = |list: Value| list.as_array().expect("a list").iter().map(|row| row["Node"].clone()).collect::<Value>();
+    let nodes = |list: Value| {
+        list.as_array().expect("a list").iter().map(|row| row["Node"].clone()).collect::<Value>()
+    };
     assert_eq!(nodes(agent.get_json("/v1/catalog/nodes?limit=2&after=n1")), json!(["n2", "n3"]));
-    assert_eq!(nodes(agent.get_json("/v1/catalog/service/web?limit=1&after=web/n1/web")), json!(["n2"]));
-    let of_many = agent.get_json("/v1/health/services?filter=Service.Service==web+or+Service.Service==db");
+    assert_eq!(
+        nodes(agent.get_json("/v1/catalog/service/web?limit=1&after=web/n1/web")),
+        json!(["n2"])
+    );
+    let of_many =
+        agent.get_json("/v1/health/services?filter=Service.Service==web+or+Service.Service==db");
     assert_eq!(of_many.as_array().map(Vec::len), Some(6));
-    let page = agent.get_json("/v1/health/services?limit=2&after=db/n2/db&filter=Service.Service!=consul");
+    let page =
+        agent.get_json("/v1/health/services?limit=2&after=db/n2/db&filter=Service.Service!=consul");
     let names = |row: &Value| json!([row["Service"]["Service"], row["Node"]["Node"]]);
     let rows: Vec<Value> = page.as_array().expect("a list").iter().map(names).collect();
     assert_eq!(rows, [json!(["db", "n3"]), json!(["web", "n1"])]);

@@ -1,5 +1,6 @@
-//! Tests of traces: a write through a client agent must create one trace with HTTP, RPC and Raft spans, which is sent
-//! to a collector in this test. Also tests changing the log level of a running agent.
+//! Tests of traces: a write through a client agent must create one trace with HTTP, RPC and Raft
+//! spans, which is sent to a collector in this test. Also tests changing the log level of a running
+//! agent.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -22,7 +23,8 @@ struct Collector {
 impl Collector {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, bodies) = (listener.local_addr().unwrap(), Arc::<Mutex<Vec<Value>>>::default());
+        let (address, bodies) =
+            (listener.local_addr().unwrap(), Arc::<Mutex<Vec<Value>>>::default());
         let retained = bodies.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
@@ -43,7 +45,10 @@ impl Collector {
                 let node = node["value"]["stringValue"].as_str().unwrap().to_owned();
                 let spans = sent["scopeSpans"][0]["spans"].as_array().unwrap();
                 found.extend(
-                    spans.iter().filter(|span| span["traceId"] == trace).map(|span| (node.clone(), span.clone())),
+                    spans
+                        .iter()
+                        .filter(|span| span["traceId"] == trace)
+                        .map(|span| (node.clone(), span.clone())),
                 );
             }
         }
@@ -74,9 +79,16 @@ fn serve(stream: TcpStream, retained: &Mutex<Vec<Value>>) {
         reader.read_exact(&mut body).unwrap();
         let lower = head.to_ascii_lowercase();
         assert!(head.starts_with("POST /v1/traces HTTP/1.1"), "{head}");
-        assert!(lower.contains("content-type: application/json") && lower.contains("x-key: abc"), "{head}");
+        assert!(
+            lower.contains("content-type: application/json") && lower.contains("x-key: abc"),
+            "{head}"
+        );
         retained.lock().unwrap().push(serde_json::from_slice(&body).unwrap());
-        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}").unwrap();
+        stream
+            .write_all(
+                b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}",
+            )
+            .unwrap();
     }
 }
 
@@ -94,7 +106,8 @@ fn a_write_is_one_trace_from_http_over_rpc_to_raft() {
     let headers = [("traceparent", &*format!("00-{TRACE}-{CALLER}-01"))];
     let write = |headers: &[(&str, &str)]| {
         let path = "/v1/kv/secret-name?token=secret-token";
-        let response = http::request(client.address().port(8500), "PUT", path, headers, b"x").unwrap();
+        let response =
+            http::request(client.address().port(8500), "PUT", path, headers, b"x").unwrap();
         assert_eq!(response.status, 200, "{}", response.text());
     };
     // The request has no trace context, so it must not create spans.
@@ -105,8 +118,15 @@ fn a_write_is_one_trace_from_http_over_rpc_to_raft() {
         if spans.len() >= 5 { Ok(spans) } else { Err(format!("{spans:#?}")) }
     });
     let find = |node: &str, name: &str, kind: u64| {
-        let wanted = |(from, span): &&(String, Value)| from == node && span["name"] == name && span["kind"] == kind;
-        spans.iter().find(wanted).unwrap_or_else(|| panic!("no {name} of {node}: {spans:#?}")).1.clone()
+        let wanted = |(from, span): &&(String, Value)| {
+            from == node && span["name"] == name && span["kind"] == kind
+        };
+        spans
+            .iter()
+            .find(wanted)
+            .unwrap_or_else(|| panic!("no {name} of {node}: {spans:#?}"))
+            .1
+            .clone()
     };
     let chain = [
         find("c1", "PUT /v1/kv/", 2),
@@ -119,12 +139,19 @@ fn a_write_is_one_trace_from_http_over_rpc_to_raft() {
     for pair in chain.windows(2) {
         assert_eq!(pair[1]["parentSpanId"], pair[0]["spanId"], "{pair:#?}");
         let time = |span: &Value, key: &str| span[key].as_str().unwrap().parse::<u128>().unwrap();
-        assert!(time(&pair[1], "endTimeUnixNano") >= time(&pair[1], "startTimeUnixNano"), "{pair:#?}");
+        assert!(
+            time(&pair[1], "endTimeUnixNano") >= time(&pair[1], "startTimeUnixNano"),
+            "{pair:#?}"
+        );
     }
     let all = format!("{:?}", collector.bodies.lock().unwrap());
     assert!(!all.contains("secret"), "traces hold neither names of keys nor tokens: {all}");
-    let traces: Vec<String> = collector.bodies.lock().unwrap().iter().map(|body| body.to_string()).collect();
-    assert!(traces.iter().all(|body| body.matches("traceId").count() == body.matches(TRACE).count()), "{traces:?}");
+    let traces: Vec<String> =
+        collector.bodies.lock().unwrap().iter().map(|body| body.to_string()).collect();
+    assert!(
+        traces.iter().all(|body| body.matches("traceId").count() == body.matches(TRACE).count()),
+        "{traces:?}"
+    );
 }
 
 #[test]
@@ -139,7 +166,10 @@ fn the_log_level_is_changed_while_an_agent_runs() {
     });
     let refused = agent.command(&["log-level", "loud"]);
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && text.contains("Unknown log level: loud. It is one of trace,"), "{text}");
+    assert!(
+        !refused.status.success() && text.contains("Unknown log level: loud. It is one of trace,"),
+        "{text}"
+    );
     // A reload restores the configured log level.
     agent.put("/v1/agent/reload", "");
     assert_eq!(agent.get_json("/v1/agent/log-level")["Level"], "INFO");

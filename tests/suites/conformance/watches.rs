@@ -1,5 +1,5 @@
-//! Tests of watches in the configuration: handlers must receive the same data from Concord and from the Consul in
-//! `CONCORD_ORACLE`, and a reload must replace the watches.
+//! Tests of watches in the configuration: handlers must receive the same data from Concord and from
+//! the Consul in `CONCORD_ORACLE`, and a reload must replace the watches.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -28,7 +28,8 @@ fn listener() -> (u16, mpsc::Receiver<String>) {
                     Ok(count) => request.extend_from_slice(&buffer[..count]),
                 }
             }
-            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+            let _ = stream
+                .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
             if sender.send(String::from_utf8_lossy(&request).into_owned()).is_err() {
                 return;
             }
@@ -42,11 +43,14 @@ fn lines(path: &Path) -> Vec<String> {
 }
 
 fn header<'a>(request: &'a str, name: &str) -> &'a str {
-    let found = request.lines().find(|line| line.to_ascii_lowercase().starts_with(&name.to_ascii_lowercase()));
+    let found = request
+        .lines()
+        .find(|line| line.to_ascii_lowercase().starts_with(&name.to_ascii_lowercase()));
     found.and_then(|line| line.split_once(": ")).map_or("", |(_, value)| value)
 }
 
-/// Runs an agent with watches, changes the watched data, and returns the data that the handlers received.
+/// Runs an agent with watches, changes the watched data, and returns the data that the handlers
+/// received.
 fn scenario(program: &Program) -> (Vec<String>, String) {
     let dir = tempfile::tempdir().expect("a folder");
     let reported = dir.path().join("told");
@@ -64,15 +68,19 @@ fn scenario(program: &Program) -> (Vec<String>, String) {
         std::fs::write(&config, text).expect("written");
     };
     write("first");
-    let agent = Agent::server(program, &["-node=n1", &format!("-config-file={}", config.display())]);
+    let agent =
+        Agent::server(program, &["-node=n1", &format!("-config-file={}", config.display())]);
     let put = |key: &str, value: &str| {
-        let response = agent.request("PUT", &format!("/v1/kv/{key}"), value.as_bytes()).expect("written");
+        let response =
+            agent.request("PUT", &format!("/v1/kv/{key}"), value.as_bytes()).expect("written");
         assert_eq!(response.text(), "true");
     };
     let wait_for = |part: &str| {
-        eventually("the program is told", TIMEOUT, || match lines(&reported).iter().any(|line| line.contains(part)) {
-            true => Ok(()),
-            false => Err(format!("{:?}\n{}", lines(&reported), agent.log())),
+        eventually("the program is told", TIMEOUT, || {
+            match lines(&reported).iter().any(|line| line.contains(part)) {
+                true => Ok(()),
+                false => Err(format!("{:?}\n{}", lines(&reported), agent.log())),
+            }
         });
     };
     put("first", "one");
@@ -88,7 +96,10 @@ fn scenario(program: &Program) -> (Vec<String>, String) {
         }
     };
     assert_eq!(header(&request, "X-Mine"), "yes");
-    assert!(header(&request, "X-Consul-Index").parse::<u64>().is_ok_and(|index| index > 0), "{request}");
+    assert!(
+        header(&request, "X-Consul-Index").parse::<u64>().is_ok_and(|index| index > 0),
+        "{request}"
+    );
 
     write("second");
     assert_eq!(agent.request("PUT", "/v1/agent/reload", b"").expect("reloaded").status, 200);
@@ -104,7 +115,8 @@ fn scenario(program: &Program) -> (Vec<String>, String) {
         row.to_string()
     };
     let first_line = request.lines().next().unwrap_or_default().to_owned();
-    let mut rows: Vec<String> = lines(&reported).iter().map(index_free).filter(|row| row != "null").collect();
+    let mut rows: Vec<String> =
+        lines(&reported).iter().map(index_free).filter(|row| row != "null").collect();
     rows.dedup();
     (rows, format!("{first_line} {}", header(&request, "Content-Type")))
 }

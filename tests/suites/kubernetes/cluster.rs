@@ -1,4 +1,5 @@
-//! Tests of the cluster in `cluster.yaml`: its startup, its objects, and the repair of unwanted changes.
+//! Tests of the cluster in `cluster.yaml`: its startup, its objects, and the repair of unwanted
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,29 +14,45 @@ use crate::kubectl::{text, wait_for};
 pub const READY_MAX: Duration = Duration::from_secs(120);
 
 /// Kinds of all objects of a cluster, except pods and volumes.
-const OWNED_KINDS: &str = "serviceaccounts,configmaps,secrets,services,statefulsets,daemonsets,poddisruptionbudgets";
+const OWNED_KINDS: &str =
+    "serviceaccounts,configmaps,secrets,services,statefulsets,daemonsets,poddisruptionbudgets";
 
-/// Autopilot settings with which new servers are promoted soon, even if heartbeats are delayed on a busy machine.
+/// Autopilot settings with which new servers are promoted soon, even if heartbeats are delayed on a
+/// busy machine.
 pub const LONG_TIMEOUTS: &[&str] = &["-server-stabilization-time=2s", "-last-contact-threshold=5s"];
 
 /// Applies `cluster.yaml` and measures the time until the cluster is ready.
 pub fn becomes_ready(environment: &Environment) -> Result<()> {
     let start = Instant::now();
     environment.kubectl.run(&["apply", "-f", &environment.file("cluster.yaml")])?;
-    environment.kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"])?;
-    environment.measurements.ours("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
-    let servers = ["exec", "consul-server-0", "--", "consul", "operator", "autopilot", "set-config"];
+    environment.kubectl.run(&[
+        "wait",
+        "--for=condition=Ready",
+        "consulcluster/consul",
+        "--timeout=120s",
+    ])?;
+    environment
+        .measurements
+        .ours("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
+    let servers =
+        ["exec", "consul-server-0", "--", "consul", "operator", "autopilot", "set-config"];
     environment.kubectl.run(&[&servers[..], LONG_TIMEOUTS].concat())?;
     // Times in the Kubernetes API have a resolution of one second.
     let scheduled = server_pods(environment)?;
     let scheduled = scheduled.iter().filter_map(|pod| {
-        pod["status"]["conditions"].as_array()?.iter().find(|one| one["type"] == "PodScheduled").cloned()
+        pod["status"]["conditions"]
+            .as_array()?
+            .iter()
+            .find(|one| one["type"] == "PodScheduled")
+            .cloned()
     });
-    let last = scheduled.map(|one| clock(&text(&one, "/lastTransitionTime"))).max().unwrap_or_default();
+    let last =
+        scheduled.map(|one| clock(&text(&one, "/lastTransitionTime"))).max().unwrap_or_default();
     let created = clock(&text(&consul(environment)?, "/metadata/creationTimestamp"));
-    environment
-        .measurements
-        .ours("  of that, until the last volume was there", format!("about {} s", (last - created).rem_euclid(86_400)));
+    environment.measurements.ours(
+        "  of that, until the last volume was there",
+        format!("about {} s", (last - created).rem_euclid(86_400)),
+    );
     Ok(())
 }
 
@@ -53,16 +70,27 @@ pub fn consul(environment: &Environment) -> Result<Value> {
 /// Reports whether a condition of a cluster is true.
 pub fn condition(cluster: &Value, type_: &str) -> bool {
     let conditions = cluster["status"]["conditions"].as_array();
-    conditions.is_some_and(|all| all.iter().any(|one| one["type"] == type_ && one["status"] == "True"))
+    conditions
+        .is_some_and(|all| all.iter().any(|one| one["type"] == type_ && one["status"] == "True"))
 }
 
-/// Returns the management token of the cluster `consul` in a namespace, which must have ACLs enabled.
+/// Returns the management token of the cluster `consul` in a namespace, which must have ACLs
+/// enabled.
 pub fn management_token(environment: &Environment, namespace: &str) -> Result<String> {
     let template = "go-template={{.data.token | base64decode}}";
-    environment.kubectl.run(&["get", "secret", "consul-bootstrap-acl-token", "-n", namespace, "-o", template])
+    environment.kubectl.run(&[
+        "get",
+        "secret",
+        "consul-bootstrap-acl-token",
+        "-n",
+        namespace,
+        "-o",
+        template,
+    ])
 }
 
-/// Reports whether a cluster has the wanted number of servers and pods and no operation in progress.
+/// Reports whether a cluster has the wanted number of servers and pods and no operation in
+/// progress.
 pub fn is_settled(cluster: &Value, pods: usize, count: usize) -> bool {
     let status = &cluster["status"];
     let current = status["observedGeneration"] == cluster["metadata"]["generation"];
@@ -72,37 +100,64 @@ pub fn is_settled(cluster: &Value, pods: usize, count: usize) -> bool {
 
 /// Returns the server pods.
 pub fn server_pods(environment: &Environment) -> Result<Vec<Value>> {
-    environment.kubectl.list(&["pods", "-l", "app.kubernetes.io/instance=consul,app.kubernetes.io/component=server"])
+    environment.kubectl.list(&[
+        "pods",
+        "-l",
+        "app.kubernetes.io/instance=consul,app.kubernetes.io/component=server",
+    ])
 }
 
-/// Waits until the cluster is ready and none of the given server pods remains. Returns the elapsed time.
-pub fn ready_without(environment: &Environment, gone: &BTreeSet<String>, start: Instant) -> Result<Duration> {
+/// Waits until the cluster is ready and none of the given server pods remains. Returns the elapsed
+/// time.
+pub fn ready_without(
+    environment: &Environment,
+    gone: &BTreeSet<String>,
+    start: Instant,
+) -> Result<Duration> {
     wait_for("the cluster ready again with new pods", READY_MAX, || {
         let pods = server_pods(environment)?;
         let replaced = pods.iter().all(|pod| !gone.contains(&text(pod, "/metadata/uid")));
         let cluster = consul(environment)?;
         let current = cluster["status"]["observedGeneration"] == cluster["metadata"]["generation"];
-        let addresses: BTreeSet<String> = pods.iter().map(|pod| text(pod, "/status/podIP")).collect();
+        let addresses: BTreeSet<String> =
+            pods.iter().map(|pod| text(pod, "/status/podIP")).collect();
         let known = cluster["status"]["servers"].as_array().is_some_and(|servers| {
-            servers.iter().all(|server| addresses.contains(&text(server, "/address")) && server["ready"] == true)
+            servers.iter().all(|server| {
+                addresses.contains(&text(server, "/address")) && server["ready"] == true
+            })
         });
-        Ok((replaced && pods.len() == 3 && current && known && condition(&cluster, "Ready")).then_some(()))
+        Ok((replaced && pods.len() == 3 && current && known && condition(&cluster, "Ready"))
+            .then_some(()))
     })?;
     Ok(start.elapsed())
 }
 
-/// Checks the output of `kubectl get`, the conditions, the placement of servers and client agents, and the restricted
-/// Pod Security Standard.
+/// Checks the output of `kubectl get`, the conditions, the placement of servers and client agents,
+/// and the restricted Pod Security Standard.
 pub fn is_as_promised(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     // The servers report their failure tolerance shortly after the first election.
     wait_for("the table as promised", Duration::from_secs(120), || {
         let table = kubectl.run(&["get", "consulclusters"])?;
         let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let header = ["NAME", "READY", "SERVERS", "LEADER", "TOLERANCE", "CLIENTS", "VERSION", "PHASE", "AGE"];
+        let header = [
+            "NAME",
+            "READY",
+            "SERVERS",
+            "LEADER",
+            "TOLERANCE",
+            "CLIENTS",
+            "VERSION",
+            "PHASE",
+            "AGE",
+        ];
         ensure!(lines.next().is_some_and(|columns| columns == header), "columns: {table}");
         let row = lines.next().unwrap_or_default();
-        let is_well = row.len() == 9 && row[1] == "True" && row[2] == "3/3" && row[4] == "1" && row[5] == "3/3";
+        let is_well = row.len() == 9
+            && row[1] == "True"
+            && row[2] == "3/3"
+            && row[4] == "1"
+            && row[5] == "3/3";
         ensure!(is_well, "row: {table}");
         Ok(Some(()))
     })?;
@@ -110,27 +165,43 @@ pub fn is_as_promised(environment: &Environment) -> Result<()> {
     let status = &cluster["status"];
     ensure!(text(status, "/leader").starts_with("consul-server-"), "leader: {status}");
     ensure!(status["voters"] == 3 && status["phase"] == "Running", "status: {status}");
-    ensure!(status["observedGeneration"] == cluster["metadata"]["generation"], "observedGeneration: {status}");
-    for (type_, wanted) in [("Ready", true), ("Available", true), ("Reconciling", false), ("Stalled", false)] {
+    ensure!(
+        status["observedGeneration"] == cluster["metadata"]["generation"],
+        "observedGeneration: {status}"
+    );
+    for (type_, wanted) in
+        [("Ready", true), ("Available", true), ("Reconciling", false), ("Stalled", false)]
+    {
         ensure!(condition(&cluster, type_) == wanted, "{type_}: {status}");
     }
     let servers = server_pods(environment)?;
     let nodes: BTreeSet<String> = servers.iter().map(|pod| text(pod, "/spec/nodeName")).collect();
     ensure!(nodes.len() == 3, "servers share nodes: {nodes:?}");
-    let clients =
-        kubectl.list(&["pods", "-l", "app.kubernetes.io/instance=consul,app.kubernetes.io/component=client"])?;
+    let clients = kubectl.list(&[
+        "pods",
+        "-l",
+        "app.kubernetes.io/instance=consul,app.kubernetes.io/component=client",
+    ])?;
     let nodes: BTreeSet<String> = clients.iter().map(|pod| text(pod, "/spec/nodeName")).collect();
     ensure!(nodes.len() == 3 && clients.len() == 3, "clients: {nodes:?}");
-    // A namespace that enforces the standard must accept the same servers. The client agents in this cluster store
-    // their data on the nodes, which the standard forbids; where it is enforced, they store it in the pod.
+    // A namespace that enforces the standard must accept the same servers. The client agents in
+    // this cluster store their data on the nodes, which the standard forbids; where it is enforced,
+    // they store it in the pod.
     let level = "pod-security.kubernetes.io/enforce=restricted";
-    let label = ["label", "--warnings-as-errors", "--dry-run=server", "namespace", "default", level];
+    let label =
+        ["label", "--warnings-as-errors", "--dry-run=server", "namespace", "default", level];
     let warnings = kubectl.run(&label).err().map(|error| error.to_string()).unwrap_or_default();
-    ensure!(warnings.contains("consul-client") && !warnings.contains("consul-server"), "{warnings}");
+    ensure!(
+        warnings.contains("consul-client") && !warnings.contains("consul-server"),
+        "{warnings}"
+    );
     let children = kubectl.list(&[OWNED_KINDS, "-l", "app.kubernetes.io/instance=consul"])?;
-    let (owned, retained): (Vec<&Value>, Vec<&Value>) =
-        children.iter().partition(|object| object["metadata"]["ownerReferences"][0]["kind"] == "ConsulCluster");
-    let names = |objects: &[&Value]| objects.iter().map(|object| text(object, "/metadata/name")).collect::<Vec<_>>();
+    let (owned, retained): (Vec<&Value>, Vec<&Value>) = children
+        .iter()
+        .partition(|object| object["metadata"]["ownerReferences"][0]["kind"] == "ConsulCluster");
+    let names = |objects: &[&Value]| {
+        objects.iter().map(|object| text(object, "/metadata/name")).collect::<Vec<_>>()
+    };
     ensure!(owned.len() == 13, "{} objects: {:?}", owned.len(), names(&owned));
     // Like the volumes, keys and certificates outlive the cluster.
     let secrets = ["consul-ca", "consul-client-tls", "consul-gossip", "consul-server-tls"];
@@ -138,7 +209,8 @@ pub fn is_as_promised(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
-/// Changes and then deletes all objects of a cluster. The operator must restore them without affecting the agents.
+/// Changes and then deletes all objects of a cluster. The operator must restore them without
+/// affecting the agents.
 pub fn repairs_drift(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let before = owned_objects(environment)?;
@@ -154,15 +226,20 @@ pub fn repairs_drift(environment: &Environment) -> Result<()> {
     let names: Vec<&str> = before.keys().map(String::as_str).collect();
     kubectl.run(&[&["delete", "--cascade=orphan", "--wait=false"], &names[..]].concat())?;
     put_right(environment, &before)?;
-    wait_for("the cluster still ready", READY_MAX, || Ok(condition(&consul(environment)?, "Ready").then_some(())))?;
+    wait_for("the cluster still ready", READY_MAX, || {
+        Ok(condition(&consul(environment)?, "Ready").then_some(()))
+    })?;
     ensure!(agents()? == pods, "agents were restarted");
     Ok(())
 }
 
 /// Returns the objects of the cluster, except pods and volumes, by `kind/name`.
 fn owned_objects(environment: &Environment) -> Result<BTreeMap<String, Value>> {
-    let all = environment.kubectl.list(&[OWNED_KINDS, "-l", "app.kubernetes.io/instance=consul"])?;
-    let named = |object: Value| (format!("{}/{}", text(&object, "/kind"), text(&object, "/metadata/name")), object);
+    let all =
+        environment.kubectl.list(&[OWNED_KINDS, "-l", "app.kubernetes.io/instance=consul"])?;
+    let named = |object: Value| {
+        (format!("{}/{}", text(&object, "/kind"), text(&object, "/metadata/name")), object)
+    };
     Ok(all.into_iter().map(named).collect())
 }
 
@@ -175,7 +252,9 @@ fn foreign_change(object: &Value) -> Value {
     match object["kind"].as_str().unwrap_or_default() {
         "Service" => json!({"spec": {"selector": {"app.kubernetes.io/instance": "other"}}}),
         "StatefulSet" => json!({"spec": {"template": {"spec": {"serviceAccountName": "other"}}}}),
-        "DaemonSet" => json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "somebody"}}}),
+        "DaemonSet" => {
+            json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "somebody"}}})
+        }
         "PodDisruptionBudget" => json!({"spec": {"maxUnavailable": 3}}),
         "ServiceAccount" => json!({"automountServiceAccountToken": true}),
         _ => json!({"data": spoiled(&object["data"])}),
@@ -201,7 +280,8 @@ fn put_right(environment: &Environment, before: &BTreeMap<String, Value>) -> Res
 
 fn without_volatile_fields(object: &Value) -> Value {
     let mut without_volatile_fields = object.clone();
-    without_volatile_fields["metadata"] = json!([object["metadata"]["labels"], object["metadata"]["ownerReferences"]]);
+    without_volatile_fields["metadata"] =
+        json!([object["metadata"]["labels"], object["metadata"]["ownerReferences"]]);
     for chosen in ["clusterIP", "clusterIPs", "healthCheckNodePort"] {
         without_volatile_fields["spec"][chosen] = Value::Null;
     }

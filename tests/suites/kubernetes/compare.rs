@@ -1,5 +1,5 @@
-//! The same measurements with the real Consul 1.8.7, deployed with equivalent manifests. The results are only printed;
-//! the run only fails if the deployment does not start.
+//! The same measurements with the real Consul 1.8.7, deployed with equivalent manifests. The
+//! results are only printed; the run only fails if the deployment does not start.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,18 +26,27 @@ pub fn measure(environment: &Environment) -> Result<()> {
     let start = Instant::now();
     kubectl.apply(&manifest)?;
     wait_for("3 servers, 3 clients, leader", READY_MAX, || healthy(environment, &BTreeSet::new()))?;
-    environment.measurements.consul("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
+    environment
+        .measurements
+        .consul("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
     let one = |arguments: &[&str]| {
         let leader = leader(environment)?;
         let mut all = vec!["delete", "pod", &leader, "--wait=false"];
         all.extend(arguments);
         let pods = kubectl.list(&["pods", "-l", "app=plain,role=server"])?;
-        let uid = pods.iter().find(|pod| text(pod, "/metadata/name") == leader).map(|pod| text(pod, "/metadata/uid"));
+        let uid = pods
+            .iter()
+            .find(|pod| text(pod, "/metadata/name") == leader)
+            .map(|pod| text(pod, "/metadata/uid"));
         let gone = BTreeSet::from([uid.context("the leader has no pod")?]);
         disturb(environment, &gone, || kubectl.run(&all).map(|_| ()))
     };
     note(environment, "leader pod deleted", one(&[]));
-    note(environment, "leader SIGKILLed, pod deleted by force", one(&["--force", "--grace-period=0"]));
+    note(
+        environment,
+        "leader SIGKILLed, pod deleted by force",
+        one(&["--force", "--grace-period=0"]),
+    );
     let pods = kubectl.list(&["pods", "-l", "app=plain,role=server"])?;
     let gone = pods.iter().map(|pod| text(pod, "/metadata/uid")).collect();
     let all = disturb(environment, &gone, || {
@@ -59,13 +68,19 @@ struct Outcome {
     again: Option<Duration>,
 }
 
-fn disturb(environment: &Environment, gone: &BTreeSet<String>, act: impl FnOnce() -> Result<()>) -> Result<Outcome> {
+fn disturb(
+    environment: &Environment,
+    gone: &BTreeSet<String>,
+    act: impl FnOnce() -> Result<()>,
+) -> Result<Outcome> {
     let address = service(environment)?;
     let load = Load::start(&environment.node_namespace, &address)?;
     std::thread::sleep(BEFORE);
     let start = Instant::now();
     act()?;
-    let again = wait_for("well again", RECOVERED_MAX, || healthy(environment, gone)).ok().map(|()| start.elapsed());
+    let again = wait_for("well again", RECOVERED_MAX, || healthy(environment, gone))
+        .ok()
+        .map(|()| start.elapsed());
     std::thread::sleep(BEFORE);
     match load.stop() {
         Ok(report) => Ok(Outcome { gap_ms: report.gap_ms, lost: None, again }),
@@ -78,10 +93,18 @@ fn note(environment: &Environment, what: &str, outcome: Result<Outcome>) {
     let never = || format!("not in {} s", RECOVERED_MAX.as_secs());
     match outcome {
         Ok(outcome) => {
-            let gap = if outcome.lost.is_some() { never() } else { format!("{:.2} s", outcome.gap_ms as f64 / 1000.0) };
+            let gap = if outcome.lost.is_some() {
+                never()
+            } else {
+                format!("{:.2} s", outcome.gap_ms as f64 / 1000.0)
+            };
             measurements.consul(&format!("{what}: writes stopped for"), gap);
-            measurements.consul(&format!("{what}: ready again"), outcome.again.map_or_else(never, seconds));
-            println!("real Consul, {what}: gap {} ms, {:?}, {:?}", outcome.gap_ms, outcome.again, outcome.lost);
+            measurements
+                .consul(&format!("{what}: ready again"), outcome.again.map_or_else(never, seconds));
+            println!(
+                "real Consul, {what}: gap {} ms, {:?}, {:?}",
+                outcome.gap_ms, outcome.again, outcome.lost
+            );
         }
         Err(error) => println!("real Consul, {what}: {error:#}"),
     }
@@ -92,8 +115,9 @@ fn healthy(environment: &Environment, gone: &BTreeSet<String>) -> Result<Option<
     let pods = environment.kubectl.list(&["pods", "-l", "app=plain"])?;
     let ready = |pod: &&Value| {
         let conditions = pod["status"]["conditions"].as_array();
-        conditions.is_some_and(|all| all.iter().any(|one| one["type"] == "Ready" && one["status"] == "True"))
-            && pod["metadata"].get("deletionTimestamp").is_none()
+        conditions.is_some_and(|all| {
+            all.iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
+        }) && pod["metadata"].get("deletionTimestamp").is_none()
     };
     let replaced = pods.iter().all(|pod| !gone.contains(&text(pod, "/metadata/uid")));
     if !replaced || pods.iter().filter(ready).count() != 6 {
@@ -126,7 +150,8 @@ fn leader(environment: &Environment) -> Result<String> {
     wait_for("a leader of the real Consul", READY_MAX, || {
         let leader = get(&environment.node_namespace, &service(environment)?, "/v1/status/leader")?;
         let pods = environment.kubectl.list(&["pods", "-l", "app=plain,role=server"])?;
-        let name = pods.iter().find(|pod| leader.contains(&format!("\"{}:", text(pod, "/status/podIP"))));
+        let name =
+            pods.iter().find(|pod| leader.contains(&format!("\"{}:", text(pod, "/status/podIP"))));
         Ok(name.map(|pod| text(pod, "/metadata/name")))
     })
 }

@@ -11,7 +11,8 @@ use crate::kubectl::{text, wait_for};
 /// Timeout from a registration to its DNS response in another pod.
 const RESOLVED_MAX: Duration = Duration::from_secs(60);
 
-/// Writes through the servers' Service on one node and reads through the client agent on another node.
+/// Writes through the servers' Service on one node and reads through the client agent on another
+/// node.
 pub fn write_and_read_across_nodes(environment: &Environment) -> Result<()> {
     for node in ["test-node1", "test-node2"] {
         start_shell(environment, node)?;
@@ -19,11 +20,17 @@ pub fn write_and_read_across_nodes(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let written = kubectl.shell("shell-test-node1", &put("consul", "/v1/kv/greeting", "hello"))?;
     ensure!(written.contains(" 200 ") && written.trim().ends_with("true"), "PUT: {written}");
-    let read = kubectl.shell("shell-test-node2", "wget -q -O - http://consul-agent:8500/v1/kv/greeting?raw")?;
+    let read = kubectl
+        .shell("shell-test-node2", "wget -q -O - http://consul-agent:8500/v1/kv/greeting?raw")?;
     ensure!(read == "hello", "GET: {read}");
-    let myself = kubectl.shell("shell-test-node2", "wget -q -O - http://consul-agent:8500/v1/agent/self")?;
+    let myself =
+        kubectl.shell("shell-test-node2", "wget -q -O - http://consul-agent:8500/v1/agent/self")?;
     let myself: serde_json::Value = serde_json::from_str(&myself)?;
-    ensure!(myself["Config"]["NodeName"] == "test-node2", "the agent Service left the node: {}", myself["Config"]);
+    ensure!(
+        myself["Config"]["NodeName"] == "test-node2",
+        "the agent Service left the node: {}",
+        myself["Config"]
+    );
     ensure!(myself["Config"]["Server"] == false, "not a client agent: {}", myself["Config"]);
     Ok(())
 }
@@ -36,19 +43,25 @@ pub fn register_and_resolve(environment: &Environment) -> Result<()> {
     let service = format!(r#"{{"Name":"web","Port":8080,"Address":"{address}"}}"#);
     let kind = if address.contains(':') { "aaaa" } else { "a" };
     let start = Instant::now();
-    let response = kubectl.shell("shell-test-node1", &put("consul-agent", "/v1/agent/service/register", &service))?;
+    let response = kubectl
+        .shell("shell-test-node1", &put("consul-agent", "/v1/agent/service/register", &service))?;
     ensure!(response.contains(" 200 "), "register: {response}");
     for name in ["web.service.consul", "consul.service.consul"] {
         wait_for(&format!("{name} in another pod"), RESOLVED_MAX, || {
-            let response = kubectl.shell("shell-test-node2", &format!("nslookup -type={kind} {name}"))?;
+            let response =
+                kubectl.shell("shell-test-node2", &format!("nslookup -type={kind} {name}"))?;
             Ok((name.starts_with("consul") || response.contains(&address)).then_some(()))
         })?;
         if name.starts_with("web") {
-            environment.measurements.ours("register in a pod -> resolved in another", seconds(start.elapsed()));
+            environment
+                .measurements
+                .ours("register in a pod -> resolved in another", seconds(start.elapsed()));
         }
     }
-    let outside =
-        kubectl.shell("shell-test-node2", &format!("nslookup -type={kind} kubernetes.default.svc.cluster.local"))?;
+    let outside = kubectl.shell(
+        "shell-test-node2",
+        &format!("nslookup -type={kind} kubernetes.default.svc.cluster.local"),
+    )?;
     let api = text(&kubectl.get(&["service", "kubernetes"])?, "/spec/clusterIP");
     ensure!(outside.contains(&format!("{api}\n")), "other names must resolve as before: {outside}");
     Ok(())
@@ -77,9 +90,9 @@ pub fn start_shell(environment: &Environment, node: &str) -> Result<()> {
     Ok(())
 }
 
-/// Returns a shell command that sends a PUT request, because the shell's wget only supports GET and POST. The input
-/// stays open until the response arrives, like that of an HTTP client: the agent does not respond after the client has
-/// closed the connection.
+/// Returns a shell command that sends a PUT request, because the shell's wget only supports GET and
+/// POST. The input stays open until the response arrives, like that of an HTTP client: the agent
+/// does not respond after the client has closed the connection.
 fn put(host: &str, path: &str, body: &str) -> String {
     let length = body.len();
     format!(

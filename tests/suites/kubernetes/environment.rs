@@ -35,7 +35,8 @@ impl Environment {
     /// Reads the environment variables.
     pub fn from_variables() -> Result<Self> {
         let variable = |name: &str| {
-            std::env::var(name).with_context(|| format!("{name} is not set; run `cargo xtask test kubernetes`"))
+            std::env::var(name)
+                .with_context(|| format!("{name} is not set; run `cargo xtask test kubernetes`"))
         };
         Ok(Self {
             kubectl: Kubectl::new(variable("CONCORD_KUBECTL")?),
@@ -47,7 +48,9 @@ impl Environment {
             shell_image: variable("CONCORD_SHELL_IMAGE")?,
             envoy_image: variable("CONCORD_ENVOY_IMAGE")?,
             oracle_image: std::env::var("CONCORD_ORACLE_IMAGE").ok(),
-            measurements: Measurements::new(std::env::var_os("CONCORD_MEASUREMENTS").map(PathBuf::from)),
+            measurements: Measurements::new(
+                std::env::var_os("CONCORD_MEASUREMENTS").map(PathBuf::from),
+            ),
         })
     }
 
@@ -62,10 +65,24 @@ impl Environment {
             &["get", "pods", "--all-namespaces", "-o", "wide"],
             &["get", "consulclusters", "--all-namespaces", "-o", "yaml"],
             &["get", "events", "--all-namespaces", "--sort-by=.lastTimestamp"],
-            &["logs", "-n", "concord-system", "-l", "app.kubernetes.io/name=concord-operator", "--tail=40"],
+            &[
+                "logs",
+                "-n",
+                "concord-system",
+                "-l",
+                "app.kubernetes.io/name=concord-operator",
+                "--tail=40",
+            ],
             &["logs", "-l", "app.kubernetes.io/component=server", "--tail=25", "--prefix"],
             &["logs", "-l", "app.kubernetes.io/component=client", "--tail=10", "--prefix"],
-            &["logs", "-l", "app.kubernetes.io/component=mesh", "--tail=30", "--prefix", "--all-containers"],
+            &[
+                "logs",
+                "-l",
+                "app.kubernetes.io/component=mesh",
+                "--tail=30",
+                "--prefix",
+                "--all-containers",
+            ],
         ];
         for arguments in looks {
             let text = self.kubectl.run(arguments).unwrap_or_else(|error| format!("{error:#}"));

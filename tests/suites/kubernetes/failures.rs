@@ -1,4 +1,5 @@
-//! Tests of server failures while clients write. No acknowledged write may be lost, and the write outage is measured.
+//! Tests of server failures while clients write. No acknowledged write may be lost, and the write
+//! outage is measured.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -25,14 +26,17 @@ pub fn leader_deleted(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
-/// Kills the leader with SIGKILL and deletes its pod immediately, so that it returns at a new address without leaving
-/// gracefully.
+/// Kills the leader with SIGKILL and deletes its pod immediately, so that it returns at a new
+/// address without leaving gracefully.
 pub fn leader_killed(environment: &Environment) -> Result<()> {
     let leader = leader(environment)?;
     let (report, again) = disturb(environment, std::slice::from_ref(&leader), || {
         kill(process(environment, &[&format!("-node={leader}")])?, Signal::SIGKILL)
             .context("cannot kill the leader")?;
-        environment.kubectl.run(&["delete", "pod", &leader, "--force", "--grace-period=0", "--wait=false"]).map(|_| ())
+        environment
+            .kubectl
+            .run(&["delete", "pod", &leader, "--force", "--grace-period=0", "--wait=false"])
+            .map(|_| ())
     })?;
     note(environment, "leader SIGKILLed, pod deleted by force", &report, again);
     Ok(())
@@ -47,7 +51,8 @@ pub fn all_servers_deleted(environment: &Environment) -> Result<()> {
     })?;
     note(environment, "all server pods deleted at once", &report, again);
     // The client agents must find the servers again without help.
-    let clients = environment.kubectl.list(&["pods", "-l", "app.kubernetes.io/component=client"])?;
+    let clients =
+        environment.kubectl.list(&["pods", "-l", "app.kubernetes.io/component=client"])?;
     ensure!(clients.len() == 3, "{} client agents", clients.len());
     for client in &clients {
         let address = model::host_and_port(&text(client, "/status/podIP"), 8500);
@@ -60,13 +65,19 @@ pub fn all_servers_deleted(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
-/// Starts clients that write, runs `act` on some pods, and waits until their replacements are ready and writes are
-/// acknowledged again. Checks that no acknowledged write is lost and that the addresses are new.
-fn disturb(environment: &Environment, pods: &[String], act: impl FnOnce() -> Result<()>) -> Result<(Report, Duration)> {
+/// Starts clients that write, runs `act` on some pods, and waits until their replacements are ready
+/// and writes are acknowledged again. Checks that no acknowledged write is lost and that the
+/// addresses are new.
+fn disturb(
+    environment: &Environment,
+    pods: &[String],
+    act: impl FnOnce() -> Result<()>,
+) -> Result<(Report, Duration)> {
     let service = environment.kubectl.get(&["service", "consul"])?;
     let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
     let before = server_pods(environment)?;
-    let affected: Vec<_> = before.iter().filter(|pod| pods.contains(&text(pod, "/metadata/name"))).collect();
+    let affected: Vec<_> =
+        before.iter().filter(|pod| pods.contains(&text(pod, "/metadata/name"))).collect();
     ensure!(affected.len() == pods.len(), "pods {pods:?} are not all there");
     let gone: BTreeSet<String> = affected.iter().map(|pod| text(pod, "/metadata/uid")).collect();
     let load = Load::start(&environment.node_namespace, &address)?;
@@ -81,7 +92,10 @@ fn disturb(environment: &Environment, pods: &[String], act: impl FnOnce() -> Res
     for pod in &affected {
         let name = text(pod, "/metadata/name");
         let now = environment.kubectl.get(&["pod", &name])?;
-        ensure!(text(&now, "/status/podIP") != text(pod, "/status/podIP"), "{name} kept its address");
+        ensure!(
+            text(&now, "/status/podIP") != text(pod, "/status/podIP"),
+            "{name} kept its address"
+        );
     }
     Ok((report, again))
 }
@@ -89,9 +103,13 @@ fn disturb(environment: &Environment, pods: &[String], act: impl FnOnce() -> Res
 /// Records the results of the writing clients.
 pub fn note(environment: &Environment, what: &str, report: &Report, again: Duration) {
     let measurements = &environment.measurements;
-    measurements.ours(&format!("{what}: writes stopped for"), format!("{:.2} s", report.gap_ms as f64 / 1000.0));
+    measurements.ours(
+        &format!("{what}: writes stopped for"),
+        format!("{:.2} s", report.gap_ms as f64 / 1000.0),
+    );
     measurements.ours(&format!("{what}: ready again"), seconds(again));
-    measurements.ours(&format!("{what}: acknowledged, lost"), format!("{}, 0", report.acknowledged.len()));
+    measurements
+        .ours(&format!("{what}: acknowledged, lost"), format!("{}, 0", report.acknowledged.len()));
     println!(
         "{what}: gap {} ms, ready again after {}, {} errors {:?}",
         report.gap_ms,
@@ -113,15 +131,20 @@ pub fn names(environment: &Environment) -> Result<Vec<String>> {
     Ok(server_pods(environment)?.iter().map(|pod| text(pod, "/metadata/name")).collect())
 }
 
-/// Returns the process ID of a program with these arguments in a pod of the test cluster. The cluster of `cargo xtask up`
-/// has processes with the same arguments.
+/// Returns the process ID of a program with these arguments in a pod of the test cluster. The
+/// cluster of `cargo xtask up` has processes with the same arguments.
 pub fn process(environment: &Environment, wanted: &[&str]) -> Result<Pid> {
-    // The cgroup of each node is named like its network namespace, which ends in the number of the node.
+    // The cgroup of each node is named like its network namespace, which ends in the number of the
+    // node.
     let nodes = environment.node_namespace.trim_end_matches(char::is_numeric);
     for entry in std::fs::read_dir("/proc")?.flatten() {
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
+            continue;
+        };
         let Ok(arguments) = std::fs::read(entry.path().join("cmdline")) else { continue };
-        let has = |wanted: &&str| arguments.split(|byte| *byte == 0).any(|argument| argument == wanted.as_bytes());
+        let has = |wanted: &&str| {
+            arguments.split(|byte| *byte == 0).any(|argument| argument == wanted.as_bytes())
+        };
         let cgroup = || std::fs::read_to_string(entry.path().join("cgroup")).unwrap_or_default();
         if wanted.iter().all(has) && cgroup().contains(nodes) {
             return Ok(Pid::from_raw(pid));

@@ -1,8 +1,9 @@
-//! Fault injection for the operator, which runs outside the cluster with a proxy between it and the API server.
+//! Fault injection for the operator, which runs outside the cluster with a proxy between it and the
+//! API server.
 //!
-//! `run` is the program inside the cluster's network: it keeps the operator running until its stdin is closed and then
-//! prints a report. [`FaultyOperator`] is its handle. A step is a request that changes something. The proxy remembers the
-//! steps, so that each fails at first and then succeeds.
+//! `run` is the program inside the cluster's network: it keeps the operator running until its stdin
+//! is closed and then prints a report. [`FaultyOperator`] is its handle. A step is a request that
+//! changes something. The proxy remembers the steps, so that each fails at first and then succeeds.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -30,7 +31,8 @@ use crate::load::inside;
 
 /// Maximum number of faults per object, because some steps differ each time.
 const FAULTS_MAX: u32 = 4;
-/// The same limit for refused requests, which delay the operator: one fault before the step and one after it.
+/// The same limit for refused requests, which delay the operator: one fault before the step and one
+/// after it.
 const REFUSALS_MAX: u32 = 2;
 /// Number of watches that fail with status 410, about one per kind. Later ones only end early.
 const WATCHES_LOST: u32 = 8;
@@ -42,10 +44,11 @@ const CHANGING: &[&str] = &["data", "stringData", "resourceVersion", "annotation
 /// Type of fault.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub enum Fault {
-    /// The operator is killed before each step, and then after each step before it receives the response.
+    /// The operator is killed before each step, and then after each step before it receives the
+    /// response.
     Killed,
-    /// Each step fails once, or succeeds but returns an error. Watches end after a second, and the first ones fail with
-    /// status 410.
+    /// Each step fails once, or succeeds but returns an error. Watches end after a second, and the
+    /// first ones fail with status 410.
     Refused,
     /// A second operator runs without leader election.
     Doubled,
@@ -87,7 +90,8 @@ pub struct FaultyOperator(Child);
 impl FaultyOperator {
     /// Starts the operator for one namespace, in which no other operator may be active.
     pub fn start(environment: &Environment, fault: Fault, namespace: &str) -> Result<Self> {
-        let token = ["create", "token", "concord-operator", "-n", "concord-system", "--duration=1h"];
+        let token =
+            ["create", "token", "concord-operator", "-n", "concord-system", "--duration=1h"];
         let plan = InjectionPlan {
             fault,
             program: environment.operator.clone(),
@@ -96,9 +100,13 @@ impl FaultyOperator {
             kubeconfig: environment.kubeconfig.clone(),
             token: environment.kubectl.run(&token)?.trim().to_owned(),
         };
-        let mut command = inside(&environment.node_namespace, &["faults", &serde_json::to_string(&plan)?])?;
-        let child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("cannot start the operator")?;
+        let mut command =
+            inside(&environment.node_namespace, &["faults", &serde_json::to_string(&plan)?])?;
+        let child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("cannot start the operator")?;
         Ok(Self(child))
     }
 
@@ -108,7 +116,8 @@ impl FaultyOperator {
         let mut text = String::new();
         self.0.stdout.take().context("it has no output")?.read_to_string(&mut text)?;
         self.0.wait()?;
-        serde_json::from_str(text.trim()).context("the operator with injected faults printed no report")
+        serde_json::from_str(text.trim())
+            .context("the operator with injected faults printed no report")
     }
 }
 
@@ -126,7 +135,9 @@ pub async fn run(plan: &str) -> Result<()> {
     let plan: InjectionPlan = serde_json::from_str(plan)?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let dir = tempfile::tempdir()?;
-    let proxy = Arc::new(Proxy::new(&plan, &format!("http://{}", listener.local_addr()?), dir.path()).await?);
+    let proxy = Arc::new(
+        Proxy::new(&plan, &format!("http://{}", listener.local_addr()?), dir.path()).await?,
+    );
     let serving = tokio::spawn(serve(listener, Arc::clone(&proxy)));
     let stop = tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
     tokio::pin!(stop);
@@ -151,7 +162,10 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
             async move { Ok::<_, Infallible>(proxy.answer(request).await) }
         });
         // The connection ends with the operator.
-        tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+        tokio::spawn(
+            hyper::server::conn::http1::Builder::new()
+                .serve_connection(TokioIo::new(stream), service),
+        );
     }
 }
 
@@ -180,12 +194,21 @@ impl Proxy {
         });
         std::fs::write(&file, rough.to_string())?;
         let mut command = Command::new(&plan.program);
-        command.args(["run", "--health-addr=127.0.0.1:0", &format!("--namespace={}", plan.namespace)]);
-        command.arg(format!("--image={}", plan.image)).env("KUBECONFIG", &file).env("RUST_LOG", "warn");
+        command.args([
+            "run",
+            "--health-addr=127.0.0.1:0",
+            &format!("--namespace={}", plan.namespace),
+        ]);
+        command
+            .arg(format!("--image={}", plan.image))
+            .env("KUBECONFIG", &file)
+            .env("RUST_LOG", "warn");
         command.env_remove("POD_NAMESPACE").stdin(Stdio::null()).stdout(Stdio::null());
         let kubeconfig = kube::config::Kubeconfig::read_from(&plan.kubeconfig)?;
-        let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await?;
-        config.auth_info = kube::config::AuthInfo { token: Some(plan.token.clone().into()), ..Default::default() };
+        let mut config =
+            kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await?;
+        config.auth_info =
+            kube::config::AuthInfo { token: Some(plan.token.clone().into()), ..Default::default() };
         let count = if plan.fault == Fault::Doubled { 2 } else { 1 };
         Ok(Self {
             fault: plan.fault,
@@ -200,21 +223,27 @@ impl Proxy {
     }
 
     fn report(&self) -> Report {
-        Report { faults: self.faults.load(Ordering::Relaxed), starts: self.starts.load(Ordering::Relaxed) }
+        Report {
+            faults: self.faults.load(Ordering::Relaxed),
+            starts: self.starts.load(Ordering::Relaxed),
+        }
     }
 
     /// Starts the operators that are not running.
     fn start_missing(&self) {
         for operator in self.operators.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
             if !operator.as_mut().is_some_and(|running| matches!(running.try_wait(), Ok(None))) {
-                *operator = self.command.lock().unwrap_or_else(PoisonError::into_inner).spawn().ok();
+                *operator =
+                    self.command.lock().unwrap_or_else(PoisonError::into_inner).spawn().ok();
                 self.starts.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
     fn kill(&self) {
-        for operator in self.operators.lock().unwrap_or_else(PoisonError::into_inner).iter_mut().flatten() {
+        for operator in
+            self.operators.lock().unwrap_or_else(PoisonError::into_inner).iter_mut().flatten()
+        {
             // The operator may have exited.
             let _ = operator.kill();
             let _ = operator.wait();
@@ -224,7 +253,9 @@ impl Proxy {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let (parts, body) = request.into_parts();
         // The request is incomplete if the operator was killed.
-        let Ok(body) = body.collect().await else { return refusal(StatusCode::BAD_REQUEST, "BadRequest") };
+        let Ok(body) = body.collect().await else {
+            return refusal(StatusCode::BAD_REQUEST, "BadRequest");
+        };
         let body = body.to_bytes();
         let moment = self.moment(&parts, &body);
         if self.fault == Fault::Refused
@@ -237,7 +268,11 @@ impl Proxy {
             return self.inject_fault(StatusCode::INTERNAL_SERVER_ERROR, "InternalError");
         }
         let response = self.forward(parts, Body::from(body)).await;
-        if moment == Some(Moment::After) { self.inject_fault(StatusCode::CONFLICT, "Conflict") } else { response }
+        if moment == Some(Moment::After) {
+            self.inject_fault(StatusCode::CONFLICT, "Conflict")
+        } else {
+            response
+        }
     }
 
     /// Kills the operator, or returns this error to it.
@@ -266,10 +301,13 @@ impl Proxy {
         }
     }
 
-    /// Returns the time of the next fault for a step; `None` if the request is not a step or has reached its limit.
+    /// Returns the time of the next fault for a step; `None` if the request is not a step or has
+    /// reached its limit.
     fn moment(&self, parts: &Parts, body: &[u8]) -> Option<Moment> {
         let path = parts.uri.path();
-        if parts.method == Method::GET || ["/events", "/leases", "/selfsubject"].iter().any(|one| path.contains(one)) {
+        if parts.method == Method::GET
+            || ["/events", "/leases", "/selfsubject"].iter().any(|one| path.contains(one))
+        {
             return None;
         }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -282,11 +320,14 @@ impl Proxy {
         };
         let mut content: Value = serde_json::from_slice(body).unwrap_or_default();
         forget_changing(&mut content);
-        let times = times_seen(&|hasher| (parts.method.as_str(), path, content.to_string()).hash(hasher));
+        let times =
+            times_seen(&|hasher| (parts.method.as_str(), path, content.to_string()).hash(hasher));
         let moment = match (self.fault, times) {
             (Fault::Killed, 0) => Moment::Before,
             (Fault::Killed, 1) => Moment::After,
-            (Fault::Refused, 0) if self.faults.load(Ordering::Relaxed).is_multiple_of(2) => Moment::Before,
+            (Fault::Refused, 0) if self.faults.load(Ordering::Relaxed).is_multiple_of(2) => {
+                Moment::Before
+            }
             (Fault::Refused, 0) => Moment::After,
             _ => return None,
         };
@@ -296,7 +337,8 @@ impl Proxy {
 }
 
 fn is_watch(parts: &Parts) -> bool {
-    parts.method == Method::GET && parts.uri.query().is_some_and(|query| query.contains("watch=true"))
+    parts.method == Method::GET
+        && parts.uri.query().is_some_and(|query| query.contains("watch=true"))
 }
 
 /// Returns the URI of the same watch with a timeout of one second.
@@ -316,7 +358,11 @@ fn forget_changing(value: &mut Value) {
             fields.values_mut().for_each(forget_changing);
         }
         Value::Array(items) => items.iter_mut().for_each(forget_changing),
-        Value::String(text) if text.len() >= 20 && text.ends_with('Z') && text.as_bytes()[10] == b'T' => text.clear(),
+        Value::String(text)
+            if text.len() >= 20 && text.ends_with('Z') && text.as_bytes()[10] == b'T' =>
+        {
+            text.clear()
+        }
         _ => {}
     }
 }
@@ -329,6 +375,8 @@ fn refusal(status: StatusCode, reason: &str) -> Response<Body> {
     });
     let mut response = Response::new(Body::from(text.to_string().into_bytes()));
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
     response
 }

@@ -1,5 +1,6 @@
-//! Tests of several datacenters in one Kubernetes, each with its own namespace and nodes, and with ACLs. The operator
-//! connects two of them. The third is configured as in another Kubernetes, with an address to join and copied keys.
+//! Tests of several datacenters in one Kubernetes, each with its own namespace and nodes, and with
+//! ACLs. The operator connects two of them. The third is configured as in another Kubernetes, with
+//! an address to join and copied keys.
 
 use std::time::{Duration, Instant};
 
@@ -22,14 +23,15 @@ const FAR: (&str, &str) = ("far", "dc3");
 /// Timeout for a datacenter to notice a change in another one.
 const NOTICED_MAX: Duration = Duration::from_secs(60);
 
-/// Creates two datacenters from one manifest. Each must forward requests to the other, and the second must keep working
-/// while the first is down. Then a third one joins.
+/// Creates two datacenters from one manifest. Each must forward requests to the other, and the
+/// second must keep working while the first is down. Then a third one joins.
 pub fn two_datacenters(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     give_nodes(environment, EAST, &["test-node1"])?;
     give_nodes(environment, WEST, &["test-node2", "test-node3"])?;
     let start = Instant::now();
-    let primary = json!({"primaryDatacenter": EAST.1, "cluster": {"name": "consul", "namespace": EAST.0}});
+    let primary =
+        json!({"primaryDatacenter": EAST.1, "cluster": {"name": "consul", "namespace": EAST.0}});
     let east = manifest(EAST, &json!({"sharedWith": [WEST.0]}));
     // The second datacenter is created first and must wait for the keys of the first one.
     kubectl.apply(&list(&[namespace(EAST), namespace(WEST), manifest(WEST, &primary), east]))?;
@@ -52,10 +54,14 @@ pub fn two_datacenters(environment: &Environment) -> Result<()> {
 
 fn give_nodes(environment: &Environment, site: (&str, &str), nodes: &[&str]) -> Result<()> {
     let label = format!("{SITE}={}", site.0);
-    environment.kubectl.run(&[&["label", "--overwrite", "node"], nodes, &[&label]].concat()).map(drop)
+    environment
+        .kubectl
+        .run(&[&["label", "--overwrite", "node"], nodes, &[&label]].concat())
+        .map(drop)
 }
 
-/// Creates a datacenter that the operator cannot connect: it waits until the keys are copied manually.
+/// Creates a datacenter that the operator cannot connect: it waits until the keys are copied
+/// manually.
 fn from_elsewhere(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     give_nodes(environment, FAR, &["test-node2", "test-node3"])?;
@@ -66,7 +72,9 @@ fn from_elsewhere(environment: &Environment) -> Result<()> {
         let status = cluster(environment, FAR)?["status"].to_string();
         Ok(status.contains("copy it yourself").then_some(()))
     })?;
-    for name in ["consul-ca", "consul-gossip", "consul-bootstrap-acl-token", "consul-agent-acl-token"] {
+    for name in
+        ["consul-ca", "consul-gossip", "consul-bootstrap-acl-token", "consul-agent-acl-token"]
+    {
         let mut secret = kubectl.get(&["secret", name, "-n", EAST.0])?;
         secret["metadata"] = json!({"name": name, "namespace": FAR.0});
         kubectl.apply(&secret.to_string())?;
@@ -104,7 +112,8 @@ fn cluster(environment: &Environment, site: (&str, &str)) -> Result<Value> {
 }
 
 fn ready(environment: &Environment, site: (&str, &str)) -> Result<()> {
-    let wait = ["wait", "-n", site.0, "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"];
+    let wait =
+        ["wait", "-n", site.0, "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"];
     environment.kubectl.run(&wait).map(drop)
 }
 
@@ -113,7 +122,10 @@ fn on_their_own_nodes(environment: &Environment) -> Result<()> {
         let pods = environment.kubectl.list(&["pods", "-n", site.0])?;
         ensure!(pods.len() == nodes.len() + 1, "{} pods in {}", pods.len(), site.0);
         for pod in &pods {
-            ensure!(nodes.contains(&&*text(pod, "/spec/nodeName")), "on a node of the other site: {pod}");
+            ensure!(
+                nodes.contains(&&*text(pod, "/spec/nodeName")),
+                "on a node of the other site: {pod}"
+            );
         }
     }
     Ok(())
@@ -142,14 +154,22 @@ impl<'a> World<'a> {
     fn key(&self, site: (&str, &str), key: &str, of: (&str, &str)) -> Result<String> {
         let service = self.environment.kubectl.get(&["service", "consul", "-n", site.0])?;
         let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
-        get(&self.environment.node_namespace, &address, &format!("/v1/kv/{key}?raw&dc={}&token={}", of.1, self.token))
+        get(
+            &self.environment.node_namespace,
+            &address,
+            &format!("/v1/kv/{key}?raw&dc={}&token={}", of.1, self.token),
+        )
     }
 
     /// Waits until a datacenter reports this number of live servers in another one.
     fn sees(&self, site: (&str, &str), other: (&str, &str), alive: u64) -> Result<()> {
         wait_for(&format!("{} seeing {alive} servers of {}", site.1, other.1), NOTICED_MAX, || {
             let status = cluster(self.environment, site)?["status"].clone();
-            let known = status["datacenters"].as_array().into_iter().flatten().find(|one| one["name"] == other.1);
+            let known = status["datacenters"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|one| one["name"] == other.1);
             ensure!(known.is_some_and(|one| one["alive"] == alive), "{}", status["datacenters"]);
             Ok(Some(()))
         })
@@ -164,7 +184,11 @@ impl<'a> World<'a> {
             let read = self.key(there, "made-in", here)?;
             ensure!(read == here.1, "{} through {}: {read:?}", here.1, there.1);
         }
-        self.consul(other, ["services", "register"], &["-name=web", "-address=10.9.8.7", "-port=80"])?;
+        self.consul(
+            other,
+            ["services", "register"],
+            &["-name=web", "-address=10.9.8.7", "-port=80"],
+        )?;
         self.resolves(EAST, other)
     }
 
@@ -181,13 +205,22 @@ impl<'a> World<'a> {
         })
     }
 
-    /// Hibernates the first datacenter. The second must still accept its tokens, even after a restart at a new address,
-    /// and both must reconnect afterwards.
+    /// Hibernates the first datacenter. The second must still accept its tokens, even after a
+    /// restart at a new address, and both must reconnect afterwards.
     fn west_goes_on_alone(&self) -> Result<()> {
         let kubectl = &self.environment.kubectl;
         let hibernate = |hibernated: bool| {
             let patch = json!({"spec": {"hibernate": hibernated}}).to_string();
-            kubectl.run(&["patch", "consulcluster", "consul", "-n", EAST.0, "--type=merge", "-p", &patch])
+            kubectl.run(&[
+                "patch",
+                "consulcluster",
+                "consul",
+                "-n",
+                EAST.0,
+                "--type=merge",
+                "-p",
+                &patch,
+            ])
         };
         hibernate(true)?;
         self.sees(WEST, EAST, 0)?;
@@ -196,7 +229,8 @@ impl<'a> World<'a> {
         kubectl.run(&["delete", "pod", "consul-server-0", "-n", WEST.0, "--timeout=60s"])?;
         wait_for("the second datacenter alone", READY_MAX, || {
             self.consul(WEST, ["kv", "put"], &["alone", "yes"])?;
-            // The request goes through the Service, which is updated with a delay after an address changes.
+            // The request goes through the Service, which is updated with a delay after an address
+            // changes.
             let read = self.key(WEST, "alone", WEST)?;
             ensure!(read == "yes", "read {read:?}");
             Ok(condition(&cluster(self.environment, WEST)?, "Ready").then_some(()))

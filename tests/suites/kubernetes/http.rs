@@ -1,4 +1,5 @@
-//! A minimal HTTP client with one request per connection, so that the Service balances each request.
+//! A minimal HTTP client with one request per connection, so that the Service balances each
+//! request.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,7 +10,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::load::inside;
 
-/// Timeouts for a connection and for a response while servers fail, so that another one is asked soon.
+/// Timeouts for a connection and for a response while servers fail, so that another one is asked
+/// soon.
 const IMPATIENT: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(3)];
 /// Timeouts for requests that must succeed.
 const LONG_TIMEOUTS: [Duration; 2] = [Duration::from_secs(30); 2];
@@ -30,13 +32,20 @@ fn request_within(
     stream.set_read_timeout(Some(response))?;
     stream.set_write_timeout(Some(response))?;
     // With HTTP/1.0, the response ends with the connection and is never chunked.
-    let head = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n", body.len());
+    let head = format!(
+        "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
     stream.write_all(format!("{head}{body}").as_bytes())?;
     let mut reply = Vec::new();
     stream.read_to_end(&mut reply)?;
     let reply = String::from_utf8_lossy(&reply).into_owned();
     let (head, body) = reply.split_once("\r\n\r\n").context("the answer has no end of head")?;
-    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("the answer has no status")?;
+    let status = head
+        .split(' ')
+        .nth(1)
+        .and_then(|code| code.parse().ok())
+        .context("the answer has no status")?;
     let length = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
@@ -65,9 +74,19 @@ pub fn exchange(method: &str, address: &str, path: &str, body: &str) -> Result<(
 }
 
 /// Sends a request from a network namespace and returns the status and the body.
-pub fn send(namespace: &str, method: &str, address: &str, path: &str, body: &str) -> Result<(u16, String)> {
-    let output = inside(namespace, &["exchange", method, address, path, body])?.stdin(Stdio::null()).output()?;
+pub fn send(
+    namespace: &str,
+    method: &str,
+    address: &str,
+    path: &str,
+    body: &str,
+) -> Result<(u16, String)> {
+    let output = inside(namespace, &["exchange", method, address, path, body])?
+        .stdin(Stdio::null())
+        .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let (status, body) = text.split_once(' ').with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
+    let (status, body) = text
+        .split_once(' ')
+        .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
     Ok((status.parse()?, body.to_owned()))
 }

@@ -20,7 +20,9 @@ pub fn by_kubectl(environment: &Environment) -> Result<()> {
     kubectl.run(&["apply", "-f", &operator])?;
     kubectl.run(&["apply", "-f", &environment.file("cluster.yaml")])?;
     kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"])?;
-    environment.measurements.ours("operator.yaml + cluster.yaml on an empty cluster", seconds(start.elapsed()));
+    environment
+        .measurements
+        .ours("operator.yaml + cluster.yaml on an empty cluster", seconds(start.elapsed()));
     cluster_deleted(environment)?;
     kubectl.run(&["delete", "-f", &operator, "--timeout=60s"])?;
     let left = kubectl.run(&["get", "crds,clusterroles,clusterrolebindings", "-o", "name"])?;
@@ -28,7 +30,8 @@ pub fn by_kubectl(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
-/// Installs the chart with its own cluster, without the definitions in advance, and removes the cluster.
+/// Installs the chart with its own cluster, without the definitions in advance, and removes the
+/// cluster.
 pub fn by_helm(environment: &Environment) -> Result<()> {
     let own = "cluster.create=true,cluster.name=small,cluster.spec.server.replicas=1,\
                cluster.spec.server.storage.ephemeral=true,\
@@ -36,7 +39,14 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
                ui.ingress.enabled=true,ui.ingress.host=consul.example";
     helm(environment, &["install", "--create-namespace"], Some(own))?;
     let kubectl = &environment.kubectl;
-    let wait = ["wait", "-n", "concord-system", "--for=condition=Ready", "consulcluster/small", "--timeout=120s"];
+    let wait = [
+        "wait",
+        "-n",
+        "concord-system",
+        "--for=condition=Ready",
+        "consulcluster/small",
+        "--timeout=120s",
+    ];
     kubectl.run(&wait)?;
     let pods = kubectl.run(&[
         "get",
@@ -50,10 +60,13 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
     ])?;
     ensure!(pods.trim() == "pod/small-server-0", "{pods}");
     let backend = "jsonpath={.spec.rules[0].http.paths[0].backend.service}";
-    let service = kubectl.run(&["get", "ingress", "-n", "concord-system", "small-ui", "-o", backend])?;
+    let service =
+        kubectl.run(&["get", "ingress", "-n", "concord-system", "small-ui", "-o", backend])?;
     ensure!(service.contains("small") && service.contains("8500"), "{service}");
     let mut test = Command::new(&environment.helm);
-    let test = test.args(["test", "concord", "--namespace", "concord-system", "--timeout", "300s"]).output()?;
+    let test = test
+        .args(["test", "concord", "--namespace", "concord-system", "--timeout", "300s"])
+        .output()?;
     // The cluster is kept when it is disabled in the chart, and removed when a user deletes it.
     helm(environment, &["upgrade"], None)?;
     kubectl.run(&["get", "-n", "concord-system", "consulcluster/small"])?;
@@ -77,8 +90,9 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
         ("global.acls.manageSystemACLs=true", "global.acls"),
         ("ui.ingress.enabled=true,ui.ingress.host=consul.example", "ui.allowWithoutACLs"),
     ] {
-        let error =
-            helm(environment, &["upgrade"], Some(values)).err().with_context(|| format!("{values} was accepted"))?;
+        let error = helm(environment, &["upgrade"], Some(values))
+            .err()
+            .with_context(|| format!("{values} was accepted"))?;
         ensure!(format!("{error:#}").contains(message), "{error:#}");
     }
     Ok(())
@@ -89,24 +103,37 @@ pub fn cluster_deleted(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     kubectl.run(&["delete", "consulcluster", "consul", "--timeout=60s"])?;
     wait_for("everything of the cluster gone", GONE_MAX, || {
-        let kinds = "pods,serviceaccounts,configmaps,services,statefulsets,daemonsets,poddisruptionbudgets";
-        let left = kubectl.run(&["get", kinds, "-l", "app.kubernetes.io/instance=consul", "-o", "name"])?;
+        let kinds =
+            "pods,serviceaccounts,configmaps,services,statefulsets,daemonsets,poddisruptionbudgets";
+        let left = kubectl.run(&[
+            "get",
+            kinds,
+            "-l",
+            "app.kubernetes.io/instance=consul",
+            "-o",
+            "name",
+        ])?;
         ensure!(left.trim().is_empty(), "left behind: {left}");
         Ok(Some(()))
     })?;
     wait_for("CoreDNS without the cluster's block", GONE_MAX, || {
-        let corefile = kubectl.run(&["get", "configmap", "-n", "kube-system", "coredns", "-o", "yaml"])?;
-        ensure!(!corefile.contains("concord"), "the block is still in CoreDNS's configuration: {corefile}");
+        let corefile =
+            kubectl.run(&["get", "configmap", "-n", "kube-system", "coredns", "-o", "yaml"])?;
+        ensure!(
+            !corefile.contains("concord"),
+            "the block is still in CoreDNS's configuration: {corefile}"
+        );
         Ok(Some(()))
     })?;
-    let claims = kubectl.run(&["get", "pvc", "-l", "app.kubernetes.io/instance=consul", "-o", "name"])?;
+    let claims =
+        kubectl.run(&["get", "pvc", "-l", "app.kubernetes.io/instance=consul", "-o", "name"])?;
     ensure!(claims.lines().count() == 3, "volumes must outlive the cluster: {claims}");
     kubectl.run(&["delete", "pvc", "-l", "app.kubernetes.io/instance=consul", "--timeout=60s"])?;
     Ok(())
 }
 
-/// Checks that a namespace and its resources can be deleted after `helm uninstall`, although nothing removes their data
-/// from Consul.
+/// Checks that a namespace and its resources can be deleted after `helm uninstall`, although
+/// nothing removes their data from Consul.
 pub fn uninstalled(environment: &Environment) -> Result<()> {
     const NAMESPACE: &str = "left";
     let kubectl = &environment.kubectl;
@@ -125,13 +152,16 @@ pub fn uninstalled(environment: &Environment) -> Result<()> {
         let objects = kubectl.list(&["consulkvs,consulcatalogsyncs", "-n", NAMESPACE])?;
         Ok(objects.iter().filter(|object| object["metadata"].get("finalizers").is_some()).count())
     };
-    wait_for("the operator holding the objects", GONE_MAX, || Ok((held()? == items.len()).then_some(())))?;
+    wait_for("the operator holding the objects", GONE_MAX, || {
+        Ok((held()? == items.len()).then_some(()))
+    })?;
     let mut helm = Command::new(&environment.helm);
     let output = helm.args(["uninstall", "concord", "--namespace", "concord-system"]).output()?;
     ensure!(output.status.success(), "helm uninstall: {}", String::from_utf8_lossy(&output.stderr));
     ensure!(held()? == 0, "the objects are still held");
     kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=60s"])?;
-    let left = kubectl.run(&["get", "jobs,clusterroles,clusterrolebindings", "-A", "-o", "name"])?;
+    let left =
+        kubectl.run(&["get", "jobs,clusterroles,clusterrolebindings", "-A", "-o", "name"])?;
     ensure!(!left.contains("concord"), "left behind: {left}");
     Ok(())
 }
@@ -140,7 +170,12 @@ fn helm(environment: &Environment, command: &[&str], set: Option<&str>) -> Resul
     let (repository, tag) = environment.image.rsplit_once(':').context("the image has no tag")?;
     let image = format!("image.repository={repository},image.tag={tag}");
     let mut helm = Command::new(&environment.helm);
-    helm.args(command).args(["concord", &environment.file("charts/concord"), "--namespace", "concord-system"]);
+    helm.args(command).args([
+        "concord",
+        &environment.file("charts/concord"),
+        "--namespace",
+        "concord-system",
+    ]);
     helm.args(["--wait", "--timeout", "180s", "--set", &image]);
     // The second one has the secondary datacenter of `federation`.
     helm.args(["--set", "operator.trustedNamespaces={default,west}"]);

@@ -1,5 +1,5 @@
-//! Tests of a cluster's whole life cycle while the operator constantly fails and clients write. No acknowledged write
-//! may be lost.
+//! Tests of a cluster's whole life cycle while the operator constantly fails and clients write. No
+//! acknowledged write may be lost.
 
 use std::time::{Duration, Instant};
 
@@ -20,16 +20,25 @@ const TIMEOUT: Duration = READY_MAX.saturating_mul(2);
 const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 
 /// Secrets with the agents' keys and tokens.
-const KEYS: [&str; 4] = ["consul-gossip", "consul-ca", "consul-bootstrap-acl-token", "consul-agent-acl-token"];
+const KEYS: [&str; 4] =
+    ["consul-gossip", "consul-ca", "consul-bootstrap-acl-token", "consul-agent-acl-token"];
 
-/// Creates a cluster with one server, scales it to three, deletes its keys, changes settings, scales it back to one,
-/// and deletes it.
+/// Creates a cluster with one server, scales it to three, deletes its keys, changes settings,
+/// scales it back to one, and deletes it.
 pub fn whole_life(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let operators = |count: &str| {
-        let scale = ["scale", "deployment", "concord-operator", "-n", "concord-system", &format!("--replicas={count}")];
+        let scale = [
+            "scale",
+            "deployment",
+            "concord-operator",
+            "-n",
+            "concord-system",
+            &format!("--replicas={count}"),
+        ];
         kubectl.run(&scale)?;
-        let label = ["pods", "-n", "concord-system", "-l", "app.kubernetes.io/name=concord-operator"];
+        let label =
+            ["pods", "-n", "concord-system", "-l", "app.kubernetes.io/name=concord-operator"];
         wait_for(&format!("{count} operators"), READY_MAX, || {
             Ok((kubectl.list(&label)?.len().to_string() == count).then_some(()))
         })
@@ -58,7 +67,9 @@ impl ClusterUnderTest<'_> {
         })?;
         let keys = self.keys()?;
         // No operator is running to notice it.
-        self.environment.kubectl.run(&[&["delete", "secret", "-n", NAMESPACE], &KEYS[..]].concat())?;
+        self.environment
+            .kubectl
+            .run(&[&["delete", "secret", "-n", NAMESPACE], &KEYS[..]].concat())?;
         self.under_load(Fault::Killed, "its deleted keys put back", || {
             wait_for("the keys", TIMEOUT, || Ok((self.keys()? == keys).then_some(())))?;
             self.settled(3)
@@ -84,11 +95,20 @@ impl ClusterUnderTest<'_> {
         let (kubectl, start) = (&self.environment.kubectl, Instant::now());
         kubectl.run(&["delete", "consulcluster", "consul", "-n", NAMESPACE, "--timeout=10s"])?;
         wait_for("nothing left", TIMEOUT, || {
-            let left = kubectl.run(&["get", "pods,pvc,secrets,statefulsets", "-n", NAMESPACE, "-o", "name"])?;
+            let left = kubectl.run(&[
+                "get",
+                "pods,pvc,secrets,statefulsets",
+                "-n",
+                NAMESPACE,
+                "-o",
+                "name",
+            ])?;
             ensure!(left.trim().is_empty(), "left behind: {left}");
             Ok(Some(()))
         })?;
-        self.environment.measurements.ours("no operator: deleted with its data", seconds(start.elapsed()));
+        self.environment
+            .measurements
+            .ours("no operator: deleted with its data", seconds(start.elapsed()));
         kubectl.run(&["delete", "namespace", NAMESPACE, "--wait=false"]).map(drop)
     }
 
@@ -117,9 +137,10 @@ impl ClusterUnderTest<'_> {
         self.during(fault, what, act)?;
         let report = load.stop()?;
         let (written, gap) = (report.acknowledged.len(), report.gap_ms as f64 / 1000.0);
-        self.environment
-            .measurements
-            .ours(&format!("  acknowledged {written}, lost 0, writes stopped for"), format!("{gap:.2} s"));
+        self.environment.measurements.ours(
+            &format!("  acknowledged {written}, lost 0, writes stopped for"),
+            format!("{gap:.2} s"),
+        );
         Ok(())
     }
 
@@ -129,7 +150,8 @@ impl ClusterUnderTest<'_> {
 
     fn patch(&self, server: &Value) -> Result<()> {
         let patch = json!({"spec": {"server": server}}).to_string();
-        let command = ["patch", "consulcluster", "consul", "-n", NAMESPACE, "--type=merge", "-p", &patch];
+        let command =
+            ["patch", "consulcluster", "consul", "-n", NAMESPACE, "--type=merge", "-p", &patch];
         self.environment.kubectl.run(&command).map(drop)
     }
 
@@ -139,13 +161,16 @@ impl ClusterUnderTest<'_> {
         Ok(pods.iter().map(|pod| text(pod, "/metadata/uid")).collect())
     }
 
-    /// Returns the gossip key and the tokens. The private key of the CA is only stored in its Secret, so it is replaced
-    /// by a new one.
+    /// Returns the gossip key and the tokens. The private key of the CA is only stored in its
+    /// Secret, so it is replaced by a new one.
     fn keys(&self) -> Result<Vec<String>> {
         let key = |(name, location): (&str, &str)| {
             Ok(text(&self.environment.kubectl.get(&["secret", name, "-n", NAMESPACE])?, location))
         };
-        [(KEYS[0], "/data/key"), (KEYS[2], "/data/token"), (KEYS[3], "/data/token")].into_iter().map(key).collect()
+        [(KEYS[0], "/data/key"), (KEYS[2], "/data/token"), (KEYS[3], "/data/token")]
+            .into_iter()
+            .map(key)
+            .collect()
     }
 
     /// Waits until the cluster has the wanted number of servers and no operation in progress.
@@ -157,8 +182,8 @@ impl ClusterUnderTest<'_> {
         })
     }
 
-    /// Configures autopilot to promote new servers soon, and allows writes without a token for the test clients. The
-    /// operator also manages the anonymous token and must keep this policy.
+    /// Configures autopilot to promote new servers soon, and allows writes without a token for the
+    /// test clients. The operator also manages the anonymous token and must keep this policy.
     fn prepare(&self) -> Result<()> {
         let kubectl = &self.environment.kubectl;
         let token = format!("-token={}", management_token(self.environment, NAMESPACE)?);
@@ -167,9 +192,22 @@ impl ClusterUnderTest<'_> {
             kubectl.run(&[&exec[..], arguments, &[&token]].concat())
         };
         consul(&[&["operator", "autopilot", "set-config"], LONG_TIMEOUTS].concat())?;
-        consul(&["acl", "policy", "create", "-name=writers", "-rules=key_prefix \"\" { policy = \"write\" }"])?;
-        consul(&["acl", "token", "update", &format!("-id={ANONYMOUS}"), "-merge-policies", "-policy-name=writers"])
-            .map(drop)
+        consul(&[
+            "acl",
+            "policy",
+            "create",
+            "-name=writers",
+            "-rules=key_prefix \"\" { policy = \"write\" }",
+        ])?;
+        consul(&[
+            "acl",
+            "token",
+            "update",
+            &format!("-id={ANONYMOUS}"),
+            "-merge-policies",
+            "-policy-name=writers",
+        ])
+        .map(drop)
     }
 }
 
@@ -185,6 +223,7 @@ fn manifest() -> Value {
             "deletionPolicy": "Delete",
         },
     });
-    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
+    let namespace =
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
     json!({"apiVersion": "v1", "kind": "List", "items": [namespace, cluster]})
 }

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-/// Minimum interval for checking a condition. It grows with the wait, because most checks start kubectl.
+/// Minimum interval for checking a condition. It grows with the wait, because most checks start
+/// kubectl.
 const POLL_MIN: Duration = Duration::from_millis(50);
 /// Maximum interval for checking a condition.
 const POLL_MAX: Duration = Duration::from_millis(600);
@@ -48,7 +49,11 @@ impl Kubectl {
         note(start, &format!("kubectl {}", arguments.join(" ")));
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if !output.status.success() {
-            bail!("kubectl {}: {}{text}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+            bail!(
+                "kubectl {}: {}{text}",
+                arguments.join(" "),
+                String::from_utf8_lossy(&output.stderr)
+            );
         }
         Ok(text)
     }
@@ -83,8 +88,13 @@ fn note(start: Instant, what: &str) {
     }
 }
 
-/// Waits until `check` returns a value. Errors count as "not yet"; the last one is reported after the timeout.
-pub fn wait_for<T>(what: &str, at_most: Duration, mut check: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+/// Waits until `check` returns a value. Errors count as "not yet"; the last one is reported after
+/// the timeout.
+pub fn wait_for<T>(
+    what: &str,
+    at_most: Duration,
+    mut check: impl FnMut() -> Result<Option<T>>,
+) -> Result<T> {
     let start = Instant::now();
     loop {
         let result = check();

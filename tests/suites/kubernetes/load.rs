@@ -1,7 +1,8 @@
-//! Clients that write continuously. They record the acknowledged keys and the longest time without an acknowledgment.
+//! Clients that write continuously. They record the acknowledged keys and the longest time without
+//! an acknowledgment.
 //!
-//! `run` is the program inside the cluster's network: it writes until its stdin is closed and then prints a report.
-//! `Load` is its handle.
+//! `run` is the program inside the cluster's network: it writes until its stdin is closed and then
+//! prints a report. `Load` is its handle.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
@@ -20,7 +21,8 @@ use crate::kubectl::wait_for;
 const WRITERS: usize = 4;
 /// Prefix of the keys.
 pub const PREFIX: &str = "load/";
-/// Minimum interval between the requests of one writer, so that the writers do not use all CPU time of the machine.
+/// Minimum interval between the requests of one writer, so that the writers do not use all CPU time
+/// of the machine.
 const INTERVAL: Duration = Duration::from_millis(40);
 
 /// Results of the clients.
@@ -93,8 +95,13 @@ fn write(shared: &Shared) {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         due = Instant::now() + INTERVAL;
         let key = shared.base + shared.next.fetch_add(1, Ordering::Relaxed);
-        let result = request("PUT", shared.address, &format!("/v1/kv/{PREFIX}{key}"), &key.to_string());
-        let (Ok(mut report), Ok(mut last)) = (shared.report.lock(), shared.last_acknowledged.lock()) else { return };
+        let result =
+            request("PUT", shared.address, &format!("/v1/kv/{PREFIX}{key}"), &key.to_string());
+        let (Ok(mut report), Ok(mut last)) =
+            (shared.report.lock(), shared.last_acknowledged.lock())
+        else {
+            return;
+        };
         let problem = match result {
             Ok((200, body)) if body.trim() == "true" => {
                 let gap = milliseconds(last.elapsed());
@@ -158,7 +165,8 @@ impl Load {
         let mut text = String::new();
         self.output.read_to_string(&mut text)?;
         self.child.wait()?;
-        let report: Report = serde_json::from_str(text.trim()).context("the writers printed no report")?;
+        let report: Report =
+            serde_json::from_str(text.trim()).context("the writers printed no report")?;
         let present = wait_for("the written keys", Duration::from_secs(20), || {
             present(&self.namespace, &self.address).map(Some)
         })?;
@@ -177,7 +185,8 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // The process has ended if it was stopped. Otherwise, a test failed and the report is not needed.
+        // The process has ended if it was stopped. Otherwise, a test failed and the report is not
+        // needed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -202,7 +211,8 @@ fn decode(base64: &str) -> Option<String> {
 
 /// Sends a GET request from inside the cluster's network and returns the body.
 pub fn get(namespace: &str, address: &str, path: &str) -> Result<String> {
-    let output = inside(namespace, &["http", "GET", address, path])?.stdin(Stdio::null()).output()?;
+    let output =
+        inside(namespace, &["http", "GET", address, path])?.stdin(Stdio::null()).output()?;
     if !output.status.success() {
         bail!("GET {path}: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
@@ -212,6 +222,10 @@ pub fn get(namespace: &str, address: &str, path: &str) -> Result<String> {
 /// Returns a command that runs this program in a network namespace.
 pub fn inside(namespace: &str, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new("nsenter");
-    command.arg(format!("--net=/run/netns/{namespace}")).arg("--").arg(std::env::current_exe()?).args(arguments);
+    command
+        .arg(format!("--net=/run/netns/{namespace}"))
+        .arg("--")
+        .arg(std::env::current_exe()?)
+        .args(arguments);
     Ok(command)
 }

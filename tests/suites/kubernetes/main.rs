@@ -1,7 +1,9 @@
-//! End-to-end tests on a real Kubernetes. They run in order, and each depends on the results of the previous ones.
+//! End-to-end tests on a real Kubernetes. They run in order, and each depends on the results of the
+//! previous ones.
 //!
-//! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets the environment
-//! variables. With the argument `load`, `calls`, `http`, `exchange` or `faults`, the same program runs inside the cluster's network.
+//! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets
+//! the environment variables. With the argument `load`, `calls`, `http`, `exchange` or `faults`,
+//! the same program runs inside the cluster's network.
 
 mod cluster;
 mod compare;
@@ -42,7 +44,10 @@ const CASES: &[Case] = &[
     ("helm_install_with_its_cluster_works_the_first_time", install::by_helm),
     ("the_example_cluster_gets_ready", cluster::becomes_ready),
     ("status_columns_and_pods_are_as_promised", cluster::is_as_promised),
-    ("a_write_on_one_node_is_read_through_the_agent_of_another", discovery::write_and_read_across_nodes),
+    (
+        "a_write_on_one_node_is_read_through_the_agent_of_another",
+        discovery::write_and_read_across_nodes,
+    ),
     ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve),
     ("invalid_clusters_are_refused_by_field", refusals::invalid_clusters),
     ("a_foreign_object_is_never_taken_over", refusals::foreign_object),
@@ -87,13 +92,17 @@ fn main() -> ExitCode {
         ["calls", address] => Some(mesh_cost::call(address)),
         ["faults", plan] => Some(fault_injection::run(plan)),
         ["http", method, address, path] => Some(http::print(method, address, path)),
-        ["exchange", method, address, path, body] => Some(http::exchange(method, address, path, body)),
+        ["exchange", method, address, path, body] => {
+            Some(http::exchange(method, address, path, body))
+        }
         _ => None,
     };
     if let Some(result) = inside {
         return result.map_or_else(fail, |()| ExitCode::SUCCESS);
     }
-    Environment::from_variables().and_then(|environment| run(&environment, &words)).unwrap_or_else(fail)
+    Environment::from_variables()
+        .and_then(|environment| run(&environment, &words))
+        .unwrap_or_else(fail)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the last user of the error")]
@@ -107,7 +116,9 @@ fn run(environment: &Environment, words: &[&str]) -> Result<ExitCode> {
     let (mut passed, mut failed) = (0, 0);
     let is_named = |name: &str| words.iter().any(|word| name.contains(word));
     let measurements = MEASUREMENTS.iter().filter(|(name, _)| is_named(name));
-    for (name, case) in CASES.iter().filter(|(name, _)| words.is_empty() || is_named(name)).chain(measurements) {
+    for (name, case) in
+        CASES.iter().filter(|(name, _)| words.is_empty() || is_named(name)).chain(measurements)
+    {
         let start = Instant::now();
         let result = case(environment);
         let seconds = start.elapsed().as_secs_f64();

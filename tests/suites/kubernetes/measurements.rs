@@ -42,14 +42,16 @@ impl Measurements {
 
     /// Prints the table and writes it to the file.
     pub fn print(&self) -> Result<()> {
-        let mut table = format!("  {:<52}{:>16}{:>20}\n", "on this Kubernetes", "Concord", "Consul 1.8.7");
+        let mut table =
+            format!("  {:<52}{:>16}{:>20}\n", "on this Kubernetes", "Concord", "Consul 1.8.7");
         for (what, ours, consul) in self.rows.borrow().iter() {
             let cell = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
             writeln!(table, "  {what:<52}{:>16}{:>20}", cell(ours), cell(consul))?;
         }
         print!("\n{table}\n");
         if let Some(file) = &self.file {
-            std::fs::write(file, &table).with_context(|| format!("cannot write {}", file.display()))?;
+            std::fs::write(file, &table)
+                .with_context(|| format!("cannot write {}", file.display()))?;
         }
         Ok(())
     }

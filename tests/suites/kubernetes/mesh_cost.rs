@@ -1,5 +1,6 @@
-//! Measures what the mesh costs: the same requests from pod to pod without it, through the node proxies, and through Envoy in both
-//! pods. `cargo xtask compare mesh` runs it, with optimized programs.
+//! Measures what the mesh costs: the same requests from pod to pod without it, through the node
+//! proxies, and through Envoy in both pods. `cargo xtask compare mesh` runs it, with optimized
+//! programs.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -22,7 +23,8 @@ const RATE: f64 = 1000.0;
 const MEASURED: Duration = Duration::from_secs(10);
 /// Annotations of pods with Envoy: the caller's also name the service that it calls.
 const ENVOY: (&str, &str) = ("concord.dev/proxy", "envoy");
-const UPSTREAM: (&str, &str) = ("consul.hashicorp.com/connect-service-upstreams", "served-by-envoy:1234");
+const UPSTREAM: (&str, &str) =
+    ("consul.hashicorp.com/connect-service-upstreams", "served-by-envoy:1234");
 
 /// Sends requests to an address and prints their latencies. It runs inside the network of a pod.
 pub fn call(address: &str) -> Result<()> {
@@ -31,7 +33,11 @@ pub fn call(address: &str) -> Result<()> {
     let outcome = runtime.block_on(async {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            let request = || HttpCall { method: "GET", path: "/v1/status/leader".to_owned(), body: Vec::new() };
+            let request = || HttpCall {
+                method: "GET",
+                path: "/v1/status/leader".to_owned(),
+                body: Vec::new(),
+            };
             clients.push(Http::open(address, request).await?);
         }
         open_loop(clients, RATE, MEASURED).await
@@ -76,12 +82,14 @@ fn processes(program: &str, argument: &str) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Returns the CPU time in seconds and the memory in MB of some processes. Each counts its part of pages that it shares with others.
+/// Returns the CPU time in seconds and the memory in MB of some processes. Each counts its part of
+/// pages that it shares with others.
 fn usage(processes: &[String]) -> Result<(f64, f64)> {
     let (mut seconds, mut megabytes) = (0.0, 0.0);
     for process in processes {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-        // After the name in parentheses, user time is the 12th field and system time the 13th, in hundredths of a second.
+        // After the name in parentheses, user time is the 12th field and system time the 13th, in
+        // hundredths of a second.
         let fields: Vec<f64> = stat
             .rsplit(')')
             .next()
@@ -91,7 +99,10 @@ fn usage(processes: &[String]) -> Result<(f64, f64)> {
             .collect();
         seconds += (fields[11] + fields[12]) / 100.0;
         let pages = std::fs::read_to_string(format!("/proc/{process}/smaps_rollup"))?;
-        let memory = pages.lines().find_map(|line| line.strip_prefix("Pss:")).context("the process has ended")?;
+        let memory = pages
+            .lines()
+            .find_map(|line| line.strip_prefix("Pss:"))
+            .context("the process has ended")?;
         megabytes += memory.trim().trim_end_matches(" kB").parse::<f64>()? / 1024.0;
     }
     Ok((seconds, megabytes))
@@ -127,14 +138,33 @@ pub fn measure(environment: &Environment) -> Result<()> {
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "served", "namespace": NAMESPACE},
         "spec": {"selector": {"app": "served"}, "ports": [{"port": 80, "targetPort": 8500}]},
     });
-    for object in
-        [&namespace, &service, &deployment(environment, "served", &[]), &deployment(environment, "caller", &[])]
-    {
+    for object in [
+        &namespace,
+        &service,
+        &deployment(environment, "served", &[]),
+        &deployment(environment, "caller", &[]),
+    ] {
         kubectl.apply(&object.to_string())?;
     }
-    let ready = ["wait", "-n", NAMESPACE, "--for=condition=Available", "deployment", "--all", "--timeout=120s"];
+    let ready = [
+        "wait",
+        "-n",
+        NAMESPACE,
+        "--for=condition=Available",
+        "deployment",
+        "--all",
+        "--timeout=120s",
+    ];
     kubectl.run(&ready)?;
-    let address = kubectl.run(&["get", "service", "-n", NAMESPACE, "served", "-o", "jsonpath={.spec.clusterIP}"])?;
+    let address = kubectl.run(&[
+        "get",
+        "service",
+        "-n",
+        NAMESPACE,
+        "served",
+        "-o",
+        "jsonpath={.spec.clusterIP}",
+    ])?;
     let address = format!("{}:80", address.trim());
     let report = |name: &str, before: (f64, f64), after: (f64, f64), outcome: &Value| {
         let number = |field: &str| outcome[field].as_f64().unwrap_or_default();
@@ -144,8 +174,9 @@ pub fn measure(environment: &Environment) -> Result<()> {
         let text = format!("{:.0} us, {:.0} MB", (after.0 - before.0) / requests * 1e6, after.1);
         environment.measurements.ours(&format!("{name}: CPU per request, memory"), text);
     };
-    let outcome =
-        wait_for("a plain call", READY_MAX, || Ok(call_from(&process_of(kubectl, "caller")?, &address).ok()))?;
+    let outcome = wait_for("a plain call", READY_MAX, || {
+        Ok(call_from(&process_of(kubectl, "caller")?, &address).ok())
+    })?;
     report("without a mesh", (0.0, 0.0), (0.0, 0.0), &outcome);
 
     set_mesh(kubectl, &json!({"enabled": true, "envoyImage": environment.envoy_image}))?;
@@ -164,7 +195,9 @@ pub fn measure(environment: &Environment) -> Result<()> {
     ] {
         let process = process_of(kubectl, app)?;
         // The first run also waits until the proxies have their configuration.
-        wait_for(&format!("a call through {name}"), READY_MAX, || Ok(call_from(&process, address).ok()))?;
+        wait_for(&format!("a call through {name}"), READY_MAX, || {
+            Ok(call_from(&process, address).ok())
+        })?;
         let proxies = processes(program, if program == "envoy" { "" } else { "node-proxy" })?;
         let before = usage(&proxies)?;
         let outcome = call_from(&process, address)?;

@@ -1,5 +1,5 @@
-//! All paths into a pod, from all kinds of callers, in all states of the mesh. With `plaintext: Refused`, only allowed callers
-//! in the mesh get a response.
+//! All paths into a pod, from all kinds of callers, in all states of the mesh. With
+//! `plaintext: Refused`, only allowed callers in the mesh get a response.
 
 use std::time::Instant;
 
@@ -20,8 +20,10 @@ const HOST_PORT: u16 = 18_080;
 const PROXIES: [&str; 3] = ["pods", "-l", "app.kubernetes.io/component=mesh"];
 /// Namespace and pod of the caller that intentions allow.
 const ALLOWED: [&str; 2] = [NAMESPACE, "deploy/web"];
-/// Callers that must get no response: outside of the mesh, in the network of a node, and denied by intentions.
-const FORBIDDEN: [[&str; 2]; 3] = [["default", "deploy/outside"], ["default", "on-node"], [NAMESPACE, "denied"]];
+/// Callers that must get no response: outside of the mesh, in the network of a node, and denied by
+/// intentions.
+const FORBIDDEN: [[&str; 2]; 3] =
+    [["default", "deploy/outside"], ["default", "on-node"], [NAMESPACE, "denied"]];
 
 /// Addresses that lead to the pods, with their ports.
 pub struct Paths<'a> {
@@ -64,25 +66,34 @@ fn is_ready(pod: &Value) -> bool {
         && conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
 }
 
-/// Refuses plain callers and denies one in the mesh, then tries all paths in all states. The pods of `api` and `web` must run.
+/// Refuses plain callers and denies one in the mesh, then tries all paths in all states. The pods
+/// of `api` and `web` must run.
 pub fn refused_in_all_states(environment: &Environment) -> Result<Paths<'_>> {
     let kubectl = &environment.kubectl;
     let paths = Paths::create(environment)?;
     paths.until_all_respond().context("while all callers are allowed")?;
     for destination in ["api", "host-port"] {
-        let spec =
-            json!({"cluster": {"name": "consul"}, "source": "denied", "destination": destination, "action": "deny"});
+        let spec = json!({"cluster": {"name": "consul"}, "source": "denied", "destination": destination, "action": "deny"});
         let metadata = json!({"name": destination, "labels": {"test": "paths"}});
         let intention = json!({"apiVersion": "concord.dev/v1alpha1", "kind": "ConsulIntention", "metadata": metadata, "spec": spec});
         kubectl.apply(&intention.to_string())?;
     }
     let before = names_of_proxies(kubectl)?;
     set_mesh(kubectl, &json!({"plaintext": "Refused"}))?;
-    wait_for("proxies that refuse", CHANGED_MAX, || Ok(are_replaced(kubectl, &before)?.then_some(())))?;
+    wait_for("proxies that refuse", CHANGED_MAX, || {
+        Ok(are_replaced(kubectl, &before)?.then_some(()))
+    })?;
     wait_for("forbidden callers to be refused", CHANGED_MAX, || paths.none_respond().map(Some))?;
 
     // More than the three probes after which a pod is not ready.
-    let unavailable = ["wait", "-n", NAMESPACE, "--for=condition=Available=False", "deployment/api", "--timeout=5s"];
+    let unavailable = [
+        "wait",
+        "-n",
+        NAMESPACE,
+        "--for=condition=Available=False",
+        "deployment/api",
+        "--timeout=5s",
+    ];
     ensure!(kubectl.run(&unavailable).is_err(), "the kubelet cannot reach the pods");
     paths.in_state("normal", true, || Ok(true))?;
     paths.with_starting_pod()?;
@@ -112,33 +123,46 @@ impl<'a> Paths<'a> {
         // Root processes of a node count as its kubelet.
         (on_node["spec"]["hostNetwork"], on_node["spec"]["securityContext"]) =
             (true.into(), json!({"runAsUser": 1000}));
-        let items = [on_node, pod(environment, denied, "sleep 86400"), pod_with_host_port(environment)];
+        let items =
+            [on_node, pod(environment, denied, "sleep 86400"), pod_with_host_port(environment)];
         let list = json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string();
         kubectl.apply(&list)?;
-        kubectl.run_with_input(&["wait", "--for=condition=Ready", "--timeout=180s", "-f", "-"], &list)?;
+        kubectl.run_with_input(
+            &["wait", "--for=condition=Ready", "--timeout=180s", "-f", "-"],
+            &list,
+        )?;
 
         let service = kubectl.get(&["service", "api", "-n", NAMESPACE])?;
         let node_port = serde_json::from_value(service["spec"]["ports"][0]["nodePort"].clone())?;
-        let with_port = |addresses: Vec<String>, port| addresses.into_iter().map(move |it| host_and_port(&it, port));
+        let with_port = |addresses: Vec<String>, port| {
+            addresses.into_iter().map(move |it| host_and_port(&it, port))
+        };
         let pods = kubectl.list(&["pods", "-n", NAMESPACE, "-l", "app=api"])?;
         let pods = pods.iter().filter(|pod| is_ready(pod)).flat_map(addresses_of).collect();
-        let in_mesh: Vec<String> =
-            with_port(pods, 8080).chain(with_port(texts(&service["spec"]["clusterIPs"], ""), 80)).collect();
+        let in_mesh: Vec<String> = with_port(pods, 8080)
+            .chain(with_port(texts(&service["spec"]["clusterIPs"], ""), 80))
+            .collect();
         let mut all = in_mesh.clone();
         for node in kubectl.list(&["nodes"])? {
             let mut addresses = texts(&node["status"]["addresses"], "/address");
             addresses.retain(|address| address.parse::<std::net::IpAddr>().is_ok());
             all.extend(with_port(addresses.clone(), node_port));
-            all.extend(with_port(addresses, HOST_PORT).filter(|_| node["metadata"]["name"] == NODE));
+            all.extend(
+                with_port(addresses, HOST_PORT).filter(|_| node["metadata"]["name"] == NODE),
+            );
         }
         Ok(Self { environment, in_mesh, all })
     }
 
-    /// Calls addresses at the same time. Returns the address and the response of each call that has one.
+    /// Calls addresses at the same time. Returns the address and the response of each call that has
+    /// one.
     fn responses(&self, [namespace, pod]: [&str; 2], addresses: &[String]) -> Result<Vec<String>> {
         let call = r#"r=$(timeout 10 wget -q -O - "http://$a/cgi-bin/route" 2> /dev/null) && echo "$a $r""#;
         let calls = format!("set -f; for a in {}; do ({call}) & done; wait", addresses.join(" "));
-        let output = self.environment.kubectl.run(&["exec", "-n", namespace, pod, "--", "sh", "-c", &calls])?;
+        let output = self
+            .environment
+            .kubectl
+            .run(&["exec", "-n", namespace, pod, "--", "sh", "-c", &calls])?;
         Ok(output.lines().map(str::to_owned).collect())
     }
 
@@ -147,7 +171,11 @@ impl<'a> Paths<'a> {
         FORBIDDEN.into_iter().try_for_each(|caller| {
             wait_for("responses on all paths", CHANGED_MAX, || {
                 let responses = self.responses(caller, &self.all)?;
-                ensure!(responses.len() == self.all.len(), "{caller:?} has only {responses:?} of {:?}", self.all);
+                ensure!(
+                    responses.len() == self.all.len(),
+                    "{caller:?} has only {responses:?} of {:?}",
+                    self.all
+                );
                 Ok(Some(()))
             })
         })
@@ -164,12 +192,22 @@ impl<'a> Paths<'a> {
     fn allowed_calls_work(&self) -> Result<()> {
         let responses = self.responses(ALLOWED, &self.in_mesh)?;
         let proxied = responses.iter().filter(|response| response.contains(PROXIED)).count();
-        ensure!(proxied == self.in_mesh.len(), "the allowed caller has only {responses:?} of {:?}", self.in_mesh);
+        ensure!(
+            proxied == self.in_mesh.len(),
+            "the allowed caller has only {responses:?} of {:?}",
+            self.in_mesh
+        );
         Ok(())
     }
 
-    /// Tries all paths until a state is over, and at least twice. With `is_serving`, no allowed call may fail meanwhile.
-    fn in_state(&self, state: &str, is_serving: bool, mut is_over: impl FnMut() -> Result<bool>) -> Result<()> {
+    /// Tries all paths until a state is over, and at least twice. With `is_serving`, no allowed
+    /// call may fail meanwhile.
+    fn in_state(
+        &self,
+        state: &str,
+        is_serving: bool,
+        mut is_over: impl FnMut() -> Result<bool>,
+    ) -> Result<()> {
         let (start, mut rounds) = (Instant::now(), 0);
         while rounds < 2 || !is_over()? {
             self.none_respond().with_context(|| format!("state: {state}"))?;
@@ -179,7 +217,9 @@ impl<'a> Paths<'a> {
             ensure!(start.elapsed() < CHANGED_MAX, "the state {state:?} does not end");
             rounds += 1;
         }
-        wait_for(&format!("allowed calls after: {state}"), CHANGED_MAX, || self.allowed_calls_work().map(Some))?;
+        wait_for(&format!("allowed calls after: {state}"), CHANGED_MAX, || {
+            self.allowed_calls_work().map(Some)
+        })?;
         let allowed = if is_serving { rounds * self.in_mesh.len() } else { 0 };
         let refused = rounds * FORBIDDEN.len() * self.all.len();
         println!(
@@ -194,7 +234,9 @@ impl<'a> Paths<'a> {
         let kubectl = &self.environment.kubectl;
         kubectl.run(&["delete", "pod", "host-port", "-n", NAMESPACE])?;
         kubectl.apply(&pod_with_host_port(self.environment).to_string())?;
-        self.in_state("pod starting", true, || Ok(is_ready(&kubectl.get(&["pod", "host-port", "-n", NAMESPACE])?)))
+        self.in_state("pod starting", true, || {
+            Ok(is_ready(&kubectl.get(&["pod", "host-port", "-n", NAMESPACE])?))
+        })
     }
 
     fn with_replaced_proxies(&self) -> Result<()> {
@@ -212,10 +254,13 @@ impl<'a> Paths<'a> {
             kill(process(self.environment, &["node-proxy", &node])?, Signal::SIGKILL)?;
         }
         let has_restarted = |pod: &Value| {
-            let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+            let mut containers =
+                pod["status"]["containerStatuses"].as_array().into_iter().flatten();
             is_ready(pod) && containers.any(|container| container["restartCount"] != 0)
         };
-        self.in_state("proxies killed", false, || Ok(kubectl.list(&PROXIES)?.iter().all(has_restarted)))
+        self.in_state("proxies killed", false, || {
+            Ok(kubectl.list(&PROXIES)?.iter().all(has_restarted))
+        })
     }
 
     fn without_operator(&self) -> Result<()> {
@@ -234,7 +279,9 @@ impl<'a> Paths<'a> {
     }
 
     fn without_servers(&self) -> Result<()> {
-        let server = |number| process(self.environment, &["agent", &format!("-node=consul-server-{number}")]);
+        let server = |number| {
+            process(self.environment, &["agent", &format!("-node=consul-server-{number}")])
+        };
         let servers: Vec<_> = (0..3).map(server).collect::<Result<_>>()?;
         let signal = |signal| servers.iter().try_for_each(|server| kill(*server, signal));
         signal(Signal::SIGSTOP)?;

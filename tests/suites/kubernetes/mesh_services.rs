@@ -1,4 +1,5 @@
-//! Kinds and options of Services, which must lead to the same pods, with the same caller, without and with the mesh.
+//! Kinds and options of Services, which must lead to the same pods, with the same caller, without
+//! and with the mesh.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use crate::kubectl::{Kubectl, wait_for};
 use crate::mesh::{CHANGED_MAX, NAMESPACE, PROXIED, in_web};
 use crate::mesh_paths::addresses_of;
 
-/// Calls to each Service. All reach the same one of two pods with a probability of 1 in 2,048; the check is then repeated.
+/// Calls to each Service. All reach the same one of two pods with a probability of 1 in 2,048; the
+/// check is then repeated.
 const CALLS: usize = 12;
 
 /// Pods that respond to the calls of one caller.
@@ -27,8 +29,16 @@ enum Responding {
 fn services() -> [(&'static str, Value, Responding); 8] {
     let external = json!({"type": "ExternalName", "externalName": format!("api.{NAMESPACE}.svc.cluster.local")});
     [
-        ("cluster-ip", json!({"ports": [{"name": "a", "port": 81}, {"name": "b", "port": 8080}]}), Responding::All),
-        ("load-balancer", json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"}), Responding::All),
+        (
+            "cluster-ip",
+            json!({"ports": [{"name": "a", "port": 81}, {"name": "b", "port": 8080}]}),
+            Responding::All,
+        ),
+        (
+            "load-balancer",
+            json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"}),
+            Responding::All,
+        ),
         ("headless", json!({"clusterIP": "None"}), Responding::Any),
         ("external-name", external, Responding::All),
         ("sticky", json!({"sessionAffinity": "ClientIP"}), Responding::One),
@@ -47,7 +57,9 @@ pub fn create(kubectl: &Kubectl) -> Result<()> {
         }
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": NAMESPACE}, "spec": spec})
     });
-    kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()).map(drop)
+    kubectl
+        .apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())
+        .map(drop)
 }
 
 /// Calls each Service from the pod of `web`, until it has the expected result.
@@ -56,7 +68,8 @@ pub fn check(kubectl: &Kubectl, is_proxied: bool) -> Result<()> {
     let (web, api) = (pods("web")?.pop().context("the pod of web")?, pods("api")?);
     let local = api.iter().filter(|pod| pod["spec"]["nodeName"] == web["spec"]["nodeName"]).count();
     let route = if is_proxied { PROXIED } else { "plain " };
-    let routes: Vec<String> = addresses_of(&web).iter().map(|address| format!("{route}{address} ")).collect();
+    let routes: Vec<String> =
+        addresses_of(&web).iter().map(|address| format!("{route}{address} ")).collect();
     let is_routed = |line: &&str| routes.iter().any(|route| line.starts_with(route));
     for (name, spec, responding) in services() {
         let expected = match responding {
@@ -67,13 +80,23 @@ pub fn check(kubectl: &Kubectl, is_proxied: bool) -> Result<()> {
             Responding::Nobody => 0..=0,
         };
         let port = if spec["externalName"].is_null() { 8080 } else { 80 };
-        let call = format!("timeout 3 wget -q -O - http://{name}:{port}/cgi-bin/route 2> /dev/null");
+        let call =
+            format!("timeout 3 wget -q -O - http://{name}:{port}/cgi-bin/route 2> /dev/null");
         wait_for(&format!("the Service {name}"), CHANGED_MAX, || {
-            let output = in_web(kubectl, &format!("for n in `seq {CALLS}`; do {call} || break; done; true"))?;
+            let output = in_web(
+                kubectl,
+                &format!("for n in `seq {CALLS}`; do {call} || break; done; true"),
+            )?;
             let responses: BTreeSet<&str> = output.lines().collect();
-            ensure!(responses.is_empty() || output.lines().count() == CALLS, "a call has failed: {output}");
+            ensure!(
+                responses.is_empty() || output.lines().count() == CALLS,
+                "a call has failed: {output}"
+            );
             ensure!(responses.iter().all(is_routed), "expected one of {routes:?}: {responses:?}");
-            ensure!(expected.contains(&responses.len()), "expected {expected:?} pods: {responses:?}");
+            ensure!(
+                expected.contains(&responses.len()),
+                "expected {expected:?} pods: {responses:?}"
+            );
             Ok(Some(()))
         })?;
     }

@@ -11,11 +11,16 @@ use crate::kubectl::wait_for;
 pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let image = environment.oracle_image.as_ref().context("run `cargo xtask compare migration`")?;
-    let manifest = std::fs::read_to_string(environment.file("tests/suites/kubernetes/consul-1.8.7.yaml"))?;
+    let manifest =
+        std::fs::read_to_string(environment.file("tests/suites/kubernetes/consul-1.8.7.yaml"))?;
     let manifest = manifest.replace("${IMAGE}", image);
     kubectl.apply(&manifest)?;
-    let consul = |pod: &str, arguments: &[&str]| kubectl.run(&[&["exec", pod, "--", "consul"], arguments].concat());
-    wait_for("a write to Consul", READY_MAX, || consul("plain-server-0", &["kv", "put", "before", "1"]).map(Some))?;
+    let consul = |pod: &str, arguments: &[&str]| {
+        kubectl.run(&[&["exec", pod, "--", "consul"], arguments].concat())
+    };
+    wait_for("a write to Consul", READY_MAX, || {
+        consul("plain-server-0", &["kv", "put", "before", "1"]).map(Some)
+    })?;
 
     let cluster = json!({
         "apiVersion": "concord.dev/v1alpha1",
@@ -38,9 +43,18 @@ pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
         })
     };
     let patch = |spec: Value| {
-        kubectl.run(&["patch", "consulcluster", "moved", "--type=merge", "-p", &json!({"spec": spec}).to_string()])
+        kubectl.run(&[
+            "patch",
+            "consulcluster",
+            "moved",
+            "--type=merge",
+            "-p",
+            &json!({"spec": spec}).to_string(),
+        ])
     };
-    reaches("following", &|status| status["migration"]["phase"] == "Following" && status["phase"] == "Running")?;
+    reaches("following", &|status| {
+        status["migration"]["phase"] == "Following" && status["phase"] == "Running"
+    })?;
     consul("moved-server-0", &["kv", "put", "during", "2"])?;
     let has = |pod: &str, key: &str, value: &str| {
         wait_for(&format!("the key {key} in {pod}"), READY_MAX, || {
@@ -62,7 +76,10 @@ pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
     patch(json!({"migration": null, "join": null, "client": {"enabled": true}}))?;
     reaches("an ordinary cluster", &|status| {
         let servers = status["servers"].as_array().map_or(0, Vec::len);
-        status["migration"].is_null() && status["phase"] == "Running" && status["clientsReady"] == "3/3" && servers == 3
+        status["migration"].is_null()
+            && status["phase"] == "Running"
+            && status["clientsReady"] == "3/3"
+            && servers == 3
     })?;
     for (key, value) in [("before", "1"), ("during", "2")] {
         has("moved-server-1", key, value)?;

@@ -1,5 +1,5 @@
-//! Tests of the other resources with real pods and volumes: backup, restore, and an operation that restarts the
-//! servers.
+//! Tests of the other resources with real pods and volumes: backup, restore, and an operation that
+//! restarts the servers.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -20,12 +20,36 @@ pub fn backup_and_restore(environment: &Environment) -> Result<()> {
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "100Mi"}}},
     });
     kubectl.apply(&claim.to_string())?;
-    done(environment, "ConsulBackup", "first", &json!({"store": {"volume": {"claim": "backups"}}}))?;
-    kubectl.run(&["exec", "consul-server-0", "--", "consul", "kv", "put", "greeting", "changed"])?;
-    let restore = done(environment, "ConsulRestore", "back", &json!({"backup": "first", "confirm": "consul"}))?;
-    ensure!(text(&restore, "/status/savedBefore").ends_with(".snap"), "the state from before is not kept: {restore}");
+    done(
+        environment,
+        "ConsulBackup",
+        "first",
+        &json!({"store": {"volume": {"claim": "backups"}}}),
+    )?;
+    kubectl.run(&[
+        "exec",
+        "consul-server-0",
+        "--",
+        "consul",
+        "kv",
+        "put",
+        "greeting",
+        "changed",
+    ])?;
+    let restore = done(
+        environment,
+        "ConsulRestore",
+        "back",
+        &json!({"backup": "first", "confirm": "consul"}),
+    )?;
+    ensure!(
+        text(&restore, "/status/savedBefore").ends_with(".snap"),
+        "the state from before is not kept: {restore}"
+    );
     greeting(environment)?;
-    kubectl.run(&["delete", "pvc/backups", "consulbackup/first", "consulrestore/back", TIMEOUT]).map(drop)
+    kubectl
+        .run(&["delete", "pvc/backups", "consulbackup/first", "consulrestore/back", TIMEOUT])
+        .map(drop)
 }
 
 /// Restarts every server with a `ConsulOperation` while clients write.
@@ -35,17 +59,22 @@ pub fn restarted(environment: &Environment) -> Result<()> {
     };
     let before = uids()?;
     under_load(environment, "every server restarted by an operation", || {
-        let operation = done(environment, "ConsulOperation", "restart", &json!({"action": "Restart"}))?;
+        let operation =
+            done(environment, "ConsulOperation", "restart", &json!({"action": "Restart"}))?;
         let steps = operation["status"]["steps"].as_array().map(Vec::len);
         ensure!(steps == Some(3), "not one step for each server: {operation}");
         settled(environment, 3)
     })?;
     let after = uids()?;
-    ensure!(after.iter().all(|uid| !before.contains(uid)), "a server was not restarted: {before:?} {after:?}");
+    ensure!(
+        after.iter().all(|uid| !before.contains(uid)),
+        "a server was not restarted: {before:?} {after:?}"
+    );
     Ok(())
 }
 
-/// Creates a one-time resource for the cluster and waits until it has succeeded. Returns the object.
+/// Creates a one-time resource for the cluster and waits until it has succeeded. Returns the
+/// object.
 fn done(environment: &Environment, kind: &str, name: &str, spec: &Value) -> Result<Value> {
     let mut spec = spec.clone();
     spec["cluster"] = json!({"name": "consul"});

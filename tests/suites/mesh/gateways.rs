@@ -1,4 +1,5 @@
-//! Gateways into the mesh: callers have no certificate of the mesh, and services know the gateway as their caller.
+//! Gateways into the mesh: callers have no certificate of the mesh, and services know the gateway
+//! as their caller.
 
 use std::process::Command;
 
@@ -40,9 +41,18 @@ impl Edge {
     fn get(&self, url: &str, flags: &[&str]) -> String {
         let mut curl = Command::new("curl");
         let gateway = format!("::{}:", self.agent.address());
-        curl.args(["--silent", "--show-error", "--max-time", "10", "--write-out", " %{http_code}", "--connect-to"]);
+        curl.args([
+            "--silent",
+            "--show-error",
+            "--max-time",
+            "10",
+            "--write-out",
+            " %{http_code}",
+            "--connect-to",
+        ]);
         let output = curl.arg(gateway).args(flags).arg(url).output().expect("curl");
-        String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+        String::from_utf8_lossy(&output.stdout).into_owned()
+            + &String::from_utf8_lossy(&output.stderr)
     }
 
     fn until(&self, url: &str, flags: &[&str], wanted: &str) {
@@ -75,7 +85,10 @@ fn an_ingress_gateway_exposes_services_by_host_name() {
     assert_eq!(edge.get("http://other:8080/", &[]), " 404");
     for (name, value) in [("x-forwarded-proto", "https"), ("x-request-id", "of-the-balancer")] {
         let url = format!("http://api.ingress.consul:8080/header/{name}");
-        assert_eq!(edge.get(&url, &["--header", &format!("{name}: {value}")]), format!("api {value} 200"));
+        assert_eq!(
+            edge.get(&url, &["--header", &format!("{name}: {value}")]),
+            format!("api {value} 200")
+        );
     }
     assert_eq!(edge.get("http://api.ingress.consul:8080/a%2Fb//c", &[]), "api /a%2Fb//c 200");
     assert_eq!(edge.get("http://x:8444/ready", &[]), "LIVE\n 200");
@@ -86,16 +99,21 @@ fn an_ingress_gateway_exposes_services_by_host_name() {
     echo_at(edge.agent.address().port(5001));
     register(&edge.agent, "db", 5001, 21002, &[]);
     let _db = RunningProxy::start(&Program::ours(), &edge.agent, &["-sidecar-for", "db"]);
-    eventually("connections reach db", TIMEOUT, || connect(edge.agent.address().port(9100)).map(drop));
+    eventually("connections reach db", TIMEOUT, || {
+        connect(edge.agent.address().port(9100)).map(drop)
+    });
 
-    edge.agent.put("/v1/connect/intentions/exact?source=edge&destination=api", r#"{"Action": "deny"}"#);
+    edge.agent
+        .put("/v1/connect/intentions/exact?source=edge&destination=api", r#"{"Action": "deny"}"#);
     edge.until("http://api.ingress.consul:8080/x", &[], "RBAC: access denied 403");
 }
 
 #[test]
 fn listeners_get_certificates_from_another_server() {
-    let (plain, own) =
-        (json!({"Name": "api", "Hosts": ["shop.example.com"]}), json!({"SDS": {"CertResource": "shop"}}));
+    let (plain, own) = (
+        json!({"Name": "api", "Hosts": ["shop.example.com"]}),
+        json!({"SDS": {"CertResource": "shop"}}),
+    );
     let mut with_own = plain.clone();
     with_own["TLS"] = own.clone();
     let listener = |port: u16, tls: &Value, service: &Value| json!({"Port": port, "Protocol": "http", "TLS": tls, "Services": [service]});
@@ -106,30 +124,45 @@ fn listeners_get_certificates_from_another_server() {
         listener(8082, &server, &with_own),
         listener(8083, &own, &plain),
     ];
-    let certificate = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
+    let certificate =
+        rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
     let pair = json!({
         "certificate_chain": {"inline_string": certificate.cert.pem()},
         "private_key": {"inline_string": certificate.signing_key.serialize_pem()},
     });
-    let secret = xds::Resource::new(xds::Kind::Secret, "shop", &json!({"name": "shop", "tls_certificate": pair}));
+    let secret = xds::Resource::new(
+        xds::Kind::Secret,
+        "shop",
+        &json!({"name": "shop", "tls_certificate": pair}),
+    );
     let kind = xds::Kind::Secret.type_url().into_bytes();
     let any = [grpc::field(1, &kind), grpc::field(2, &secret.expect("a secret").bytes)].concat();
     let address = tests::LoopbackAddress::free();
-    grpc::serve(address.port(5000), [grpc::field(1, b"1"), grpc::field(2, &any), grpc::field(4, &kind)].concat());
-    let endpoint =
-        json!({"endpoint": {"address": {"socket_address": {"address": address.to_string(), "port_value": 5000}}}});
+    grpc::serve(
+        address.port(5000),
+        [grpc::field(1, b"1"), grpc::field(2, &any), grpc::field(4, &kind)].concat(),
+    );
+    let endpoint = json!({"endpoint": {"address": {"socket_address": {"address": address.to_string(), "port_value": 5000}}}});
     let assignment = json!({"cluster_name": "sds", "endpoints": [{"lb_endpoints": [endpoint]}]});
-    let cluster = json!({"name": "sds", "http2_protocol_options": {}, "load_assignment": assignment});
+    let cluster =
+        json!({"name": "sds", "http2_protocol_options": {}, "load_assignment": assignment});
     let defaults = json!({"Config": {"envoy_extra_static_clusters_json": cluster.to_string()}});
-    let entries =
-        [entry("proxy-defaults", "global", defaults), entry("ingress-gateway", EDGE, json!({"Listeners": listeners}))];
+    let entries = [
+        entry("proxy-defaults", "global", defaults),
+        entry("ingress-gateway", EDGE, json!({"Listeners": listeners})),
+    ];
     let edge = Edge::start("ingress", &entries);
     let trusted = edge.file(&certificate.cert.pem());
     edge.until("http://shop.example.com:8080/", &[], "api / 200");
     for port in [8081, 8082] {
-        edge.until(&format!("https://shop.example.com:{port}/"), &["--cacert", &trusted], "api / 200");
+        edge.until(
+            &format!("https://shop.example.com:{port}/"),
+            &["--cacert", &trusted],
+            "api / 200",
+        );
     }
-    std::net::TcpStream::connect(edge.agent.address().port(8083)).expect_err("its SDS has no cluster");
+    std::net::TcpStream::connect(edge.agent.address().port(8083))
+        .expect_err("its SDS has no cluster");
 }
 
 #[test]
@@ -151,7 +184,8 @@ fn a_gateway_to_a_service_of_a_peer_serves_the_others() {
 
 #[test]
 fn an_api_gateway_follows_its_routes() {
-    let certificate = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
+    let certificate =
+        rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
     let path = |way: &str, path: &str| json!([{"Path": {"Match": way, "Value": path}}]);
     let (api, signer) = (json!([{"Name": "api"}]), Signer::new());
     let rewriting = |path: &str| json!({"Name": "api", "Filters": {"URLRewrite": {"Path": path}}});
@@ -184,9 +218,16 @@ fn an_api_gateway_follows_its_routes() {
         let header = format!("authorization: {}", bearer("login", &signer, &role.into()));
         edge.get("http://x:8080/api/private", &["--header", &header])
     };
-    assert_eq!([with_role("admin"), with_role("user")], ["api /api/private 200", "RBAC: access denied 403"]);
+    assert_eq!(
+        [with_role("admin"), with_role("user")],
+        ["api /api/private 200", "RBAC: access denied 403"]
+    );
     for path in ["/api//private", "/api/private;x", "/api/x%2f..%2fprivate", "/api/..%2fother"] {
-        assert_eq!(edge.get(&format!("http://x:8080{path}"), &[]), "the path is ambiguous 400", "{path}");
+        assert_eq!(
+            edge.get(&format!("http://x:8080{path}"), &[]),
+            "the path is ambiguous 400",
+            "{path}"
+        );
     }
     edge.until("http://x:8080/split", &[], "api /one 200");
     edge.until("http://x:8080/split", &[], "api /two 200");
@@ -204,13 +245,18 @@ fn a_terminating_gateway_connects_services_of_the_mesh_with_others() {
         "Service": {"Service": "db", "Port": 5432},
     });
     agent.put("/v1/catalog/register", &database.to_string());
-    set_entry(&agent, &json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}));
+    set_entry(
+        &agent,
+        &json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}),
+    );
     let own = address.port(8444).to_string();
     let flags = ["-gateway", "terminating", "-register", "-service", "exit", "-address", &own];
     let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
     register(&agent, "web", 81, 21001, &[("db", 9001)]);
-    let _web = RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for=web", "-log-level=err"]);
-    let connected = || connect(address.port(9001)).map_err(|error| format!("{error}\n{}", gateway.log()));
+    let _web =
+        RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for=web", "-log-level=err"]);
+    let connected =
+        || connect(address.port(9001)).map_err(|error| format!("{error}\n{}", gateway.log()));
     drop(eventually("web reaches the database", TIMEOUT, connected));
 
     let intention = json!({"Action": "deny"}).to_string();
@@ -227,7 +273,10 @@ fn the_status_says_why_a_route_is_not_used() {
     let reasons = |kind: &str, name: &str| {
         let entry = agent.get_json(&format!("/v1/config/{kind}/{name}"));
         let conditions = entry["Status"]["Conditions"].as_array().into_iter().flatten();
-        conditions.filter_map(|condition| condition["Reason"].as_str()).collect::<Vec<_>>().join(" ")
+        conditions
+            .filter_map(|condition| condition["Reason"].as_str())
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     let parents = json!([{"Kind": "api-gateway", "Name": "edge"}]);
     for name in ["first", "second"] {
@@ -243,7 +292,8 @@ fn the_status_says_why_a_route_is_not_used() {
         {"Name": "web", "Port": 8443, "Protocol": "http", "Hostname": "*.example.com", "TLS": tls},
     ]);
     set_entry(&agent, &json!({"Kind": "api-gateway", "Name": "edge", "Listeners": listeners}));
-    let of_gateway = "InvalidCertificates ResolvedRefs RouteConflict InvalidCertificateRef NoConflict";
+    let of_gateway =
+        "InvalidCertificates ResolvedRefs RouteConflict InvalidCertificateRef NoConflict";
     assert_eq!(reasons("api-gateway", "edge"), of_gateway);
     assert_eq!(
         [reasons("tcp-route", "first"), reasons("tcp-route", "second")],

@@ -19,7 +19,8 @@ pub(crate) fn serve(address: SocketAddr, message: Vec<u8>) {
             tokio::spawn(answer(stream, frame.clone()));
         }
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     std::thread::spawn(move || runtime.block_on(accept));
 }
 
@@ -28,10 +29,15 @@ async fn answer(stream: tokio::net::TcpStream, frame: Vec<u8>) -> Result<(), h2:
     // Envoy may still send a request when it gets the response.
     let mut requests = Vec::new();
     while let Some((request, mut responder)) = connection.accept().await.transpose()? {
-        let head = http::Response::builder().header("content-type", "application/grpc").body(()).expect("a response");
+        let head = http::Response::builder()
+            .header("content-type", "application/grpc")
+            .body(())
+            .expect("a response");
         let mut body = responder.send_response(head, false)?;
         body.send_data(frame.clone().into(), false)?;
-        body.send_trailers([(http::HeaderName::from_static("grpc-status"), 0.into())].into_iter().collect())?;
+        body.send_trailers(
+            [(http::HeaderName::from_static("grpc-status"), 0.into())].into_iter().collect(),
+        )?;
         requests.push(request);
     }
     Ok(())

@@ -37,20 +37,29 @@ async fn invalid_requests_are_refused_with_their_reason() {
         let response = authorized("PUT", "/v1/agent/service/register", &service)?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
-    assert_eq!(clusters(&agent, "web-sidecar-proxy", "root").await, Ok(vec!["local_app".to_owned()]));
-    let mut stream =
-        ProxyStream::open(agent.address().port(8502), "web-sidecar-proxy", "root").await.expect("a stream");
+    assert_eq!(
+        clusters(&agent, "web-sidecar-proxy", "root").await,
+        Ok(vec!["local_app".to_owned()])
+    );
+    let mut stream = ProxyStream::open(agent.address().port(8502), "web-sidecar-proxy", "root")
+        .await
+        .expect("a stream");
     stream.subscribe(Kind::Cluster, Vec::new()).expect("a connection");
     stream.next().await.expect("the clusters");
     for (token, listed, status) in [("root", 1, 200), ("", 0, 403)] {
         let get = |path: &str| {
             let headers = [("X-Consul-Token", token)];
-            tests::http::request(agent.address().port(8500), "GET", path, &headers, b"").expect("a response")
+            tests::http::request(agent.address().port(8500), "GET", path, &headers, b"")
+                .expect("a response")
         };
         // The agent may still list the stream of the first request, which this test closed.
         tests::eventually("the proxies are listed", TIMEOUT, || {
             let proxies = get("/v1/agent/connect/proxies").json();
-            if proxies.as_array().map(Vec::len) == Some(listed) { Ok(()) } else { Err(proxies.to_string()) }
+            if proxies.as_array().map(Vec::len) == Some(listed) {
+                Ok(())
+            } else {
+                Err(proxies.to_string())
+            }
         });
         let configuration = get("/v1/agent/connect/proxy/web-sidecar-proxy");
         assert_eq!(configuration.status, status, "{token}: {}", configuration.text());
@@ -84,7 +93,9 @@ async fn garbage_and_floods_end_only_their_own_connection() {
     let _ = garbage.read_to_end(&mut Vec::new());
 
     let mut flood = ProxyStream::open(address, "web-sidecar-proxy", "").await.expect("a stream");
-    flood.subscribe(Kind::Endpoints, (0..100_000).map(|number| number.to_string()).collect()).expect("a connection");
+    flood
+        .subscribe(Kind::Endpoints, (0..100_000).map(|number| number.to_string()).collect())
+        .expect("a connection");
     let refused = flood.next().await.expect_err("a refusal").to_string();
     assert!(refused.contains("status 8: a stream cannot subscribe to more than"), "{refused}");
 

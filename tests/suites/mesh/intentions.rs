@@ -6,7 +6,10 @@ use tests::{eventually, http};
 use crate::{Mesh, TIMEOUT, set_entry};
 
 fn set_sources(mesh: &Mesh, sources: &[Value]) {
-    set_entry(&mesh.agent, &json!({"Kind": "service-intentions", "Name": "api", "Sources": sources}));
+    set_entry(
+        &mesh.agent,
+        &json!({"Kind": "service-intentions", "Name": "api", "Sources": sources}),
+    );
 }
 
 fn web_may(permissions: &[Value]) -> Value {
@@ -18,16 +21,22 @@ fn deny(http: &Value) -> Value {
 }
 
 fn status(mesh: &Mesh, path: &str, headers: &[(&str, &str)]) -> u16 {
-    http::request(mesh.agent.address().port(9001), "GET", path, headers, b"").expect("a response").status
+    http::request(mesh.agent.address().port(9001), "GET", path, headers, b"")
+        .expect("a response")
+        .status
 }
 
 #[test]
 fn long_names_and_many_sources_are_enforced() {
     let mesh = Mesh::start();
-    let names = ["inventory-sync-service", "a.b+(c", "größe/1", "eb", "web2", &"long-".repeat(50)].map(str::to_owned);
-    let names = names.into_iter().chain((0..1000).map(|number| format!("inventory-sync-service-{number}")));
+    let names = ["inventory-sync-service", "a.b+(c", "größe/1", "eb", "web2", &"long-".repeat(50)]
+        .map(str::to_owned);
+    let names =
+        names.into_iter().chain((0..1000).map(|number| format!("inventory-sync-service-{number}")));
     let others: Vec<Value> = names.map(|name| json!({"Name": name, "Action": "allow"})).collect();
-    for (name, action, response) in [("WEB", "deny", "403"), ("web", "allow", "200 api /"), ("*", "deny", "403")] {
+    for (name, action, response) in
+        [("WEB", "deny", "403"), ("web", "allow", "200 api /"), ("*", "deny", "403")]
+    {
         set_sources(&mesh, &[&others[..], &[json!({"Name": name, "Action": action})]].concat());
         mesh.until("/", response);
     }
@@ -50,7 +59,10 @@ fn large_patterns_and_many_permissions_are_enforced() {
     let id = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
     mesh.until(&format!("/users/{id}/keys"), "403");
     assert_eq!(status(&mesh, "/", &[("x-id", &format!("user-{id}"))]), 403);
-    assert_eq!(["/users/1/keys", "/998", "/999"].map(|path| status(&mesh, path, &[])), [200, 200, 403]);
+    assert_eq!(
+        ["/users/1/keys", "/998", "/999"].map(|path| status(&mesh, path, &[])),
+        [200, 200, 403]
+    );
     assert_eq!(mesh.rejected(), json!([]));
 }
 
@@ -74,15 +86,21 @@ fn rejected_intentions_do_not_keep_allowing() {
     set_sources(&mesh, &[web_may(&[deny(&json!({"PathPrefix": "/admin"}))])]);
     mesh.until("/", "200 api /");
     // Envoy also rejects this name of a header.
-    set_sources(&mesh, &[web_may(&[deny(&json!({"Header": [{"Name": "a\nb", "Present": true}]}))])]);
+    set_sources(
+        &mesh,
+        &[web_may(&[deny(&json!({"Header": [{"Name": "a\nb", "Present": true}]}))])],
+    );
     mesh.until("/", "403");
 }
 
 #[test]
 fn unusual_headers_do_not_get_around_a_rule() {
     let mesh = Mesh::start();
-    let role = deny(&json!({"Header": [{"Name": "x-role", "Contains": "admin", "IgnoreCase": true}]}));
-    let key = deny(&json!({"PathExact": "/keyed", "Header": [{"Name": "x-key", "Exact": "k", "Invert": true}]}));
+    let role =
+        deny(&json!({"Header": [{"Name": "x-role", "Contains": "admin", "IgnoreCase": true}]}));
+    let key = deny(
+        &json!({"PathExact": "/keyed", "Header": [{"Name": "x-key", "Exact": "k", "Invert": true}]}),
+    );
     set_sources(&mesh, &[web_may(&[role, key])]);
     mesh.until("/keyed", "403");
     assert_eq!(status(&mesh, "/keyed", &[("x-key", "k")]), 200);
@@ -108,7 +126,13 @@ fn spellings_of_a_host_do_not_get_around_a_rule() {
     set_sources(&mesh, &[web_may(&permissions)]);
     mesh.until("/ready", "403");
     for path in ["/exact", "/suffix", "/regex", "/inverted"] {
-        for host in ["admin.example", "ADMIN.Example", "admin.example.", "admin.example:80", "admin.example.:8080"] {
+        for host in [
+            "admin.example",
+            "ADMIN.Example",
+            "admin.example.",
+            "admin.example:80",
+            "admin.example.:8080",
+        ] {
             assert_eq!(status(&mesh, path, &[("Host", host)]), 403, "{path} {host}");
         }
         assert_eq!(status(&mesh, path, &[("Host", "admin.example.org")]), 200, "{path}");

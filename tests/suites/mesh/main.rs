@@ -70,14 +70,18 @@ impl Mesh {
     /// Returns the parts of its configuration that the proxy of `api` has rejected.
     fn rejected(&self) -> serde_json::Value {
         let proxies = self.agent.get_json("/v1/agent/connect/proxies");
-        let api = proxies.as_array().and_then(|all| all.iter().find(|proxy| proxy["Service"] == "api").cloned());
+        let api = proxies
+            .as_array()
+            .and_then(|all| all.iter().find(|proxy| proxy["Service"] == "api").cloned());
         api.unwrap_or_default()["Rejected"].clone()
     }
 
     /// Checks that no listener was changed since the start of both proxies.
     fn assert_same_listeners(&self) {
         for envoy in [&self.api, &self.web] {
-            for metric in ["listener_manager.listener_modified", "listener_manager.total_listeners_draining"] {
+            for metric in
+                ["listener_manager.listener_modified", "listener_manager.total_listeners_draining"]
+            {
                 assert_eq!(envoy.metric(metric), Ok(0), "{metric}");
             }
         }
@@ -87,13 +91,19 @@ impl Mesh {
 /// Returns the status of the response to a request, and its body if the status is 200.
 fn response(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Result<String, String> {
     let response = http::request(address, "GET", path, headers, b"")?;
-    Ok(if response.status == 200 { format!("200 {}", response.text()) } else { response.status.to_string() })
+    Ok(if response.status == 200 {
+        format!("200 {}", response.text())
+    } else {
+        response.status.to_string()
+    })
 }
 
 fn until_response(address: SocketAddr, path: &str, headers: &[(&str, &str)], wanted: &str) {
-    eventually(&format!("{address}{path} answers {wanted}"), TIMEOUT, || match response(address, path, headers)? {
-        found if found == wanted => Ok(()),
-        found => Err(found),
+    eventually(&format!("{address}{path} answers {wanted}"), TIMEOUT, || {
+        match response(address, path, headers)? {
+            found if found == wanted => Ok(()),
+            found => Err(found),
+        }
     });
 }
 
@@ -137,7 +147,10 @@ fn an_intention_and_a_new_certificate_change_no_listener() {
 #[test]
 fn a_dry_run_counts_and_denies_nothing() {
     let mesh = Mesh::start();
-    set_entry(&mesh.agent, &json!({"Kind": "proxy-defaults", "Name": "global", "AccessLogs": {"Enabled": true}}));
+    set_entry(
+        &mesh.agent,
+        &json!({"Kind": "proxy-defaults", "Name": "global", "AccessLogs": {"Enabled": true}}),
+    );
     set_intention(&mesh.agent, &json!({"Action": "deny", "DryRun": true}));
     eventually("the request is counted and logged", TIMEOUT, || {
         assert_eq!(mesh.call("/"), Ok("200 api /".to_owned()));
@@ -155,7 +168,10 @@ fn unusual_paths_do_not_get_around_a_rule() {
     let admin = json!({"Action": "deny", "HTTP": {"PathPrefix": "/admin"}});
     let others = json!({"Action": "allow", "HTTP": {"PathPrefix": "/", "Methods": ["GET"]}});
     let source = json!({"Name": "web", "Permissions": [admin, others]});
-    set_entry(&mesh.agent, &json!({"Kind": "service-intentions", "Name": "api", "Sources": [source]}));
+    set_entry(
+        &mesh.agent,
+        &json!({"Kind": "service-intentions", "Name": "api", "Sources": [source]}),
+    );
     mesh.until("/admin", "403");
     for path in ["/%61dmin", "//admin", "/x/../admin", "/x%2f..%2fadmin", "/./admin"] {
         assert_eq!(mesh.call(path), Ok("403".to_owned()), "{path}");
@@ -170,7 +186,12 @@ fn a_rejected_listener_is_sent_once_and_shown() {
     let defaults = json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http", "EnvoyExtensions": [broken]});
     set_entry(&mesh.agent, &defaults);
     eventually("the agent shows the reason", TIMEOUT, || match mesh.rejected() {
-        rendered if rendered[0]["Type"] == "listener" && rendered[0]["Reason"].to_string().contains("Lua") => Ok(()),
+        rendered
+            if rendered[0]["Type"] == "listener"
+                && rendered[0]["Reason"].to_string().contains("Lua") =>
+        {
+            Ok(())
+        }
         rendered => Err(rendered.to_string()),
     });
     // Another change reaches the proxy, and the rejected listener does not come with it.
@@ -217,7 +238,10 @@ fn requests_follow_routes_splits_and_headers() {
     register(&mesh.agent, "beta", 5001, 21002, &[]);
     let dir = tempfile::tempdir().expect("a temporary folder");
     let _beta = RunningEnvoy::start(&mesh.agent, "beta", 19002, dir.path());
-    set_entry(&mesh.agent, &json!({"Kind": "service-defaults", "Name": "beta", "Protocol": "http"}));
+    set_entry(
+        &mesh.agent,
+        &json!({"Kind": "service-defaults", "Name": "beta", "Protocol": "http"}),
+    );
     let all = json!([{"Weight": 100, "Service": "beta"}, {"Weight": 0, "Service": "api"}]);
     set_entry(&mesh.agent, &json!({"Kind": "service-defaults", "Name": "new", "Protocol": "http"}));
     set_entry(&mesh.agent, &json!({"Kind": "service-splitter", "Name": "new", "Splits": all}));
@@ -238,16 +262,27 @@ fn envoy_and_the_built_in_proxy_call_each_other() {
     register(&agent, "behind-envoy", 5000, 21000, &[("behind-ours", 9000)]);
     register(&agent, "behind-ours", 5000, 21001, &[("behind-envoy", 9001)]);
     let _envoy = RunningEnvoy::start(&agent, "behind-envoy", 19000, dir.path());
-    let _ours = RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", "behind-ours", "-log-level=err"]);
+    let _ours = RunningProxy::start(
+        &Program::ours(),
+        &agent,
+        &["-sidecar-for", "behind-ours", "-log-level=err"],
+    );
     for port in [9000, 9001] {
-        eventually(&format!("a connection through port {port}"), TIMEOUT, || connect(agent.address().port(port)));
+        eventually(&format!("a connection through port {port}"), TIMEOUT, || {
+            connect(agent.address().port(port))
+        });
     }
-    for (source, destination, port) in [("behind-envoy", "behind-ours", 9000), ("behind-ours", "behind-envoy", 9001)] {
-        let path = format!("/v1/connect/intentions/exact?source={source}&destination={destination}");
+    for (source, destination, port) in
+        [("behind-envoy", "behind-ours", 9000), ("behind-ours", "behind-envoy", 9001)]
+    {
+        let path =
+            format!("/v1/connect/intentions/exact?source={source}&destination={destination}");
         agent.put(&path, r#"{"Action": "deny"}"#);
-        eventually(&format!("{source} is denied"), TIMEOUT, || match connect(agent.address().port(port)) {
-            Ok(_) => Err("a connection".to_owned()),
-            Err(_) => Ok(()),
+        eventually(&format!("{source} is denied"), TIMEOUT, || {
+            match connect(agent.address().port(port)) {
+                Ok(_) => Err("a connection".to_owned()),
+                Err(_) => Ok(()),
+            }
         });
     }
 }
@@ -282,7 +317,12 @@ fn a_server_configures_proxies_over_tls() {
     http_at(agent.address().port(5000), "api");
     register(&agent, "api", 5000, 21000, &[]);
     let port = format!("https://{}", agent.address().port(8503));
-    let envoy = RunningEnvoy::start_as(&agent, &["-sidecar-for", "api", "-grpc-addr", &port], 19000, dir.path());
+    let envoy = RunningEnvoy::start_as(
+        &agent,
+        &["-sidecar-for", "api", "-grpc-addr", &port],
+        19000,
+        dir.path(),
+    );
     eventually("the proxy listens", TIMEOUT, || {
         let connected = std::net::TcpStream::connect(agent.address().port(21000));
         connected.map(drop).map_err(|error| format!("{error}\n{}", envoy.log()))
@@ -297,10 +337,17 @@ fn a_proxy_may_start_before_the_catalog_knows_it() {
     register(&agent, "api", 5000, 21000, &[]);
     let _api = RunningEnvoy::start(&agent, "api", 19000, dir.path());
     let ready = format!("-envoy-ready-bind-address={}", agent.address());
-    let flags = ["-node-name=pods", "-proxy-id=web-1-proxy", "-wait=60s", &ready, "-envoy-ready-bind-port=21002"];
+    let flags = [
+        "-node-name=pods",
+        "-proxy-id=web-1-proxy",
+        "-wait=60s",
+        &ready,
+        "-envoy-ready-bind-port=21002",
+    ];
     let envoy = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
     let local = agent.address().to_string();
-    let upstreams = json!([{"DestinationName": "api", "LocalBindAddress": local, "LocalBindPort": 9001}]);
+    let upstreams =
+        json!([{"DestinationName": "api", "LocalBindAddress": local, "LocalBindPort": 9001}]);
     let proxy = json!({
         "DestinationServiceName": "web", "DestinationServiceID": "web-1", "LocalServiceAddress": local,
         "LocalServicePort": 81, "Config": {"bind_address": local}, "Upstreams": upstreams,
@@ -309,8 +356,9 @@ fn a_proxy_may_start_before_the_catalog_knows_it() {
         "Kind": "connect-proxy", "ID": "web-1-proxy", "Service": "web-sidecar-proxy", "Address": local, "Port": 21001,
         "Proxy": proxy,
     });
-    let registration =
-        |service: &serde_json::Value| json!({"Node": "pods", "Address": "127.0.0.1", "Service": service}).to_string();
+    let registration = |service: &serde_json::Value| {
+        json!({"Node": "pods", "Address": "127.0.0.1", "Service": service}).to_string()
+    };
     agent.put("/v1/catalog/register", &registration(&service));
     eventually("the proxy is ready", TIMEOUT, || {
         let response = http::request(agent.address().port(21002), "GET", "/ready", &[], b"");

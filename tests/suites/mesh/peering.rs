@@ -11,7 +11,11 @@ fn peered() -> [Agent; 2] {
     let [east, west] = [(); 2].map(|()| Agent::server(&Program::ours(), &["-node=n1", GRPC]));
     let token = eventually("a peering token", TIMEOUT, || {
         let response = east.request("POST", "/v1/peering/token", br#"{"PeerName": "west"}"#)?;
-        if response.status == 200 { Ok(response.json()["PeeringToken"].clone()) } else { Err(response.text()) }
+        if response.status == 200 {
+            Ok(response.json()["PeeringToken"].clone())
+        } else {
+            Err(response.text())
+        }
     });
     let establish = json!({"PeerName": "east", "PeeringToken": token}).to_string();
     west.request_with_retry("POST", "/v1/peering/establish", establish.as_bytes());
@@ -19,7 +23,8 @@ fn peered() -> [Agent; 2] {
 }
 
 fn export(agent: &Agent, names: &[&str], peer: &str) {
-    let services: Vec<Value> = names.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
+    let services: Vec<Value> =
+        names.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
     set_entry(agent, &entry("exported-services", "default", json!({"Services": services})));
 }
 
@@ -27,26 +32,30 @@ fn export(agent: &Agent, names: &[&str], peer: &str) {
 fn register_web(agent: &Agent, mut upstreams: Value) {
     let local = agent.address().to_string();
     for (upstream, port) in upstreams.as_array_mut().expect("a list").iter_mut().zip(9001..) {
-        (upstream["LocalBindAddress"], upstream["LocalBindPort"]) = (local.clone().into(), port.into());
+        (upstream["LocalBindAddress"], upstream["LocalBindPort"]) =
+            (local.clone().into(), port.into());
     }
     let proxy = json!({"DestinationServiceName": "web", "Upstreams": upstreams});
-    let service =
-        json!({"Kind": "connect-proxy", "Name": "web-proxy", "Address": local, "Port": 21001, "Proxy": proxy});
+    let service = json!({"Kind": "connect-proxy", "Name": "web-proxy", "Address": local, "Port": 21001, "Proxy": proxy});
     agent.put("/v1/agent/service/register", &service.to_string());
 }
 
 fn start_gateway(agent: &Agent, kind: &str, port: u16, dir: &std::path::Path) -> RunningEnvoy {
     let local = agent.address().to_string();
-    let service = json!({"Kind": format!("{kind}-gateway"), "Name": kind, "Address": local, "Port": port});
+    let service =
+        json!({"Kind": format!("{kind}-gateway"), "Name": kind, "Address": local, "Port": port});
     agent.put("/v1/agent/service/register", &service.to_string());
     RunningEnvoy::start_as(agent, &["-gateway", kind, "-proxy-id", kind], 10_000 + port, dir)
 }
 
 #[test]
 fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exports_allow() {
-    let ([east, west], dirs) = (peered(), [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder")));
-    let gateways =
-        [start_gateway(&east, "mesh", 8443, dirs[0].path()), start_gateway(&west, "mesh", 8443, dirs[1].path())];
+    let ([east, west], dirs) =
+        (peered(), [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder")));
+    let gateways = [
+        start_gateway(&east, "mesh", 8443, dirs[0].path()),
+        start_gateway(&west, "mesh", 8443, dirs[1].path()),
+    ];
     http_at(east.address().port(5000), "api");
     set_entry(&east, &entry("service-defaults", "api", json!({"Protocol": "http"})));
     register(&east, "api", 5000, 21000, &[]);
@@ -62,12 +71,15 @@ fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exp
     ]);
     register_web(&west, upstreams);
     let _web = RunningEnvoy::start_as(&west, &["-proxy-id=web-proxy"], 19001, dirs[1].path());
-    let until = |port, path: &str, wanted: &str| until_response(west.address().port(port), path, &[], wanted);
+    let until = |port, path: &str, wanted: &str| {
+        until_response(west.address().port(port), path, &[], wanted)
+    };
     until(9001, "/x", "200 api /x");
     until(9002, "/x", "200 api /x");
     eventually("both gateways are used, and the missing upstream is logged", TIMEOUT, || {
         until(9001, "/x", "200 api /x");
-        let counts = gateways.each_ref().map(|it| it.metric("tcp.mesh_gateway_peering.downstream_cx_total"));
+        let counts =
+            gateways.each_ref().map(|it| it.metric("tcp.mesh_gateway_peering.downstream_cx_total"));
         let is_logged = west.log().contains("the upstream private of the peer east");
         if is_logged && matches!(counts, [Ok(1..), Ok(1..)]) {
             Ok(())
@@ -76,17 +88,21 @@ fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exp
         }
     });
 
-    let set_sources =
-        |sources: Value| set_entry(&east, &entry("service-intentions", "api", json!({"Sources": sources})));
+    let set_sources = |sources: Value| {
+        set_entry(&east, &entry("service-intentions", "api", json!({"Sources": sources})))
+    };
     set_sources(json!([{"Name": "web", "Action": "allow"}, {"Name": "*", "Action": "deny"}]));
     until(9001, "/x", "403");
     let permissions = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/public"}}]);
-    set_sources(json!([{"Name": "web", "Peer": "west", "Permissions": permissions}, {"Name": "*", "Action": "deny"}]));
+    set_sources(
+        json!([{"Name": "web", "Peer": "west", "Permissions": permissions}, {"Name": "*", "Action": "deny"}]),
+    );
     until(9001, "/public", "200 api /public");
     until(9001, "/x", "403");
     export(&east, &["other"], "west");
     eventually("the proxy no longer trusts the peer", TIMEOUT, || {
-        let listeners = east.get_json("/v1/agent/connect/proxy/api-sidecar-proxy")["listener"].to_string();
+        let listeners =
+            east.get_json("/v1/agent/connect/proxy/api-sidecar-proxy")["listener"].to_string();
         if listeners.contains("peer/west") { Err(listeners) } else { Ok(()) }
     });
 }
@@ -97,7 +113,10 @@ fn the_accepting_cluster_reaches_a_service_behind_a_terminating_gateway() {
     echo_at(west.address().port(5000));
     let db = json!({"Node": "old", "Address": west.address().to_string(), "Service": {"Service": "db", "Port": 5000}});
     west.put("/v1/catalog/register", &db.to_string());
-    set_entry(&west, &entry("terminating-gateway", "terminating", json!({"Services": [{"Name": "db"}]})));
+    set_entry(
+        &west,
+        &entry("terminating-gateway", "terminating", json!({"Services": [{"Name": "db"}]})),
+    );
     let _exit = start_gateway(&west, "terminating", 8444, dir.path());
     export(&west, &["db"], "east");
     register_web(&east, json!([{"DestinationName": "db", "DestinationPeer": "west"}]));
@@ -105,5 +124,7 @@ fn the_accepting_cluster_reaches_a_service_behind_a_terminating_gateway() {
     eventually("web reaches db", TIMEOUT, || connect(east.address().port(9001)));
     let sources = json!([{"Name": "web", "Peer": "east", "Action": "deny"}]);
     set_entry(&west, &entry("service-intentions", "db", json!({"Sources": sources})));
-    eventually("web is denied", TIMEOUT, || connect(east.address().port(9001)).err().ok_or_else(String::new));
+    eventually("web is denied", TIMEOUT, || {
+        connect(east.address().port(9001)).err().ok_or_else(String::new)
+    });
 }

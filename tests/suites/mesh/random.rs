@@ -1,4 +1,5 @@
-//! Envoy rejects nothing that the agent makes of the config entries that it accepts. `PROPTEST_RNG_SEED` chooses other entries.
+//! Envoy rejects nothing that the agent makes of the config entries that it accepts.
+//! `PROPTEST_RNG_SEED` chooses other entries.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -58,7 +59,8 @@ impl Generator {
     }
 
     fn header_changes(&mut self) -> Value {
-        let mut pair = || json!({self.pick(&HEADERS).as_str().expect("a name"): self.pick(&VALUES)});
+        let mut pair =
+            || json!({self.pick(&HEADERS).as_str().expect("a name"): self.pick(&VALUES)});
         let changes = json!({"Add": pair(), "Set": pair(), "Remove": [self.pick(&HEADERS)]});
         self.some(changes)
     }
@@ -73,13 +75,18 @@ impl Generator {
                 json!({"Present": true}),
             ];
             let mut header = it.one_of(&ways);
-            (header["Name"], header["Invert"]) = (it.pick(&HEADERS), it.rng.random::<bool>().into());
+            (header["Name"], header["Invert"]) =
+                (it.pick(&HEADERS), it.rng.random::<bool>().into());
             header
         };
         let (path, pattern) = (self.pick(&PATHS), self.pick(&PATTERNS));
-        let mut found =
-            self.one_of(&[json!({"PathExact": path}), json!({"PathPrefix": path}), json!({"PathRegex": pattern})]);
-        (found["Header"], found["Methods"]) = (self.several(header), json!([self.pick(&["GET", "PATCH"])]));
+        let mut found = self.one_of(&[
+            json!({"PathExact": path}),
+            json!({"PathPrefix": path}),
+            json!({"PathRegex": pattern}),
+        ]);
+        (found["Header"], found["Methods"]) =
+            (self.several(header), json!([self.pick(&["GET", "PATCH"])]));
         found
     }
 
@@ -126,8 +133,10 @@ impl Generator {
 
     fn rule(&mut self) -> Value {
         let (path, pattern) = (self.pick(&PATHS), self.pick(&PATTERNS));
-        let path =
-            self.one_of(&[json!({"Match": "prefix", "Value": path}), json!({"Match": "regex", "Value": pattern})]);
+        let path = self.one_of(&[
+            json!({"Match": "prefix", "Value": path}),
+            json!({"Match": "regex", "Value": pattern}),
+        ]);
         let filters = json!({
             "Headers": [self.header_changes()], "URLRewrite": {"Path": self.pick(&PATHS)},
             "RetryFilter": {"NumRetries": self.number()}, "TimeoutFilter": {"RequestTimeout": self.pick(&DURATIONS)},
@@ -138,16 +147,15 @@ impl Generator {
 
     fn entries(&mut self) -> Vec<Value> {
         let name = self.service().as_str().expect("a name").to_owned();
-        let permission = |it: &mut Self| json!({"Action": it.pick(&["allow", "deny"]), "HTTP": it.http_match()});
+        let permission =
+            |it: &mut Self| json!({"Action": it.pick(&["allow", "deny"]), "HTTP": it.http_match()});
         let sources = json!([{"Name": self.service(), "Permissions": self.several(permission)}]);
-        let splits =
-            json!([{"Weight": 99.99, "RequestHeaders": self.header_changes()}, {"Weight": 0.01, "Service": "web"}]);
+        let splits = json!([{"Weight": 99.99, "RequestHeaders": self.header_changes()}, {"Weight": 0.01, "Service": "web"}]);
         let hosts = ["shop.example.com", "*.example.com", "Shop.example.com:8080", "*"];
         let behind = self.several(
             |it| json!({"Name": it.service(), "Hosts": [it.pick(&hosts)], "RequestHeaders": it.header_changes()}),
         );
-        let route =
-            json!({"Parents": [{"Name": "api"}], "Hostnames": [self.pick(&hosts)], "Rules": self.several(Self::rule)});
+        let route = json!({"Parents": [{"Name": "api"}], "Hostnames": [self.pick(&hosts)], "Rules": self.several(Self::rule)});
         let own = json!({"UpstreamConfig": {"Defaults": self.upstream()}, "MaxRequestHeadersKB": self.number(), "LocalRequestTimeoutMs": self.number()});
         vec![
             entry("service-resolver", &name, self.resolver()),
@@ -169,9 +177,17 @@ impl Generator {
 #[test]
 fn envoy_rejects_no_configuration_that_comes_from_accepted_entries() {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let services =
-        vec!["db".to_owned(), "Mixed_Case.v2".to_owned(), "n".repeat(63), "l".repeat(256), "sp ace/\u{e9}".to_owned()];
-    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
+    let services = vec![
+        "db".to_owned(),
+        "Mixed_Case.v2".to_owned(),
+        "n".repeat(63),
+        "l".repeat(256),
+        "sp ace/\u{e9}".to_owned(),
+    ];
+    let (agent, dir) = (
+        Agent::server(&Program::ours(), &["-node=n1", GRPC]),
+        tempfile::tempdir().expect("a folder"),
+    );
     let local = agent.address().to_string();
     let set_defaults = |limit: u32| {
         let config = json!({"protocol": "http", "max_inbound_connections": limit});
@@ -180,13 +196,24 @@ fn envoy_rejects_no_configuration_that_comes_from_accepted_entries() {
     set_defaults(1);
     set_entry(
         &agent,
-        &entry("api-gateway", "api", json!({"Listeners": [{"Name": "a", "Port": 8081, "Protocol": "http"}]})),
+        &entry(
+            "api-gateway",
+            "api",
+            json!({"Listeners": [{"Name": "a", "Port": 8081, "Protocol": "http"}]}),
+        ),
     );
     for name in &services {
-        let service = json!({"Node": "old", "Address": local, "Service": {"Service": name, "Port": 1}});
+        let service =
+            json!({"Node": "old", "Address": local, "Service": {"Service": name, "Port": 1}});
         agent.put("/v1/catalog/register", &service.to_string());
     }
-    register(&agent, "web", 81, 21000, &services.iter().map(String::as_str).zip(9000..).collect::<Vec<_>>());
+    register(
+        &agent,
+        "web",
+        81,
+        21000,
+        &services.iter().map(String::as_str).zip(9000..).collect::<Vec<_>>(),
+    );
     let mut proxies = vec![RunningEnvoy::start(&agent, "web", 19000, dir.path())];
     for (kind, number) in ["api", "mesh", "ingress", "terminating"].into_iter().zip(1..) {
         let gateway = json!({"Kind": format!("{kind}-gateway"), "Name": kind, "Address": local, "Port": 8440 + number});
@@ -198,20 +225,27 @@ fn envoy_rejects_no_configuration_that_comes_from_accepted_entries() {
             dir.path(),
         ));
     }
-    let (mut generator, mut accepted, mut refused) = (Generator { rng: StdRng::seed_from_u64(seed), services }, 0, 0);
+    let (mut generator, mut accepted, mut refused) =
+        (Generator { rng: StdRng::seed_from_u64(seed), services }, 0, 0);
     for round in 0..ROUNDS {
         for entry in generator.entries() {
-            let response = agent.request("PUT", "/v1/config", entry.to_string().as_bytes()).expect("a response");
+            let response = agent
+                .request("PUT", "/v1/config", entry.to_string().as_bytes())
+                .expect("a response");
             *if response.status == 200 { &mut accepted } else { &mut refused } += 1;
         }
-        // The limit changes the listeners, which Envoy gets after the clusters. Rejected ones are shown too.
+        // The limit changes the listeners, which Envoy gets after the clusters. Rejected ones are
+        // shown too.
         let limit = 777_000 + round;
         set_defaults(limit);
         for admin in 19000..19003 {
             eventually("Envoy has the configuration", TIMEOUT, || {
                 let path = "/config_dump?resource=dynamic_listeners";
-                let listeners = http::request(agent.address().port(admin), "GET", path, &[], b"")?.text();
-                if listeners.contains(&format!("\"{limit}\"")) || agent.log().contains("rejected a part") {
+                let listeners =
+                    http::request(agent.address().port(admin), "GET", path, &[], b"")?.text();
+                if listeners.contains(&format!("\"{limit}\""))
+                    || agent.log().contains("rejected a part")
+                {
                     Ok(())
                 } else {
                     Err(listeners)
@@ -221,8 +255,10 @@ fn envoy_rejects_no_configuration_that_comes_from_accepted_entries() {
     }
     println!("{accepted} entries accepted, {refused} refused");
     let log = agent.log();
-    let errors: Vec<&str> =
-        log.lines().filter(|line| line.contains("rejected a part") || line.contains("cannot be used")).collect();
+    let errors: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("rejected a part") || line.contains("cannot be used"))
+        .collect();
     assert!(errors.is_empty(), "seed {seed}:\n{}", errors.join("\n"));
     assert!(accepted > refused, "the entries are hardly ever valid");
 }

@@ -12,13 +12,21 @@ use crate::{GRPC, Mesh, TIMEOUT, entry, grpc, response, set_entry, set_intention
 /// Returns the entry of a provider whose tokens `signer` signs.
 pub(crate) fn provider(name: &str, signer: &Signer) -> Value {
     let keys = json!({"Local": {"JWKS": model::encode_base64(signer.key_set().as_bytes())}});
-    entry("jwt-provider", name, json!({"Issuer": name, "Audiences": ["api"], "JSONWebKeySet": keys}))
+    entry(
+        "jwt-provider",
+        name,
+        json!({"Issuer": name, "Audiences": ["api"], "JSONWebKeySet": keys}),
+    )
 }
 
 /// Returns the value of `Authorization` for a token of a provider with a role.
 pub(crate) fn bearer(provider: &str, signer: &Signer, roles: &Value) -> String {
     let expiry = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 600;
-    format!("Bearer {}", signer.sign(&json!({"iss": provider, "aud": "api", "exp": expiry, "user": {"roles": roles}})))
+    format!(
+        "Bearer {}",
+        signer
+            .sign(&json!({"iss": provider, "aud": "api", "exp": expiry, "user": {"roles": roles}}))
+    )
 }
 
 /// Returns the requirement of a token with the role `admin`.
@@ -45,15 +53,23 @@ fn intentions_require_tokens() {
         {"Action": "allow", "HTTP": {"PathPrefix": "/admin"}, "JWT": admins("login")},
         {"Action": "allow", "HTTP": {"PathPrefix": "/"}},
     ]);
-    set_entry(&mesh.agent, &entry("jwt-provider", "unusable", json!({"JSONWebKeySet": {"Local": {"JWKS": "!"}}})));
+    set_entry(
+        &mesh.agent,
+        &entry("jwt-provider", "unusable", json!({"JSONWebKeySet": {"Local": {"JWKS": "!"}}})),
+    );
     let any = json!({"Providers": [{"Name": "login"}, {"Name": "remote"}, {"Name": "unusable"}]});
     let intentions = json!({"JWT": any, "Sources": [{"Name": "web", "Permissions": permissions}]});
     set_entry(&mesh.agent, &entry("service-intentions", "api", intentions));
     mesh.until("/", "403");
-    let [user, admin, listed] =
-        [json!("user"), json!("admin"), json!(["x", "admin"])].map(|it| bearer("login", &login, &it));
+    let [user, admin, listed] = [json!("user"), json!("admin"), json!(["x", "admin"])]
+        .map(|it| bearer("login", &login, &it));
     until_response(api, "/admin", &[("authorization", &admin)], "200 api /admin");
-    until_response(api, "/", &[("x-token", &bearer("remote", &remote, &json!("admin")))], "200 api /");
+    until_response(
+        api,
+        "/",
+        &[("x-token", &bearer("remote", &remote, &json!("admin")))],
+        "200 api /",
+    );
     let forged = bearer("login", &remote, &json!("admin"));
     for (path, token, wanted) in [
         ("/", &user, "200 api /"),
@@ -67,7 +83,8 @@ fn intentions_require_tokens() {
         assert_eq!(response(api, path, &headers).as_deref(), Ok(wanted), "{path}");
     }
     // The requirement also applies to callers that only the default allows.
-    let intentions = json!({"JWT": admins("login"), "Sources": [{"Name": "other", "Action": "allow"}]});
+    let intentions =
+        json!({"JWT": admins("login"), "Sources": [{"Name": "other", "Action": "allow"}]});
     set_entry(&mesh.agent, &entry("service-intentions", "api", intentions));
     until_response(api, "/", &[("authorization", &user)], "403");
     until_response(api, "/", &[("authorization", &admin)], "200 api /");
@@ -79,9 +96,13 @@ fn intentions_require_tokens() {
 fn another_service_authorizes_requests() {
     let (mesh, dir) = (Mesh::start(), tempfile::tempdir().expect("a temporary folder"));
     let authorize = |target: Value| {
-        let config = json!({"HttpService": {"Target": target}, "StatusOnError": 417, "Timeout": "20s"});
+        let config =
+            json!({"HttpService": {"Target": target}, "StatusOnError": 417, "Timeout": "20s"});
         let arguments = json!({"ProxyType": "connect-proxy", "Config": config});
-        set_defaults(&mesh, json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Arguments": arguments}]}));
+        set_defaults(
+            &mesh,
+            json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Arguments": arguments}]}),
+        );
     };
     let address = mesh.agent.address();
     authorize(json!({"URI": address.port(5001)}));
@@ -99,17 +120,26 @@ fn another_service_authorizes_requests() {
 
 #[test]
 fn a_grpc_service_authorizes_connections() {
-    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
+    let (agent, dir) = (
+        Agent::server(&Program::ours(), &["-node=n1", GRPC]),
+        tempfile::tempdir().expect("a folder"),
+    );
     let address = agent.address();
     echo_at(address.port(5000));
     register(&agent, "db", 5000, 21000, &[("db", 9001)]);
     let _db = RunningEnvoy::start(&agent, "db", 19000, dir.path());
     // A `CheckResponse` with the status PERMISSION_DENIED, and one with OK.
-    for (port, answer, is_allowed) in [(5001, vec![0x0a, 0], true), (5002, vec![0x0a, 2, 0x08, 7], false)] {
+    for (port, answer, is_allowed) in
+        [(5001, vec![0x0a, 0], true), (5002, vec![0x0a, 2, 0x08, 7], false)]
+    {
         grpc::serve(address.port(port), answer);
-        let config = json!({"GrpcService": {"Target": {"URI": address.port(port), "Timeout": "20s"}}});
+        let config =
+            json!({"GrpcService": {"Target": {"URI": address.port(port), "Timeout": "20s"}}});
         let extension = json!({"Name": "builtin/ext-authz", "Arguments": {"Config": config}});
-        set_entry(&agent, &entry("service-defaults", "db", json!({"EnvoyExtensions": [extension]})));
+        set_entry(
+            &agent,
+            &entry("service-defaults", "db", json!({"EnvoyExtensions": [extension]})),
+        );
         eventually("the service decides", TIMEOUT, || match connect(address.port(9001)) {
             found if found.is_ok() == is_allowed => Ok(()),
             found => Err(format!("{found:?}")),
@@ -123,7 +153,8 @@ fn rate_limits_timeouts_and_tracing_apply() {
     let limit = json!({"PathPrefix": "/slow", "RequestsPerSecond": 1});
     set_defaults(&mesh, json!({"RateLimits": {"InstanceLevel": {"Routes": [limit]}}}));
     let is_limited = |path: &str| (0..20).any(|_| mesh.call(path).as_deref() == Ok("429"));
-    let until_limited = |path| eventually(path, TIMEOUT, || is_limited(path).then_some(()).ok_or_else(String::new));
+    let until_limited =
+        |path| eventually(path, TIMEOUT, || is_limited(path).then_some(()).ok_or_else(String::new));
     until_limited("/slow");
     until_limited("//slow");
     assert!(!is_limited("/"));
@@ -146,7 +177,10 @@ fn rate_limits_timeouts_and_tracing_apply() {
 fn an_instance_that_fails_is_left_out() {
     let mesh = Mesh::start();
     let check = json!({"PassiveHealthCheck": {"MaxFailures": 2, "BaseEjectionTime": "10m"}});
-    set_entry(&mesh.agent, &entry("service-defaults", "web", json!({"UpstreamConfig": {"Defaults": check}})));
+    set_entry(
+        &mesh.agent,
+        &entry("service-defaults", "web", json!({"UpstreamConfig": {"Defaults": check}})),
+    );
     eventually("the instance is ejected", TIMEOUT, || match mesh.call("/status/500")? {
         found if found == "503" => Ok(()),
         found => Err(found),
@@ -164,8 +198,11 @@ fn listeners_and_clusters_of_users_keep_tls_and_intentions() {
         json!({"name": name, "typedConfig": fields})
     };
     let listener = |name: &str, port, filter: Value| json!({"name": name, "address": socket(port), "filterChains": [{"filters": [filter]}]});
-    let tcp = |cluster: &str| typed("network.tcp_proxy.v3.TcpProxy", json!({"statPrefix": "own", "cluster": cluster}));
-    let route = json!({"match": {"prefix": "/"}, "route": {"cluster": "app", "prefixRewrite": "/own/"}});
+    let tcp = |cluster: &str| {
+        typed("network.tcp_proxy.v3.TcpProxy", json!({"statPrefix": "own", "cluster": cluster}))
+    };
+    let route =
+        json!({"match": {"prefix": "/"}, "route": {"cluster": "app", "prefixRewrite": "/own/"}});
     let manager = json!({
         "statPrefix": "own", "routeConfig": {"virtualHosts": [{"name": "all", "domains": ["*"], "routes": [route]}]},
         "httpFilters": [typed("http.cors.v3.Cors", json!({})), typed("http.router.v3.Router", json!({}))],
@@ -188,7 +225,10 @@ fn listeners_and_clusters_of_users_keep_tls_and_intentions() {
         "Name": "api", "EnvoyListenerJSON": listener("own", 9005, tcp("direct")).to_string(),
         "EnvoyClusterJSON": cluster("direct", 21005),
     });
-    set_entry(&mesh.agent, &entry("service-defaults", "web", json!({"UpstreamConfig": {"Overrides": [upstream]}})));
+    set_entry(
+        &mesh.agent,
+        &entry("service-defaults", "web", json!({"UpstreamConfig": {"Overrides": [upstream]}})),
+    );
     until_response(address.port(9005), "/x", &[], "200 other /own/x");
     response(address.port(21005), "/", &[]).expect_err("it needs a certificate");
     let permissions = json!([{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]);
@@ -202,8 +242,10 @@ fn listeners_and_clusters_of_users_keep_tls_and_intentions() {
     until_response(address.port(9005), "/x", &[], "403");
     // Without an HTTP manager, it cannot enforce the intentions.
     set(tcp("app"));
-    eventually("the listener is closed", TIMEOUT, || match std::net::TcpStream::connect(address.port(21005)) {
-        Ok(_) => Err("a connection".to_owned()),
-        Err(_) => Ok(()),
+    eventually("the listener is closed", TIMEOUT, || {
+        match std::net::TcpStream::connect(address.port(21005)) {
+            Ok(_) => Err("a connection".to_owned()),
+            Err(_) => Ok(()),
+        }
     });
 }

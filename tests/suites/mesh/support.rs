@@ -1,5 +1,5 @@
-//! Generates `docs/mesh-support.md` from the schemas and from the table of unsupported fields, and checks that writes do
-//! what the table says. `UPDATE=1` rewrites the page.
+//! Generates `docs/mesh-support.md` from the schemas and from the table of unsupported fields, and
+//! checks that writes do what the table says. `UPDATE=1` rewrites the page.
 
 use std::fmt::Write as _;
 
@@ -31,8 +31,9 @@ struct Leaf {
 }
 
 fn leaves(kind: EntryKind) -> Vec<Leaf> {
-    let mut generator =
-        schemars::generate::SchemaSettings::default().with(|it| it.inline_subschemas = true).into_generator();
+    let mut generator = schemars::generate::SchemaSettings::default()
+        .with(|it| it.inline_subschemas = true)
+        .into_generator();
     leaves_of(kind.schema(&mut generator).as_value())
 }
 
@@ -51,12 +52,16 @@ fn leaves_of(object: &Value) -> Vec<Leaf> {
             (&schema["items"], "", |inner| json!([inner])),
             (&schema["additionalProperties"], "*.", |inner| json!({"a": inner})),
         ];
-        let Some((below, step, wrap)) = containers.into_iter().find(|(it, ..)| it["properties"].is_object()) else {
+        let Some((below, step, wrap)) =
+            containers.into_iter().find(|(it, ..)| it["properties"].is_object())
+        else {
             all.push(Leaf { path: name.clone(), fields: json!({name: example(name, schema)}) });
             continue;
         };
-        let nested =
-            |leaf: Leaf| Leaf { path: format!("{name}.{step}{}", leaf.path), fields: json!({name: wrap(leaf.fields)}) };
+        let nested = |leaf: Leaf| Leaf {
+            path: format!("{name}.{step}{}", leaf.path),
+            fields: json!({name: wrap(leaf.fields)}),
+        };
         all.extend(leaves_of(below).into_iter().map(nested));
     }
     all
@@ -64,13 +69,18 @@ fn leaves_of(object: &Value) -> Vec<Leaf> {
 
 /// Returns a valid value of a field.
 fn example(name: &str, schema: &Value) -> Value {
-    let choices: Vec<&Value> = schema["oneOf"].as_array().into_iter().flatten().map(|it| &it["const"]).collect();
+    let choices: Vec<&Value> =
+        schema["oneOf"].as_array().into_iter().flatten().map(|it| &it["const"]).collect();
     match (name, schema["type"].get(0).unwrap_or(&schema["type"]).as_str()) {
         ("CipherSuites", _) => json!(["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"]),
         ("ECDHCurves", _) => json!(["X25519"]),
-        ("PathWithEscapedSlashesAction" | "HeadersWithUnderscoresAction", _) => json!("REJECT_REQUEST"),
+        ("PathWithEscapedSlashesAction" | "HeadersWithUnderscoresAction", _) => {
+            json!("REJECT_REQUEST")
+        }
         ("EnvoyListenerJSON" | "EnvoyClusterJSON", _) => json!(r#"{"name": "a"}"#),
-        _ if !choices.is_empty() => json!(choices.iter().find(|it| ***it == "enforcing").or(choices.last())),
+        _ if !choices.is_empty() => {
+            json!(choices.iter().find(|it| ***it == "enforcing").or(choices.last()))
+        }
         (_, Some("boolean")) => json!(true),
         (_, Some("integer" | "number")) => json!(1),
         (_, Some("array")) => json!([example("", &schema["items"])]),
@@ -91,8 +101,11 @@ fn observed(kind: EntryKind, leaf: &Leaf) -> Option<Handling> {
         extension["Arguments"] = json!({"Script": "x"});
     }
     let entry = ConfigEntry::from_fields(kind, "a", &fields).expect("a valid example");
-    let of_warning = |text: String| if text.contains("denies") { Handling::Denied } else { Handling::Ignored };
-    entry_refusal(&entry).map(|_| Handling::Refused).or_else(|| entry_warning(&entry).map(of_warning))
+    let of_warning =
+        |text: String| if text.contains("denies") { Handling::Denied } else { Handling::Ignored };
+    entry_refusal(&entry)
+        .map(|_| Handling::Refused)
+        .or_else(|| entry_warning(&entry).map(of_warning))
 }
 
 fn expected(kind: EntryKind, leaf: &Leaf) -> Option<Handling> {
@@ -115,26 +128,51 @@ fn writes_handle_each_field_as_the_table_says() {
 /// Fields of registrations that do not work, besides partitions.
 const OF_PROXIES: [(&str, Handling, &str); 4] = [
     ("Config.envoy_bootstrap_json_tpl", Handling::Refused, "`consul connect envoy` fails"),
-    ("LocalServicePorts", Handling::Ignored, "callers reach `LocalServicePort`; the warning comes when Envoy connects"),
-    ("Upstreams.DestinationNamespace", Handling::Ignored, "there is only the namespace default; the same"),
-    ("Upstreams.DestinationPort", Handling::Ignored, "the upstream reaches the default port; the same"),
+    (
+        "LocalServicePorts",
+        Handling::Ignored,
+        "callers reach `LocalServicePort`; the warning comes when Envoy connects",
+    ),
+    (
+        "Upstreams.DestinationNamespace",
+        Handling::Ignored,
+        "there is only the namespace default; the same",
+    ),
+    (
+        "Upstreams.DestinationPort",
+        Handling::Ignored,
+        "the upstream reaches the default port; the same",
+    ),
 ];
 
-/// Returns the fields of `Proxy` in a registration, with the keys of its `Config` and of that of its upstreams.
+/// Returns the fields of `Proxy` in a registration, with the keys of its `Config` and of that of
+/// its upstreams.
 fn proxy_fields(path: &str, fields: &[Field]) -> Vec<(String, Option<Handling>)> {
     let below = |field: &Field| {
         let path = format!("{path}{}", field.json);
-        let keys =
-            |keys: std::collections::BTreeSet<_>| keys.iter().map(|key| (format!("{path}.{key}"), None)).collect();
+        let keys = |keys: std::collections::BTreeSet<_>| {
+            keys.iter().map(|key| (format!("{path}.{key}"), None)).collect()
+        };
         match (field.kind, path.as_str()) {
             (_, "Config") => keys(xds::proxy_keys()),
             (_, "Upstreams.Config") => keys(xds::upstream_keys()),
-            (FieldKind::One(fields) | FieldKind::Many(fields), _) => proxy_fields(&format!("{path}."), fields),
-            (kind, _) => vec![(path.clone(), matches!(kind, FieldKind::Tenancy).then_some(Handling::Refused))],
+            (FieldKind::One(fields) | FieldKind::Many(fields), _) => {
+                proxy_fields(&format!("{path}."), fields)
+            }
+            (kind, _) => vec![(
+                path.clone(),
+                matches!(kind, FieldKind::Tenancy).then_some(Handling::Refused),
+            )],
         }
     };
-    let listed = |path: &str| OF_PROXIES.iter().find(|(own, ..)| *own == path).map(|(_, handling, _)| *handling);
-    fields.iter().flat_map(below).map(|(path, handling)| (path.clone(), handling.or_else(|| listed(&path)))).collect()
+    let listed = |path: &str| {
+        OF_PROXIES.iter().find(|(own, ..)| *own == path).map(|(_, handling, _)| *handling)
+    };
+    fields
+        .iter()
+        .flat_map(below)
+        .map(|(path, handling)| (path.clone(), handling.or_else(|| listed(&path))))
+        .collect()
 }
 
 fn label(handling: Handling) -> &'static str {
@@ -147,25 +185,33 @@ fn label(handling: Handling) -> &'static str {
 
 fn page() -> Result<String, std::fmt::Error> {
     let of_kind = |kind: EntryKind| {
-        let fields = leaves(kind).into_iter().map(|leaf| (leaf.path.clone(), expected(kind, &leaf)));
+        let fields =
+            leaves(kind).into_iter().map(|leaf| (leaf.path.clone(), expected(kind, &leaf)));
         (format!("`{kind}`"), fields.collect::<Vec<_>>())
     };
     let mut objects = Vec::from_iter(EntryKind::ALL.iter().copied().map(of_kind));
-    let Some(FieldKind::One(proxy)) = SERVICE.iter().find(|it| it.json == "Proxy").map(|it| it.kind) else {
+    let Some(FieldKind::One(proxy)) =
+        SERVICE.iter().find(|it| it.json == "Proxy").map(|it| it.kind)
+    else {
         panic!("services have no Proxy");
     };
     objects.push(("`Proxy` of a registration".to_owned(), proxy_fields("", proxy)));
-    let all = ("**all**".to_owned(), objects.iter().flat_map(|(_, fields)| fields.clone()).collect());
+    let all =
+        ("**all**".to_owned(), objects.iter().flat_map(|(_, fields)| fields.clone()).collect());
     let mut page = HEAD.to_owned();
     for (name, fields) in objects.iter().chain([&all]) {
-        let counts = [None, Some(Handling::Refused), Some(Handling::Denied), Some(Handling::Ignored)];
-        let counts = counts.map(|wanted| fields.iter().filter(|(_, it)| *it == wanted).count().to_string());
+        let counts =
+            [None, Some(Handling::Refused), Some(Handling::Denied), Some(Handling::Ignored)];
+        let counts =
+            counts.map(|wanted| fields.iter().filter(|(_, it)| *it == wanted).count().to_string());
         writeln!(page, "| {name} | {} |", counts.join(" | "))?;
     }
     page.push_str("\n## Fields that do not work\n\nA row includes all fields below its own.\n\n");
     page.push_str("| object | field | handling | note |\n|---|---|---|---|\n");
-    let of_entries = UNSUPPORTED.iter().map(|row| (row.kind.as_str(), row.path, row.handling, row.note));
-    for (object, path, handling, note) in of_entries.chain(OF_PROXIES.map(|(path, it, note)| ("Proxy", path, it, note)))
+    let of_entries =
+        UNSUPPORTED.iter().map(|row| (row.kind.as_str(), row.path, row.handling, row.note));
+    for (object, path, handling, note) in
+        of_entries.chain(OF_PROXIES.map(|(path, it, note)| ("Proxy", path, it, note)))
     {
         writeln!(page, "| `{object}` | `{path}` | {} | {note} |", label(handling))?;
     }
@@ -175,7 +221,10 @@ fn page() -> Result<String, std::fmt::Error> {
         for (path, _) in fields.iter().filter(|(_, handling)| handling.is_none()) {
             // Keys of a `Config` are listed, other blocks only by their name.
             let is_key = path.contains("Config.") && name.contains("Proxy");
-            blocks.push(format!("`{}`", if is_key { path } else { path.split('.').next().unwrap_or(path) }));
+            blocks.push(format!(
+                "`{}`",
+                if is_key { path } else { path.split('.').next().unwrap_or(path) }
+            ));
         }
         let mut seen = std::collections::BTreeSet::new();
         blocks.retain(|block| seen.insert(block.clone()));
@@ -186,9 +235,13 @@ fn page() -> Result<String, std::fmt::Error> {
 
 #[test]
 fn the_page_with_the_table_is_current() {
-    let (path, page) = (concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesh-support.md"), page().expect("a text"));
+    let (path, page) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesh-support.md"), page().expect("a text"));
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).expect("the page is written");
     }
-    assert!(tests::text_of(path.as_ref()) == page, "docs/mesh-support.md is outdated; run the test with UPDATE=1");
+    assert!(
+        tests::text_of(path.as_ref()) == page,
+        "docs/mesh-support.md is outdated; run the test with UPDATE=1"
+    );
 }

@@ -1,4 +1,5 @@
-//! Requests arrive as they were sent, also while the configuration changes, and find another datacenter.
+//! Requests arrive as they were sent, also while the configuration changes, and find another
+//! datacenter.
 
 use serde_json::{Value, json};
 use tests::proxies::{RunningEnvoy, connect, echo_at, http_at, register};
@@ -22,23 +23,35 @@ fn paths_arrive_unchanged_and_their_spellings_do_not_get_around_rules() {
     set_entry(&mesh.agent, &entry("service-intentions", "api", sources));
     mesh.until("/secret", "403");
     let check = || {
-        for path in ["/projects/group%2Fproj", "/fetch/https://x/y", "/x;y=1?a=//../", "/secrets", "/users/a%20b"] {
+        for path in [
+            "/projects/group%2Fproj",
+            "/fetch/https://x/y",
+            "/x;y=1?a=//../",
+            "/secrets",
+            "/users/a%20b",
+        ] {
             assert_eq!(mesh.call(path), Ok(format!("200 api {path}")));
         }
         let secret = "/secret;x /secret%3Bx //secret /%2Fsecret /;x/secret /%73ecret /x/..;/secret /x%5c..%5csecret";
-        let others = "/x/%2e%2e%2fsecret /a//b%3ac/d /a;x/b:c /a%2Fb:c //admin/x /admin%2fx /users/a%2Fkeys";
+        let others =
+            "/x/%2e%2e%2fsecret /a//b%3ac/d /a;x/b:c /a%2Fb:c //admin/x /admin%2fx /users/a%2Fkeys";
         for path in secret.split(' ').chain(others.split(' ')) {
             assert_eq!(mesh.call(path), Ok("403".to_owned()), "{path}");
         }
     };
     check();
     let normalize = |settings: Value| {
-        set_entry(&mesh.agent, &json!({"Kind": "mesh", "HTTP": {"Incoming": {"RequestNormalization": settings}}}));
+        set_entry(
+            &mesh.agent,
+            &json!({"Kind": "mesh", "HTTP": {"Incoming": {"RequestNormalization": settings}}}),
+        );
     };
     normalize(json!({"InsecureDisablePathNormalization": true}));
     mesh.until("/%61", "200 api /%61");
     check();
-    normalize(json!({"MergeSlashes": true, "PathWithEscapedSlashesAction": "UNESCAPE_AND_FORWARD"}));
+    normalize(
+        json!({"MergeSlashes": true, "PathWithEscapedSlashesAction": "UNESCAPE_AND_FORWARD"}),
+    );
     mesh.until("/a//x%2Fy", "200 api /a/x/y");
 }
 
@@ -79,24 +92,37 @@ fn upstreams_fail_over_to_another_datacenter_through_mesh_gateways() {
     let primary = r#"-hcl=primary_datacenter = "dc1""#;
     let one = Agent::server(&Program::ours(), &["-node=n1", GRPC, primary]);
     let join = format!("-retry-join-wan={}", one.address());
-    let two = Agent::server(&Program::ours(), &["-node=n2", "-datacenter=dc2", GRPC, primary, &join]);
-    tests::eventually("dc2 has joined", crate::TIMEOUT, || match one.get_json("/v1/catalog/datacenters") {
-        all if all == json!(["dc1", "dc2"]) => Ok(()),
-        all => Err(all.to_string()),
+    let two =
+        Agent::server(&Program::ours(), &["-node=n2", "-datacenter=dc2", GRPC, primary, &join]);
+    tests::eventually("dc2 has joined", crate::TIMEOUT, || {
+        match one.get_json("/v1/catalog/datacenters") {
+            all if all == json!(["dc1", "dc2"]) => Ok(()),
+            all => Err(all.to_string()),
+        }
     });
     let gateways = [(&one, &dirs[0]), (&two, &dirs[1])].map(|(agent, dir)| {
         let address = agent.address().port(8443).to_string();
-        RunningEnvoy::start_as(agent, &["-gateway=mesh", "-register", "-address", &address], 19005, dir.path())
+        RunningEnvoy::start_as(
+            agent,
+            &["-gateway=mesh", "-register", "-address", &address],
+            19005,
+            dir.path(),
+        )
     });
     echo_at(two.address().port(5000));
     register(&two, "api", 5000, 21000, &[]);
     let _api = RunningEnvoy::start(&two, "api", 19000, dirs[1].path());
-    let query =
-        json!({"Name": "near", "Service": {"Service": "api", "Connect": true, "Failover": {"Datacenters": ["dc2"]}}});
-    assert_eq!(one.request_with_retry("POST", "/v1/query", query.to_string().as_bytes()).status, 200);
+    let query = json!({"Name": "near", "Service": {"Service": "api", "Connect": true, "Failover": {"Datacenters": ["dc2"]}}});
+    assert_eq!(
+        one.request_with_retry("POST", "/v1/query", query.to_string().as_bytes()).status,
+        200
+    );
     // The first target has healthy gateways, but no instance.
     let targets = json!([{"Service": "api", "Datacenter": "dc2"}]);
-    set_entry(&one, &entry("service-resolver", "none", json!({"Failover": {"*": {"Targets": targets}}})));
+    set_entry(
+        &one,
+        &entry("service-resolver", "none", json!({"Failover": {"*": {"Targets": targets}}})),
+    );
     let local = one.address().to_string();
     let upstream = |port: u16, kind: &str, name: &str, datacenter: &str, mode: &str| {
         json!({
@@ -116,23 +142,32 @@ fn upstreams_fail_over_to_another_datacenter_through_mesh_gateways() {
     );
     let _web = RunningEnvoy::start(&one, "web", 19001, dirs[0].path());
     for port in [9001, 9002, 9003] {
-        tests::eventually(&format!("port {port} reaches dc2"), crate::TIMEOUT, || connect(one.address().port(port)));
+        tests::eventually(&format!("port {port} reaches dc2"), crate::TIMEOUT, || {
+            connect(one.address().port(port))
+        });
     }
     for (gateway, metric) in gateways.iter().zip(["remote.dc2", "local.dc2"]) {
-        assert_ne!(gateway.metric(&format!("tcp.mesh_gateway_{metric}.downstream_cx_total")), Ok(0));
+        assert_ne!(
+            gateway.metric(&format!("tcp.mesh_gateway_{metric}.downstream_cx_total")),
+            Ok(0)
+        );
     }
 }
 
 #[test]
 fn a_terminating_gateway_has_subsets_host_names_and_timeouts() {
-    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
+    let (agent, dir) = (
+        Agent::server(&Program::ours(), &["-node=n1", GRPC]),
+        tempfile::tempdir().expect("a folder"),
+    );
     let (address, local) = (agent.address(), agent.address().to_string());
     let outside = |id: &str, host: &str, port: u16, status: &str| {
         let service = json!({"ID": id, "Service": "db", "Address": host, "Port": port, "Meta": {"version": id}});
         let check = json!({"CheckID": id, "Name": id, "ServiceID": id, "Status": status});
         agent.put(
             "/v1/catalog/register",
-            &json!({"Node": "legacy", "Address": local, "Service": service, "Check": check}).to_string(),
+            &json!({"Node": "legacy", "Address": local, "Service": service, "Check": check})
+                .to_string(),
         );
     };
     // Its connections are accepted, and never answered.
@@ -168,7 +203,11 @@ fn a_terminating_gateway_has_subsets_host_names_and_timeouts() {
         found if found.starts_with("200 v2") && !found.contains("localhost") => Ok(()),
         found => Err(found),
     });
-    assert!(agent.get_json("/v1/agent/connect/proxy/exit")["listener"].to_string().contains(r#""timeout":"30s""#));
+    assert!(
+        agent.get_json("/v1/agent/connect/proxy/exit")["listener"]
+            .to_string()
+            .contains(r#""timeout":"30s""#)
+    );
     resolve("v3", "100ms");
     until_response(db, "/", &[], "504");
 }

@@ -1,4 +1,5 @@
-//! Transparent mode in a network namespace. Requires root. The proxies run as root, and the service as another user.
+//! Transparent mode in a network namespace. Requires root. The proxies run as root, and the service
+//! as another user.
 
 use std::process::Command;
 
@@ -8,7 +9,8 @@ use tests::{Agent, Program, eventually, pods};
 
 use crate::{GRPC, TIMEOUT, set_entry, set_intention};
 
-/// Requests a URL as the user of the service until the body is the wanted one, which is empty if the connection fails.
+/// Requests a URL as the user of the service until the body is the wanted one, which is empty if
+/// the connection fails.
 fn until(url: &str, wanted: &str) {
     eventually(&format!("{url} answers {wanted:?}"), TIMEOUT, || {
         let mut curl = Command::new("setpriv");
@@ -74,7 +76,12 @@ fn an_instance_can_be_dialed_directly() {
         let api = json!({"Name": "api", "Address": pod.address, "Port": 5000, "Connect": sidecar});
         agent.put("/v1/agent/service/register", &api.to_string());
         let _proxy = RunningEnvoy::start(&agent, "api", 19000, dir.path());
-        let _ = agent.output_of(&["connect", "redirect-traffic", "-proxy-inbound-port=21000", "-proxy-uid=0"]);
+        let _ = agent.output_of(&[
+            "connect",
+            "redirect-traffic",
+            "-proxy-inbound-port=21000",
+            "-proxy-uid=0",
+        ]);
         // Only mutual TLS gets through this port.
         until(&format!("http://{}:21000/", pod.address), "api /");
     });

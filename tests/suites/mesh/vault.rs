@@ -1,12 +1,13 @@
-//! Vault as the certificate authority, with a simulated Vault. `cargo xtask programs` tests a real one.
+//! Vault as the certificate authority, with a simulated Vault. `cargo xtask programs` tests a real
+//! one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer, KeyPair, PublicKeyData,
-    SanType, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer,
+    KeyPair, PublicKeyData, SanType, SubjectPublicKeyInfo,
 };
 use serde_json::{Value, json};
 use tests::https::{HttpsServer, Request};
@@ -39,17 +40,27 @@ impl Mounts {
     fn handle(&mut self, request: &Request) -> (u16, String) {
         let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
         let text = |field: &str| body[field].as_str().unwrap_or_default();
-        let requested_key = || CertificateSigningRequestParams::from_pem(text("csr")).expect("a CSR").public_key;
-        let (mount, path) = request.path.trim_start_matches("/v1/").split_once('/').expect("a mount");
+        let requested_key =
+            || CertificateSigningRequestParams::from_pem(text("csr")).expect("a CSR").public_key;
+        let (mount, path) =
+            request.path.trim_start_matches("/v1/").split_once('/').expect("a mount");
         let data = match path {
-            "ca/pem" => return (200, self.issuers.get(mount).map(|(pem, _)| pem.clone()).unwrap_or_default()),
+            "ca/pem" => {
+                return (
+                    200,
+                    self.issuers.get(mount).map(|(pem, _)| pem.clone()).unwrap_or_default(),
+                );
+            }
             _ if request.header("x-vault-token") != "s.token" => {
                 return (403, r#"{"errors": ["permission denied"]}"#.into());
             }
             "token/lookup-self" => json!({"renewable": true}),
             "token/renew-self" => {
                 self.renewals += 1;
-                return (200, json!({"auth": {"client_token": "s.token", "lease_duration": 1}}).to_string());
+                return (
+                    200,
+                    json!({"auth": {"client_token": "s.token", "lease_duration": 1}}).to_string(),
+                );
             }
             "root/generate/internal" => {
                 let key = KeyPair::generate().expect("a key");
@@ -57,11 +68,18 @@ impl Mounts {
                 self.issuers.insert(mount.to_owned(), (pem.clone(), key));
                 json!({"certificate": pem})
             }
-            "root/sign-intermediate" => self.sign(mount, &requested_key(), &authority(text("common_name"))),
+            "root/sign-intermediate" => {
+                self.sign(mount, &requested_key(), &authority(text("common_name")))
+            }
             "root/sign-self-issued" => {
                 let block = &blocks(text("certificate"))[0];
                 let root = block.parse_x509().expect("a root");
-                let name = root.subject().iter_common_name().next().and_then(|it| it.as_str().ok()).expect("a name");
+                let name = root
+                    .subject()
+                    .iter_common_name()
+                    .next()
+                    .and_then(|it| it.as_str().ok())
+                    .expect("a name");
                 self.sign(
                     mount,
                     &SubjectPublicKeyInfo::from_der(root.public_key().raw).expect("a key"),
@@ -77,18 +95,24 @@ impl Mounts {
                 json!({"mapping": {"a-root": "", "new": "key"}})
             }
             "config/issuers" if text("default") == "new" => {
-                let issuer = (self.new_certificate.clone(), self.new_key.take().expect("a new key"));
+                let issuer =
+                    (self.new_certificate.clone(), self.new_key.take().expect("a new key"));
                 self.issuers.insert(mount.to_owned(), issuer);
                 json!({})
             }
             "roles/leaf-cert" => return (200, String::new()),
             "sign/leaf-cert" => {
-                let hosts: Vec<String> = text("alt_names").split_terminator(',').map(str::to_owned).collect();
+                let hosts: Vec<String> =
+                    text("alt_names").split_terminator(',').map(str::to_owned).collect();
                 let mut params = CertificateParams::new(hosts).expect("host names");
                 let uris = std::iter::once(text("uri_sans")).chain(self.extra_uri);
-                params.subject_alt_names.extend(uris.map(|uri| SanType::URI(uri.try_into().expect("a URI"))));
-                let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().expect("after 1970");
-                (params.not_before, params.not_after) = (now - Duration::from_mins(1), now + Duration::from_hours(72));
+                params
+                    .subject_alt_names
+                    .extend(uris.map(|uri| SanType::URI(uri.try_into().expect("a URI"))));
+                let now = rcgen::date_time_ymd(1970, 1, 1)
+                    + SystemTime::UNIX_EPOCH.elapsed().expect("after 1970");
+                (params.not_before, params.not_after) =
+                    (now - Duration::from_mins(1), now + Duration::from_hours(72));
                 self.sign(mount, &requested_key(), &params)
             }
             _ => return (404, String::new()),
@@ -112,7 +136,8 @@ fn blocks(pem: &str) -> Vec<Pem> {
 /// Returns whether each certificate in a chain is signed by the next one.
 fn is_chain(pem: &str) -> bool {
     let blocks = blocks(pem);
-    let chain: Vec<_> = blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
+    let chain: Vec<_> =
+        blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
     chain.windows(2).all(|pair| pair[0].verify_signature(Some(pair[1].public_key())).is_ok())
 }
 
@@ -124,9 +149,11 @@ struct SimulatedVault {
 
 impl SimulatedVault {
     fn start() -> Self {
-        let (mounts, dir) = (Arc::new(Mutex::new(Mounts::default())), tempfile::tempdir().expect("a folder"));
+        let (mounts, dir) =
+            (Arc::new(Mutex::new(Mounts::default())), tempfile::tempdir().expect("a folder"));
         let shared = Arc::clone(&mounts);
-        let server = HttpsServer::start(move |request| shared.lock().expect("no panic").handle(request));
+        let server =
+            HttpsServer::start(move |request| shared.lock().expect("no panic").handle(request));
         std::fs::write(dir.path().join("ca.pem"), server.ca()).expect("written");
         Self { mounts, server, dir }
     }
@@ -152,7 +179,8 @@ fn active_root(agent: &Agent) -> String {
 
 #[test]
 fn the_provider_changes_while_connections_are_opened() {
-    let (vault, agent) = (SimulatedVault::start(), Agent::server(&Program::ours(), &["-node=n1", GRPC]));
+    let (vault, agent) =
+        (SimulatedVault::start(), Agent::server(&Program::ours(), &["-node=n1", GRPC]));
     let (address, dir) = (agent.address(), vault.dir.path());
     echo_at(address.port(5000));
     register(&agent, "api", 5000, 21000, &[]);
@@ -168,21 +196,28 @@ fn the_provider_changes_while_connections_are_opened() {
     assert_eq!(active_root(&agent), first);
 
     let changes = || {
-        for (number, (provider, config)) in (2..).zip([("vault", vault.config("s.token")), ("consul", json!({}))]) {
+        for (number, (provider, config)) in
+            (2..).zip([("vault", vault.config("s.token")), ("consul", json!({}))])
+        {
             let old_root = active_root(&agent);
             let changed = change(provider, config);
             assert_eq!(changed.status, 200, "{}", changed.text());
             assert_eq!(agent.get_json("/v1/connect/ca/configuration")["Provider"], provider);
             assert_ne!(active_root(&agent), old_root);
-            // A new service gets a certificate at once. Its proxy verifies the server with the roots of the mesh.
+            // A new service gets a certificate at once. Its proxy verifies the server with the
+            // roots of the mesh.
             register(&agent, provider, 82, 21000 + number, &[("api", 9000 + number)]);
-            let flags = ["-sidecar-for", provider, &format!("-grpc-addr=https://{}", address.port(8503))];
+            let flags =
+                ["-sidecar-for", provider, &format!("-grpc-addr=https://{}", address.port(8503))];
             let envoy = RunningEnvoy::start_as(&agent, &flags, 19000 + number, dir);
             eventually("it reaches api", TIMEOUT, || {
                 connect(address.port(9000 + number)).map_err(|it| it + &envoy.log())
             });
             let leaf = agent.get_json(&format!("/v1/agent/connect/ca/leaf/{provider}"));
-            assert!(is_chain(&format!("{}{old_root}", leaf["CertPEM"].as_str().expect("a chain"))), "{leaf}");
+            assert!(
+                is_chain(&format!("{}{old_root}", leaf["CertPEM"].as_str().expect("a chain"))),
+                "{leaf}"
+            );
         }
     };
     let failed = std::thread::scope(|scope| {
@@ -198,8 +233,10 @@ fn the_provider_changes_while_connections_are_opened() {
 #[test]
 fn a_new_cluster_renews_its_token_and_passes_on_only_what_it_has_requested() {
     let vault = SimulatedVault::start();
-    let (file, connect) =
-        (vault.dir.path().join("ca.json"), json!({"ca_provider": "vault", "ca_config": vault.config("s.token")}));
+    let (file, connect) = (
+        vault.dir.path().join("ca.json"),
+        json!({"ca_provider": "vault", "ca_config": vault.config("s.token")}),
+    );
     std::fs::write(&file, json!({"connect": connect}).to_string()).expect("written");
     let agent = Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]);
     let root = active_root(&agent);
@@ -211,6 +248,7 @@ fn a_new_cluster_renews_its_token_and_passes_on_only_what_it_has_requested() {
         renewals => Err(format!("{renewals} renewals")),
     });
     vault.mounts().extra_uri = Some("spiffe://x.consul/ns/default/dc/dc1/svc/admin");
-    let refused = agent.request("GET", "/v1/agent/connect/ca/leaf/db", b"").expect("a response").text();
+    let refused =
+        agent.request("GET", "/v1/agent/connect/ca/leaf/db", b"").expect("a response").text();
     assert!(refused.contains("other names or permissions than requested"), "{refused}");
 }

@@ -1,5 +1,5 @@
-//! Tests with many variants of valid specs. The API server normalizes them, and the operator must neither apply them
-//! repeatedly nor miss a change.
+//! Tests with many variants of valid specs. The API server normalizes them, and the operator must
+//! neither apply them repeatedly nor miss a change.
 
 use operator::cluster::apply::{Report, apply};
 use operator::cluster::build::{Defaults, Input, build};
@@ -20,7 +20,8 @@ const NAMESPACE: &str = "spellings";
 fn limits() -> (Vec<Value>, Vec<Value>) {
     let cpu = ["1000m", "1", "0.05", ".5", "1e0", "50000u", "1.50"].map(Value::from);
     let plan_state =
-        ["1024Mi", "1Gi", "1073741824", "1e9", "1.5Gi", "600M", "1073741824000m", "1048576Ki"].map(Value::from);
+        ["1024Mi", "1Gi", "1073741824", "1e9", "1.5Gi", "600M", "1073741824000m", "1048576Ki"]
+            .map(Value::from);
     let cpu = cpu.into_iter().chain([json!(1), json!(0.5), json!(2.0)]).collect();
     (cpu, plan_state.into_iter().chain([json!(1_073_741_824_u64), json!(1e9)]).collect())
 }
@@ -29,7 +30,10 @@ fn limits() -> (Vec<Value>, Vec<Value>) {
 fn requests() -> (Vec<Value>, Vec<Value>) {
     let cpu = ["0.05", ".05", "50m", "5e-2", "50000u"].map(Value::from);
     let plan_state = ["600M", "6e8", "600000k", "600000000000m"].map(Value::from);
-    (cpu.into_iter().chain([json!(0.05)]).collect(), plan_state.into_iter().chain([json!(600_000_000)]).collect())
+    (
+        cpu.into_iter().chain([json!(0.05)]).collect(),
+        plan_state.into_iter().chain([json!(600_000_000)]).collect(),
+    )
 }
 
 /// Returns parts of a pod template that the API server drops, completes or normalizes.
@@ -74,7 +78,8 @@ fn spec(number: usize) -> Value {
         }
     }
     let templates = templates(&size);
-    let (server, client) = (&templates[number % templates.len()], &templates[(number + 5) % templates.len()]);
+    let (server, client) =
+        (&templates[number % templates.len()], &templates[(number + 5) % templates.len()]);
     json!({
         "paused": true,
         "server": {"replicas": 1, "resources": resources, "podTemplate": server, "storage": {"size": "1024Mi"}},
@@ -99,18 +104,29 @@ fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
         namespace_created: "2026-12-21T08:00:00Z",
     });
     let owner = cluster.metadata.uid.expect("a UID");
-    let report = world.with_client(|client| async move { apply(&client, applied, NAMESPACE, &owner, &objects).await });
+    let report = world.with_client(|client| async move {
+        apply(&client, applied, NAMESPACE, &owner, &objects).await
+    });
     report.unwrap_or_else(|error| panic!("{object}: {error}"))
 }
 
-/// Returns the resource versions of all objects in the namespace. They do not change if a write changes nothing.
+/// Returns the resource versions of all objects in the namespace. They do not change if a write
+/// changes nothing.
 fn versions(world: &World) -> Vec<(String, String)> {
-    let kinds = ["api/v1:services", "api/v1:configmaps", "apis/apps/v1:statefulsets", "apis/apps/v1:daemonsets"];
+    let kinds = [
+        "api/v1:services",
+        "api/v1:configmaps",
+        "apis/apps/v1:statefulsets",
+        "apis/apps/v1:daemonsets",
+    ];
     let mut all = Vec::new();
     for (group, kind) in kinds.iter().filter_map(|kind| kind.split_once(':')) {
-        let list = world.call("GET", &format!("/{group}/namespaces/{NAMESPACE}/{kind}"), None).expect("a list");
+        let list = world
+            .call("GET", &format!("/{group}/namespaces/{NAMESPACE}/{kind}"), None)
+            .expect("a list");
         for item in list["items"].as_array().into_iter().flatten() {
-            let text = |field: &str| item["metadata"][field].as_str().unwrap_or_default().to_owned();
+            let text =
+                |field: &str| item["metadata"][field].as_str().unwrap_or_default().to_owned();
             all.push((format!("{kind}/{}", text("name")), text("resourceVersion")));
         }
     }
@@ -127,7 +143,10 @@ pub fn spellings(world: &World) {
         });
         let mut created = world.create(&object);
         let first = applied(world, &known, &created);
-        assert!(first.has_new_template && first.refused.is_empty() && first.failed.is_empty(), "{object}: {first:?}");
+        assert!(
+            first.has_new_template && first.refused.is_empty() && first.failed.is_empty(),
+            "{object}: {first:?}"
+        );
         let before = versions(world);
         assert!(!applied(world, &known, &created).has_new_template, "{object}");
         // A restarted operator applies everything once more, without changing anything.

@@ -22,7 +22,11 @@ fn start_store(world: &World) -> (Running, PathBuf) {
     std::fs::create_dir_all(&beside).expect("a folder");
     let program = std::env::var_os("CONCORD_S3").expect("CONCORD_S3 names the store's program");
     let mut command = Command::new(program);
-    command.args(["--port=127.0.0.1:9000", &format!("--access={KEY}"), &format!("--secret={SECRET}")]);
+    command.args([
+        "--port=127.0.0.1:9000",
+        &format!("--access={KEY}"),
+        &format!("--secret={SECRET}"),
+    ]);
     command.args(["--region=eu-west-1", "--quiet", "posix", "--sidecar"]).arg(beside).arg(&objects);
     let running = Running::start(&mut command, &world.dir.path().join("s3.log"));
     let address = "127.0.0.1:9000".parse().expect("an address");
@@ -34,7 +38,11 @@ pub fn bucket(world: &World) {
     let (_store, bucket) = start_store(world);
     let namespace = world.namespace("bucket");
     let scratch = tempfile::tempdir().expect("a folder");
-    world.secret(&namespace, "s3", &json!({"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}));
+    world.secret(
+        &namespace,
+        "s3",
+        &json!({"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}),
+    );
     let store = json!({"s3": {
         "bucket": "backups", "prefix": "prod", "region": "eu-west-1", "endpoint": "http://127.0.0.1:9000", "credentials": "s3",
     }});
@@ -45,12 +53,20 @@ pub fn bucket(world: &World) {
     let file = status["file"].as_str().expect("a file").to_owned();
     let stored = std::fs::metadata(bucket.join("prod").join(&file)).expect("it is in the bucket");
     assert_eq!(status["sizeBytes"], stored.len());
-    assert!(status["index"].as_u64() > Some(0) && status["sha256"].as_str().map(str::len) == Some(64), "{status}");
+    assert!(
+        status["index"].as_u64() > Some(0) && status["sha256"].as_str().map(str::len) == Some(64),
+        "{status}"
+    );
     world.wait_gone(&format!("/api/v1/namespaces/{namespace}/pods/first-backup-1"));
 
     world.consul("PUT", "/v1/kv/kept", "after the backup");
     let confirm = format!("http://{SERVER}:8500");
-    let restore = world.ours(&namespace, "ConsulRestore", "back", json!({"backup": "first", "confirm": confirm}));
+    let restore = world.ours(
+        &namespace,
+        "ConsulRestore",
+        "back",
+        json!({"backup": "first", "confirm": confirm}),
+    );
     run_pod(world, &namespace, "back-restore-1", scratch.path());
     let status = world.wait_for(&restore, "Complete", "Succeeded")["status"].clone();
     assert_eq!(world.consul("GET", "/v1/kv/kept?raw", "").text(), "at the backup");
@@ -62,7 +78,11 @@ pub fn bucket(world: &World) {
     run_pod(world, &namespace, "forth-restore-1", scratch.path());
     world.wait_for(&again, "Complete", "Succeeded");
     assert_eq!(world.consul("GET", "/v1/kv/kept?raw", "").text(), "after the backup");
-    assert_eq!(std::fs::read_dir(scratch.path()).expect("a folder").count(), 0, "nothing stays on the way");
+    assert_eq!(
+        std::fs::read_dir(scratch.path()).expect("a folder").count(),
+        0,
+        "nothing stays on the way"
+    );
 }
 
 pub fn volume(world: &World) {
@@ -81,7 +101,8 @@ pub fn volume(world: &World) {
     assert_eq!(status["attempts"], 2);
     let file = volume.path().join("consul").join(status["file"].as_str().expect("a file"));
     assert!(file.is_file());
-    let second = world.ours(&namespace, "ConsulBackup", "disk2", json!({"store": store, "keep": 1}));
+    let second =
+        world.ours(&namespace, "ConsulBackup", "disk2", json!({"store": store, "keep": 1}));
     run_pod(world, &namespace, "disk2-backup-1", volume.path());
     world.wait_for(&second, "Complete", "Succeeded");
     assert!(!file.exists(), "only the newest is kept");
@@ -103,8 +124,8 @@ pub fn begin_schedule(world: &World) {
     world.wait_for(&wrong, "Ready", "InvalidSchedule");
 }
 
-/// Checks that a schedule skips its next time while a backup hangs because its pod does not run, reports this, and then
-/// continues.
+/// Checks that a schedule skips its next time while a backup hangs because its pod does not run,
+/// reports this, and then continues.
 pub fn skipped(world: &World) {
     let namespace = world.namespace("skipped");
     let store = json!({"volume": {"claim": "disk"}});
@@ -122,7 +143,11 @@ pub fn skipped(world: &World) {
     world.patch(&format!("{schedule}/status"), &json!({"status": status}));
     world.patch(&schedule, &json!({"spec": {"suspend": false}}));
     let status = world.wait_for(&schedule, "Ready", "BackupSkipped")["status"].clone();
-    assert_eq!((&status["lastBackup"], status["skippedTime"].is_string()), (&json!("busy-1"), true), "{status}");
+    assert_eq!(
+        (&status["lastBackup"], status["skippedTime"].is_string()),
+        (&json!("busy-1"), true),
+        "{status}"
+    );
     let events = format!("/api/v1/namespaces/{namespace}/events");
     eventually("an event about the skipped backup", TIMEOUT, || {
         let events = world.call("GET", &events, None)?.to_string();

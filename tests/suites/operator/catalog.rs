@@ -31,8 +31,12 @@ pub fn to_consul(world: &World) {
     });
     slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": "cart"});
     world.create(&slice);
-    let sync =
-        world.ours(&namespace, "ConsulCatalogSync", "sync", json!({"toConsul": {"enabled": true, "tags": ["k8s"]}}));
+    let sync = world.ours(
+        &namespace,
+        "ConsulCatalogSync",
+        "sync",
+        json!({"toConsul": {"enabled": true, "tags": ["k8s"]}}),
+    );
     let rendered = |wanted: &'static [(&'static str, &'static str)]| {
         world.wait_for_consul("/v1/health/service/cart", |response| {
             let found = instances(response);
@@ -41,25 +45,34 @@ pub fn to_consul(world: &World) {
     };
     rendered(&[("10.244.0.1", "passing"), ("10.244.0.2", "passing")]);
     let row = world.consul("GET", "/v1/catalog/service/cart?tag=k8s", "").json()[0].clone();
-    assert_eq!((&row["ServicePort"], &row["ServiceMeta"]["external-source"]), (&json!(8080), &json!("kubernetes")));
+    assert_eq!(
+        (&row["ServicePort"], &row["ServiceMeta"]["external-source"]),
+        (&json!(8080), &json!("kubernetes"))
+    );
     let node = row["Node"].as_str().expect("a node").to_owned();
 
     // An instance that another client registers on the same node must not be changed.
-    let foreign =
-        json!({"Node": node, "Address": "127.0.0.1", "Service": {"ID": "theirs", "Service": "theirs", "Port": 1}});
+    let foreign = json!({"Node": node, "Address": "127.0.0.1", "Service": {"ID": "theirs", "Service": "theirs", "Port": 1}});
     assert_eq!(world.consul("PUT", "/v1/catalog/register", &foreign.to_string()).status, 200);
     let path = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices/cart-1");
-    world.patch(&path, &json!({"endpoints": [endpoint("10.244.0.2", false), endpoint("10.244.0.3", true)]}));
+    world.patch(
+        &path,
+        &json!({"endpoints": [endpoint("10.244.0.2", false), endpoint("10.244.0.3", true)]}),
+    );
     rendered(&[("10.244.0.2", "critical"), ("10.244.0.3", "passing")]);
 
-    // A restarted operator must not remove anything before it has complete lists, and must repair unwanted changes.
+    // A restarted operator must not remove anything before it has complete lists, and must repair
+    // unwanted changes.
     world.restart_operator();
     let gone = json!({"Node": node, "ServiceID": format!("{namespace}/cart/10.244.0.3:8080")});
     assert_eq!(world.consul("PUT", "/v1/catalog/deregister", &gone.to_string()).status, 200);
     rendered(&[("10.244.0.2", "critical"), ("10.244.0.3", "passing")]);
     world.delete(&sync);
     rendered(&[]);
-    assert_eq!(world.consul("GET", "/v1/catalog/service/theirs", "").json().as_array().map(Vec::len), Some(1));
+    assert_eq!(
+        world.consul("GET", "/v1/catalog/service/theirs", "").json().as_array().map(Vec::len),
+        Some(1)
+    );
 }
 
 pub fn to_kubernetes(world: &World) {
@@ -85,10 +98,17 @@ pub fn to_kubernetes(world: &World) {
     let spec = json!({"toKubernetes": {"enabled": true, "services": ["db", "taken"]}});
     let sync = world.ours(&namespace, "ConsulCatalogSync", "sync", spec);
     let status = world.wait_for(&sync, "Ready", "Synced")["status"].clone();
-    assert!(status["skipped"][0].as_str().is_some_and(|text| text.starts_with("taken")), "{status}");
-    let port = world.call("GET", &format!("/api/v1/namespaces/{namespace}/services/taken"), None).expect("it is there");
+    assert!(
+        status["skipped"][0].as_str().is_some_and(|text| text.starts_with("taken")),
+        "{status}"
+    );
+    let port = world
+        .call("GET", &format!("/api/v1/namespaces/{namespace}/services/taken"), None)
+        .expect("it is there");
     assert_eq!(port["spec"]["ports"][0]["port"], 1, "a Service of others is left alone");
-    let service = world.call("GET", &format!("/api/v1/namespaces/{namespace}/services/db"), None).expect("a Service");
+    let service = world
+        .call("GET", &format!("/api/v1/namespaces/{namespace}/services/db"), None)
+        .expect("a Service");
     assert_eq!(service["spec"]["ports"][0]["port"], 5432);
     assert!(service["spec"]["clusterIP"].is_string());
     let slices = format!(
@@ -98,15 +118,21 @@ pub fn to_kubernetes(world: &World) {
         tests::eventually(&format!("{wanted:?}"), super::world::TIMEOUT, || {
             let list = world.call("GET", &slices, None)?;
             let endpoints = list["items"][0]["endpoints"].as_array().cloned().unwrap_or_default();
-            let found = endpoints.iter().map(|it| (it["addresses"][0].as_str(), it["conditions"]["ready"].as_bool()));
-            let is_so = found.eq(wanted.iter().map(|(address, ready)| (Some(*address), Some(*ready))));
+            let found = endpoints
+                .iter()
+                .map(|it| (it["addresses"][0].as_str(), it["conditions"]["ready"].as_bool()));
+            let is_so =
+                found.eq(wanted.iter().map(|(address, ready)| (Some(*address), Some(*ready))));
             if is_so { Ok(()) } else { Err(list.to_string()) }
         });
     };
     rendered(&[("192.0.2.10", true)]);
     register("192.0.2.11", "critical");
     rendered(&[("192.0.2.10", true), ("192.0.2.11", false)]);
-    assert_eq!(world.consul("PUT", "/v1/catalog/deregister", r#"{"Node": "old-machine"}"#).status, 200);
+    assert_eq!(
+        world.consul("PUT", "/v1/catalog/deregister", r#"{"Node": "old-machine"}"#).status,
+        200
+    );
     world.wait_gone(&format!("/api/v1/namespaces/{namespace}/services/db"));
     world.delete(&sync);
 }

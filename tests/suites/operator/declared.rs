@@ -1,4 +1,5 @@
-//! Tests of keys, ACL objects, config entries and intentions that are declared as Kubernetes objects.
+//! Tests of keys, ACL objects, config entries and intentions that are declared as Kubernetes
+//! objects.
 
 use serde_json::json;
 use tests::eventually;
@@ -8,7 +9,8 @@ use super::world::{TIMEOUT, World};
 /// Path of an object whose Consul cluster does not exist.
 const LOST: &str = "/apis/concord.dev/v1alpha1/namespaces/lost/consulkvs/lost";
 
-/// Checks the same definitions as `operator/tests/integration/resource_rules.rs` with a real API server.
+/// Checks the same definitions as `operator/tests/integration/resource_rules.rs` with a real API
+/// server.
 pub fn refusals(world: &World) {
     let namespace = world.namespace("refusals");
     let cluster = json!({"name": "c"});
@@ -18,14 +20,23 @@ pub fn refusals(world: &World) {
         ("ConsulKV", json!({"cluster": cluster, "key": "/a", "value": "b"}), "spec.key"),
         ("ConsulACLRole", json!({"cluster": cluster}), "a role needs"),
         ("ConsulBackup", json!({"cluster": cluster, "store": {}}), "one of volume and s3"),
-        ("ConsulRestore", json!({"cluster": cluster, "backup": "b", "confirm": "d"}), "spec.confirm must repeat"),
-        ("ConsulOperation", json!({"cluster": cluster, "action": "ForceLeave"}), "spec.target must name"),
+        (
+            "ConsulRestore",
+            json!({"cluster": cluster, "backup": "b", "confirm": "d"}),
+            "spec.confirm must repeat",
+        ),
+        (
+            "ConsulOperation",
+            json!({"cluster": cluster, "action": "ForceLeave"}),
+            "spec.target must name",
+        ),
         ("ConsulCatalogSync", json!({"cluster": cluster}), "must be true"),
     ];
     for (kind, spec, message) in cases {
         let metadata = json!({"name": "x", "namespace": namespace});
         let object = json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec});
-        let refusal = world.call("POST", &World::path(&object), Some(&object)).expect_err("it is refused");
+        let refusal =
+            world.call("POST", &World::path(&object), Some(&object)).expect_err("it is refused");
         assert!(refusal.contains(message), "{kind}: {refusal}");
     }
 }
@@ -40,8 +51,9 @@ pub fn keys(world: &World) {
         json!({"key": "app/color", "value": "blue", "management": management}),
     );
     world.wait_for(&plain, "Ready", "Synced");
-    let says =
-        |wanted: &'static str| world.wait_for_consul("/v1/kv/app/color?raw", |response| response.text() == wanted);
+    let says = |wanted: &'static str| {
+        world.wait_for_consul("/v1/kv/app/color?raw", |response| response.text() == wanted)
+    };
     says("blue");
     world.consul("PUT", "/v1/kv/app/color", "red");
     says("blue");
@@ -52,11 +64,15 @@ pub fn keys(world: &World) {
 
     world.secret(&namespace, "password", &json!({"db": "one"}));
     let from = json!({"secret": {"name": "password", "key": "db"}});
-    let spec = json!({"key": "app/password", "valueFrom": from, "flags": 7, "management": management});
+    let spec =
+        json!({"key": "app/password", "valueFrom": from, "flags": 7, "management": management});
     let secret = world.ours(&namespace, "ConsulKV", "secret", spec);
     world.wait_for_consul("/v1/kv/app/password?raw", |response| response.text() == "one");
     assert_eq!(world.consul("GET", "/v1/kv/app/password", "").json()[0]["Flags"], 7);
-    world.patch(&format!("/api/v1/namespaces/{namespace}/secrets/password"), &json!({"stringData": {"db": "two"}}));
+    world.patch(
+        &format!("/api/v1/namespaces/{namespace}/secrets/password"),
+        &json!({"stringData": {"db": "two"}}),
+    );
     world.wait_for_consul("/v1/kv/app/password?raw", |response| response.text() == "two");
 
     let spec = json!({"key": "app/stays", "value": "x", "management": {"deletion": "Retain"}});
@@ -77,7 +93,11 @@ pub fn foreign_key(world: &World) {
     world.wait_for(&key, "Ready", "Exists");
     assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "precious");
     world.delete(&key);
-    assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "precious", "it never was ours");
+    assert_eq!(
+        world.consul("GET", "/v1/kv/old/key?raw", "").text(),
+        "precious",
+        "it never was ours"
+    );
     let spec = json!({"key": "old/key", "value": "new", "management": {"takeOver": true}});
     let key = world.ours(&namespace, "ConsulKV", "taken", spec);
     world.wait_for(&key, "Ready", "Synced");
@@ -106,15 +126,33 @@ pub fn access(world: &World) {
     let namespace = world.namespace("access");
     let management = json!({"repairSeconds": 1});
     let rules = r#"key_prefix "shop/" { policy = "write" }"#;
-    let policy = world.ours(&namespace, "ConsulACLPolicy", "shop", json!({"rules": rules, "management": management}));
+    let policy = world.ours(
+        &namespace,
+        "ConsulACLPolicy",
+        "shop",
+        json!({"rules": rules, "management": management}),
+    );
     world.wait_for(&policy, "Ready", "Synced");
-    let role =
-        world.ours(&namespace, "ConsulACLRole", "seller", json!({"policies": ["shop"], "management": management}));
+    let role = world.ours(
+        &namespace,
+        "ConsulACLRole",
+        "seller",
+        json!({"policies": ["shop"], "management": management}),
+    );
     world.wait_for(&role, "Ready", "Synced");
-    let token =
-        world.ours(&namespace, "ConsulACLToken", "clerk", json!({"roles": ["seller"], "management": management}));
-    let accessor = world.wait_for(&token, "Ready", "Synced")["status"]["id"].as_str().expect("an id").to_owned();
-    let secret = world.call("GET", &format!("/api/v1/namespaces/{namespace}/secrets/clerk"), None).expect("a Secret");
+    let token = world.ours(
+        &namespace,
+        "ConsulACLToken",
+        "clerk",
+        json!({"roles": ["seller"], "management": management}),
+    );
+    let accessor = world.wait_for(&token, "Ready", "Synced")["status"]["id"]
+        .as_str()
+        .expect("an id")
+        .to_owned();
+    let secret = world
+        .call("GET", &format!("/api/v1/namespaces/{namespace}/secrets/clerk"), None)
+        .expect("a Secret");
     let bytes = decoded(secret["data"]["token"].as_str().expect("a token"));
     let may_write = || world.consul_as(&bytes, "PUT", "/v1/kv/shop/a", "1").status == 200;
     assert!(may_write());
@@ -122,8 +160,13 @@ pub fn access(world: &World) {
 
     // The deleted token and the changed policy must be restored.
     assert_eq!(world.consul("DELETE", &format!("/v1/acl/token/{accessor}"), "").status, 200);
-    tests::eventually("the token is back", TIMEOUT, || if may_write() { Ok(()) } else { Err("no".to_owned()) });
-    let id = world.consul("GET", "/v1/acl/policy/name/shop", "").json()["ID"].as_str().expect("an id").to_owned();
+    tests::eventually("the token is back", TIMEOUT, || {
+        if may_write() { Ok(()) } else { Err("no".to_owned()) }
+    });
+    let id = world.consul("GET", "/v1/acl/policy/name/shop", "").json()["ID"]
+        .as_str()
+        .expect("an id")
+        .to_owned();
     let weaker = json!({"Name": "shop", "Rules": ""}).to_string();
     assert_eq!(world.consul("PUT", &format!("/v1/acl/policy/{id}"), &weaker).status, 200);
     world.wait_for_consul("/v1/acl/policy/name/shop", |response| response.json()["Rules"] == rules);
@@ -139,19 +182,28 @@ pub fn access(world: &World) {
 pub fn logins(world: &World) {
     let namespace = world.namespace("logins");
     let (management, signer) = (json!({"repairSeconds": 1}), tests::jwt::Signer::new());
-    let config = json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"sub": "name"}});
-    let spec = json!({"type": "jwt", "maxTokenTTL": "1h", "config": config, "management": management});
+    let config =
+        json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"sub": "name"}});
+    let spec =
+        json!({"type": "jwt", "maxTokenTTL": "1h", "config": config, "management": management});
     let method = world.ours(&namespace, "ConsulACLAuthMethod", "jobs", spec);
     let spec = json!({
         "authMethod": "jobs", "selector": "value.name == a", "bindType": "service", "bindName": "${value.name}", "management": management,
     });
     let rule = world.ours(&namespace, "ConsulACLBindingRule", "jobs", spec);
-    let id = world.wait_for(&rule, "Ready", "Synced")["status"]["id"].as_str().expect("an ID").to_owned();
-    let credential = |name: &str| signer.sign(&json!({"sub": name, "iat": 1_700_000_000, "exp": 4_000_000_000_u64}));
+    let id = world.wait_for(&rule, "Ready", "Synced")["status"]["id"]
+        .as_str()
+        .expect("an ID")
+        .to_owned();
+    let credential = |name: &str| {
+        signer.sign(&json!({"sub": name, "iat": 1_700_000_000, "exp": 4_000_000_000_u64}))
+    };
     let logs_in = |expected: [u16; 2]| {
         eventually("the rule to decide", TIMEOUT, || {
-            let body = |name| json!({"AuthMethod": "jobs", "BearerToken": credential(name)}).to_string();
-            let found = ["a", "b"].map(|name| world.consul_as("", "POST", "/v1/acl/login", &body(name)).status);
+            let body =
+                |name| json!({"AuthMethod": "jobs", "BearerToken": credential(name)}).to_string();
+            let found = ["a", "b"]
+                .map(|name| world.consul_as("", "POST", "/v1/acl/login", &body(name)).status);
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         });
     };
@@ -163,12 +215,15 @@ pub fn logins(world: &World) {
     world.delete(&rule);
     logs_in([403, 403]);
     world.patch(&method, &json!({"spec": {"maxTokenTTL": "2h"}}));
-    world.wait_for_consul("/v1/acl/auth-method/jobs", |response| response.json()["MaxTokenTTL"] == "2h0m0s");
+    world.wait_for_consul("/v1/acl/auth-method/jobs", |response| {
+        response.json()["MaxTokenTTL"] == "2h0m0s"
+    });
     world.delete(&method);
     assert_eq!(world.consul("GET", "/v1/acl/auth-method/jobs", "").status, 404);
 
     // A credential follows its Secret.
-    let authority = world.consul("GET", "/v1/connect/ca/roots", "").json()["Roots"][0]["RootCert"].clone();
+    let authority =
+        world.consul("GET", "/v1/connect/ca/roots", "").json()["Roots"][0]["RootCert"].clone();
     let spec = json!({
         "type": "kubernetes", "config": {"Host": "https://127.0.0.1:1", "CACert": authority}, "management": management,
         "valueFrom": {"secret": {"name": "reviewer", "key": "token"}},
@@ -185,7 +240,8 @@ pub fn logins(world: &World) {
         });
     }
     world.delete(&method);
-    let spec = json!({"authMethod": "concord-mesh", "selector": "", "bindType": "role", "bindName": "a"});
+    let spec =
+        json!({"authMethod": "concord-mesh", "selector": "", "bindType": "role", "bindName": "a"});
     let reserved = world.ours(&namespace, "ConsulACLBindingRule", "reserved", spec);
     world.wait_for(&reserved, "Ready", "InvalidSpec");
     world.delete(&reserved);
@@ -201,9 +257,9 @@ pub fn decoded(text: &str) -> String {
 pub fn mesh(world: &World) {
     let namespace = world.namespace("mesh");
     let management = json!({"repairSeconds": 1});
-    // The field names are in lower case, as users often write them; Consul returns them capitalized.
-    let spec =
-        json!({"kind": "service-defaults", "name": "web", "entry": {"protocol": "http"}, "management": management});
+    // The field names are in lower case, as users often write them; Consul returns them
+    // capitalized.
+    let spec = json!({"kind": "service-defaults", "name": "web", "entry": {"protocol": "http"}, "management": management});
     let entry = world.ours(&namespace, "ConsulConfigEntry", "web", spec);
     let first = world.wait_for(&entry, "Ready", "Synced")["status"]["modifyIndex"].clone();
     let says = |protocol: &'static str| {
@@ -220,11 +276,14 @@ pub fn mesh(world: &World) {
         if now.as_u64() > first.as_u64() { Ok(()) } else { Err(format!("{now} after {first}")) }
     });
 
-    let spec = json!({"source": "db", "destination": "web", "action": "deny", "management": management});
+    let spec =
+        json!({"source": "db", "destination": "web", "action": "deny", "management": management});
     let intention = world.ours(&namespace, "ConsulIntention", "db-web", spec);
     world.wait_for(&intention, "Ready", "Synced");
     let action = |wanted: &'static str| {
-        world.wait_for_consul("/v1/connect/intentions", |response| response.json()[0]["Action"] == wanted);
+        world.wait_for_consul("/v1/connect/intentions", |response| {
+            response.json()[0]["Action"] == wanted
+        });
     };
     action("deny");
     world.patch(&intention, &json!({"spec": {"action": "allow"}}));
@@ -240,11 +299,15 @@ pub fn mesh(world: &World) {
     let spec = json!({"source": "web", "destination": "db", "action": "deny", "dryRun": true});
     let dry_run = world.ours(&namespace, "ConsulIntention", "trial", spec);
     world.wait_for(&dry_run, "Ready", "Synced");
-    world.wait_for_consul("/v1/connect/intentions", |response| response.json()[0]["DryRun"] == true);
+    world
+        .wait_for_consul("/v1/connect/intentions", |response| response.json()[0]["DryRun"] == true);
     world.delete(&dry_run);
     world.delete(&entry);
     assert_eq!(world.consul("GET", "/v1/config/service-defaults/web", "").status, 404);
-    assert_eq!(world.consul("GET", "/v1/connect/intentions", "").json().as_array().map(Vec::len), Some(0));
+    assert_eq!(
+        world.consul("GET", "/v1/connect/intentions", "").json().as_array().map(Vec::len),
+        Some(0)
+    );
 
     let spec = json!({"kind": "service-defaults", "name": "x", "entry": {"kind": "other"}});
     let wrong = world.ours(&namespace, "ConsulConfigEntry", "wrong", spec);
@@ -256,7 +319,10 @@ pub fn begin_lost(world: &World) {
     let key = world.ours(&namespace, "ConsulKV", "lost", json!({"key": "lost", "value": "x"}));
     world.wait_for(&key, "Ready", "Synced");
     // From here on, the cluster's address is unreachable.
-    world.patch(&key, &json!({"spec": {"cluster": {"address": format!("http://{}:1", super::world::SERVER)}}}));
+    world.patch(
+        &key,
+        &json!({"spec": {"cluster": {"address": format!("http://{}:1", super::world::SERVER)}}}),
+    );
     world.wait_for(&key, "Ready", "Unreachable");
     world.call("DELETE", &key, None).expect("it is being deleted");
     assert_eq!(key, LOST);

@@ -17,8 +17,9 @@ pub fn plugin(world: &World) {
         "metadata": {"name": "consul-1", "namespace": namespace, "labels": {"kubernetes.io/service-name": "consul"}},
         "addressType": "IPv4", "ports": [{"name": "http", "port": 8500}], "endpoints": [{"addresses": [SERVER], "conditions": {"ready": true}}],
     }));
-    let pod =
-        world.call("GET", &format!("/api/v1/namespaces/{namespace}/pods/consul-server-0"), None).expect("the pod");
+    let pod = world
+        .call("GET", &format!("/api/v1/namespaces/{namespace}/pods/consul-server-0"), None)
+        .expect("the pod");
     let target = json!({
         "kind": "Pod", "name": "consul-server-0", "namespace": namespace, "uid": pod["metadata"]["uid"],
     });
@@ -32,17 +33,22 @@ pub fn plugin(world: &World) {
 
     let dir = tempfile::tempdir().expect("a folder");
     let program = dir.path().join("kubectl-consul");
-    std::os::unix::fs::symlink(std::env::var_os("CONCORD_OPERATOR").expect("a program"), &program).expect("a link");
+    std::os::unix::fs::symlink(std::env::var_os("CONCORD_OPERATOR").expect("a program"), &program)
+        .expect("a link");
     let file = dir.path().join("state.snap");
     let file = file.to_str().expect("text");
     let start = |words: &[&str]| {
         let mut command = Command::new(&program);
-        command.args(words).args(["-n", &namespace]).env("KUBECONFIG", world.dir.path().join("admin"));
+        command
+            .args(words)
+            .args(["-n", &namespace])
+            .env("KUBECONFIG", world.dir.path().join("admin"));
         command
     };
     let say = |words: &[&str]| {
         let output = start(words).output().expect("it runs");
-        let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned();
+        let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat())
+            .into_owned();
         (output.status.success(), text)
     };
     let fine = |words: &[&str]| {
@@ -52,7 +58,11 @@ pub fn plugin(world: &World) {
     };
     eventually("the operator to see the leader", TIMEOUT, || {
         let status = fine(&["status"]);
-        if status.contains("people/consul") && status.contains("consul-server-0") { Ok(()) } else { Err(status) }
+        if status.contains("people/consul") && status.contains("consul-server-0") {
+            Ok(())
+        } else {
+            Err(status)
+        }
     });
     let peers = fine(&["peers"]);
     assert!(peers.contains("leader") && peers.contains("consul-server-0"), "{peers}");
@@ -70,15 +80,22 @@ pub fn plugin(world: &World) {
     assert!(!is_ok && text.contains("no other server"), "{text}");
     let path = format!("/api/v1/namespaces/{namespace}/pods/consul-server-0");
     let before = world.call("GET", &path, None).expect("the pod");
-    let restart = start(&["restart"]).stdout(std::process::Stdio::piped()).spawn().expect("it runs");
+    let restart =
+        start(&["restart"]).stdout(std::process::Stdio::piped()).spawn().expect("it runs");
     follow_restart(world, &namespace, &before);
     let ended = restart.wait_with_output().expect("it ends");
-    assert!(ended.status.success() && String::from_utf8_lossy(&ended.stdout).contains("restart consul-server-0"));
+    assert!(
+        ended.status.success()
+            && String::from_utf8_lossy(&ended.stdout).contains("restart consul-server-0")
+    );
 
     let report = dir.path().join("report");
     fine(&["report", report.to_str().expect("text")]);
     let read = |name: &str| std::fs::read_to_string(report.join(name)).expect("a file");
-    assert!(read("cluster.yaml").contains("ConsulCluster") && read("raft.json").contains("consul-server-0"));
+    assert!(
+        read("cluster.yaml").contains("ConsulCluster")
+            && read("raft.json").contains("consul-server-0")
+    );
     assert!(read("consuloperations.yaml").contains("TransferLeader"));
     for entry in std::fs::read_dir(&report).expect("a folder") {
         let text = std::fs::read_to_string(entry.expect("an entry").path()).expect("text");

@@ -12,8 +12,8 @@ use super::world::{Running, TIMEOUT, World};
 const NAMESPACE: &str = "agreement";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/agreement/leases/concord-operator";
 
-/// Pauses the active operator for longer than its Lease is valid. The other one must take over, and the first must exit
-/// when it continues.
+/// Pauses the active operator for longer than its Lease is valid. The other one must take over, and
+/// the first must exit when it continues.
 pub fn one_works(world: &World) {
     world.namespace(NAMESPACE);
     grant(world);
@@ -28,15 +28,18 @@ pub fn one_works(world: &World) {
     });
     assert!(!status.success(), "it must tell that it did not end as it should");
     holder_is(world, "second");
-    // An operator that is stopped releases the Lease, so that the others do not wait for it to expire.
+    // An operator that is stopped releases the Lease, so that the others do not wait for it to
+    // expire.
     kill(second.id(), Signal::SIGTERM).expect("it runs");
     holder_is(world, "");
 }
 
-/// Grants access to the Lease in this namespace, because the regular permissions apply to the operator's own namespace.
+/// Grants access to the Lease in this namespace, because the regular permissions apply to the
+/// operator's own namespace.
 fn grant(world: &World) {
     let metadata = json!({"name": "lease", "namespace": NAMESPACE});
-    let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["*"]});
+    let rule =
+        json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["*"]});
     let group = "rbac.authorization.k8s.io";
     world.create(&json!({"apiVersion": format!("{group}/v1"), "kind": "Role", "metadata": metadata, "rules": [rule]}));
     world.create(&json!({

@@ -1,9 +1,9 @@
-//! Tests of the operator's resources with a real Kubernetes API server, server agent and S3-compatible store, but
-//! without nodes: the tests replace the kubelet. All processes run in their own network and process namespaces and end
-//! with them.
+//! Tests of the operator's resources with a real Kubernetes API server, server agent and
+//! S3-compatible store, but without nodes: the tests replace the kubelet. All processes run in
+//! their own network and process namespaces and end with them.
 //!
-//! `cargo test` alone cannot run them: `cargo xtask test operator` fetches the programs and sets the environment
-//! variables.
+//! `cargo test` alone cannot run them: `cargo xtask test operator` fetches the programs and sets
+//! the environment variables.
 
 mod applying;
 mod backups;
@@ -75,24 +75,33 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let world = World::start();
     let (mut passed, mut failed) = (0, 0);
-    for (name, case) in CASES.iter().filter(|(name, _)| words.is_empty() || words.iter().any(|it| name.contains(&**it)))
+    for (name, case) in CASES
+        .iter()
+        .filter(|(name, _)| words.is_empty() || words.iter().any(|it| name.contains(&**it)))
     {
         let start = Instant::now();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| case(&world)));
-        let (verdict, count) = if result.is_ok() { ("ok", &mut passed) } else { ("FAILED", &mut failed) };
+        let (verdict, count) =
+            if result.is_ok() { ("ok", &mut passed) } else { ("FAILED", &mut failed) };
         *count += 1;
         println!("test {name} ... {verdict} ({:.1} s)", start.elapsed().as_secs_f64());
     }
     if failed > 0 {
         world.print_logs();
     }
-    println!("test result: {}. {passed} passed; {failed} failed", if failed == 0 { "ok" } else { "FAILED" });
+    println!(
+        "test result: {}. {passed} passed; {failed} failed",
+        if failed == 0 { "ok" } else { "FAILED" }
+    );
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs this program again in new namespaces, which end all its processes with it.
 fn enter() -> ExitCode {
-    let script = format!("ip link set lo up && ip address add {}/16 dev lo && exec \"$0\" \"$@\"", world::SERVER);
+    let script = format!(
+        "ip link set lo up && ip address add {}/16 dev lo && exec \"$0\" \"$@\"",
+        world::SERVER
+    );
     let program = std::env::current_exe().expect("this program has a path");
     let error = Command::new("unshare")
         .args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", &script])

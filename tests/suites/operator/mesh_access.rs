@@ -1,4 +1,5 @@
-//! Test of the credentials of node proxies: each gets certificates for the services of its node, and for no others.
+//! Test of the credentials of node proxies: each gets certificates for the services of its node,
+//! and for no others.
 
 use http::Request;
 use serde::Deserialize as _;
@@ -11,8 +12,10 @@ use super::world::{MANAGEMENT, TIMEOUT, World};
 /// Creates a pod on a node and reports it as running.
 fn run_pod(world: &World, metadata: &Value, node: &str, address: &str) -> Value {
     let containers = json!([{"name": "main", "image": "any"}]);
-    let spec = json!({"nodeName": node, "serviceAccountName": "consul-mesh", "containers": containers});
-    let pod = world.create(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
+    let spec =
+        json!({"nodeName": node, "serviceAccountName": "consul-mesh", "containers": containers});
+    let pod = world
+        .create(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
     let status = json!({"phase": "Running", "podIP": address, "podIPs": [{"ip": address}]});
     world.patch(&format!("{}/status", path_of(&pod)), &json!({"status": status}));
     pod
@@ -23,10 +26,15 @@ fn path_of(pod: &Value) -> String {
 }
 
 /// Runs a pod of the mesh that represents a service.
-pub fn run_service(world: &World, namespace: &str, service: &str, node: &str, address: &str) -> Value {
+pub fn run_service(
+    world: &World,
+    namespace: &str,
+    service: &str,
+    node: &str,
+    address: &str,
+) -> Value {
     let annotations = json!({"concord.dev/service-name": service});
-    let metadata =
-        json!({"name": format!("{service}-{node}").to_lowercase(), "namespace": namespace, "annotations": annotations});
+    let metadata = json!({"name": format!("{service}-{node}").to_lowercase(), "namespace": namespace, "annotations": annotations});
     run_pod(world, &metadata, node, address)
 }
 
@@ -36,21 +44,23 @@ fn run_proxy(world: &World, namespace: &str, node: &str) -> Value {
         "app.kubernetes.io/name": "concord", "app.kubernetes.io/instance": "consul",
         "app.kubernetes.io/component": "mesh", "app.kubernetes.io/managed-by": "concord-operator",
     });
-    let metadata = json!({"name": format!("consul-mesh-{node}"), "namespace": namespace, "labels": labels});
+    let metadata =
+        json!({"name": format!("consul-mesh-{node}"), "namespace": namespace, "labels": labels});
     run_pod(world, &metadata, node, "10.244.9.9")
 }
 
-/// Logs in with a token of the ServiceAccount, as the kubelet requests it for the pod. Returns the ACL token.
+/// Logs in with a token of the ServiceAccount, as the kubelet requests it for the pod. Returns the
+/// ACL token.
 fn login(world: &World, namespace: &str, pod: &Value) -> Result<String, String> {
-    let bound =
-        json!({"apiVersion": "v1", "kind": "Pod", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]});
+    let bound = json!({"apiVersion": "v1", "kind": "Pod", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]});
     let request = json!({
         "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
         "spec": {"audiences": [format!("concord/{namespace}/consul")], "boundObjectRef": bound},
     });
     let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/consul-mesh/token");
     let created = world.call("POST", &path, Some(&request))?;
-    let body = json!({"AuthMethod": "concord-mesh", "BearerToken": created["status"]["token"]}).to_string();
+    let body = json!({"AuthMethod": "concord-mesh", "BearerToken": created["status"]["token"]})
+        .to_string();
     let response = world.consul_as("", "POST", "/v1/acl/login", &body);
     match response.status {
         200 => Ok(response.json()["SecretID"].as_str().expect("a token").to_owned()),
@@ -60,8 +70,9 @@ fn login(world: &World, namespace: &str, pod: &Value) -> Result<String, String> 
 
 /// Waits until a token gets the certificates of exactly the services on its node.
 fn allows(world: &World, token: &str, allowed: &[&str], denied: &[&str]) {
-    let status =
-        |service: &&str| world.consul_as(token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), "").status;
+    let status = |service: &&str| {
+        world.consul_as(token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), "").status
+    };
     eventually(&format!("certificates of {allowed:?} and not of {denied:?}"), TIMEOUT, || {
         let found: Vec<u16> = allowed.iter().chain(denied).map(status).collect();
         let wanted = allowed.iter().map(|_| 200).chain(denied.iter().map(|_| 403));
@@ -91,22 +102,32 @@ pub fn limited(world: &World) {
     // The tokens stay the same when pods come and go.
     run_service(world, "meshed", "db", "n2", "10.244.2.2");
     allows(world, &second, &["Web.v2", "db"], &["api"]);
-    world.call("DELETE", &format!("{}?gracePeriodSeconds=0", path_of(&api)), None).expect("the pod is deleted");
+    world
+        .call("DELETE", &format!("{}?gracePeriodSeconds=0", path_of(&api)), None)
+        .expect("the pod is deleted");
     allows(world, &first, &[], &["api", "Web.v2", "db"]);
 
     world.patch(&path_of(&cluster), &json!({"spec": {"mesh": {"enabled": false}}}));
     for node in ["n1.example", "n2"] {
-        let path = format!("/api/v1/namespaces/{namespace}/pods/consul-mesh-{node}?gracePeriodSeconds=0");
+        let path =
+            format!("/api/v1/namespaces/{namespace}/pods/consul-mesh-{node}?gracePeriodSeconds=0");
         world.call("DELETE", &path, None).expect("the pod is deleted");
     }
     for list in ["/v1/acl/auth-methods", "/v1/acl/policies"] {
-        world.wait_for_consul(list, |response| response.status == 200 && !response.text().contains("concord-mesh"));
+        world.wait_for_consul(list, |response| {
+            response.status == 200 && !response.text().contains("concord-mesh")
+        });
     }
-    assert_eq!(world.consul_as(&first, "GET", "/v1/acl/token/self", "").status, 403, "its token is gone");
+    assert_eq!(
+        world.consul_as(&first, "GET", "/v1/acl/token/self", "").status,
+        403,
+        "its token is gone"
+    );
     world.delete(&path_of(&cluster));
 }
 
-/// Checks that pods cannot take the service of another namespace, and that invalid ones do not affect others.
+/// Checks that pods cannot take the service of another namespace, and that invalid ones do not
+/// affect others.
 pub fn names(world: &World) {
     let namespace = world.namespace("mesh-names");
     world.secret(&namespace, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
@@ -122,17 +143,22 @@ pub fn names(world: &World) {
     }
     let has = |service: &str, count: usize| {
         let path = format!("/v1/catalog/service/{service}");
-        world.wait_for_consul(&path, |response| response.json().as_array().map(Vec::len) == Some(count));
+        world.wait_for_consul(&path, |response| {
+            response.json().as_array().map(Vec::len) == Some(count)
+        });
     };
-    for (name, service, address) in [("empty", "", "10.244.3.1"), ("slash", "My App/v1", "10.244.3.2")] {
-        let metadata =
-            json!({"name": name, "namespace": "thief", "annotations": {"concord.dev/service-name": service}});
+    for (name, service, address) in
+        [("empty", "", "10.244.3.1"), ("slash", "My App/v1", "10.244.3.2")]
+    {
+        let metadata = json!({"name": name, "namespace": "thief", "annotations": {"concord.dev/service-name": service}});
         run_pod(world, &metadata, "n1", address);
     }
     let ledger = run_service(world, "bank", "ledger", "n1", "10.244.3.3");
     has("ledger", 1);
     has("consul-mesh__thief", 2);
-    world.call("DELETE", &format!("{}?gracePeriodSeconds=0", path_of(&ledger)), None).expect("the pod is deleted");
+    world
+        .call("DELETE", &format!("{}?gracePeriodSeconds=0", path_of(&ledger)), None)
+        .expect("the pod is deleted");
     has("ledger", 0);
     world.restart_operator();
     run_service(world, "thief", "ledger", "n1", "10.244.3.4");
@@ -156,15 +182,24 @@ pub fn names(world: &World) {
     world.delete(&path_of(&cluster));
 }
 
-/// Applies the admission policy in the documentation: a node cannot choose the service of its pods, but still reports their status.
+/// Applies the admission policy in the documentation: a node cannot choose the service of its pods,
+/// but still reports their status.
 pub fn annotations(world: &World) {
     let guide = include_str!("../../../docs/mesh-kubernetes.md");
-    let manifests = guide.split("<<EOF\n").skip(1).filter_map(|rest| rest.split_once("\nEOF")).map(|(text, _)| text);
-    let policy = manifests.into_iter().find(|text| text.contains("ValidatingAdmissionPolicy")).expect("a policy");
+    let manifests = guide
+        .split("<<EOF\n")
+        .skip(1)
+        .filter_map(|rest| rest.split_once("\nEOF"))
+        .map(|(text, _)| text);
+    let policy = manifests
+        .into_iter()
+        .find(|text| text.contains("ValidatingAdmissionPolicy"))
+        .expect("a policy");
     for document in serde_yaml::Deserializer::from_str(policy) {
         world.create(&Value::deserialize(document).expect("an object"));
     }
-    let nodes = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
+    let nodes =
+        json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
     world.create(&json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "nodes"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "system:node"}, "subjects": nodes,
@@ -191,6 +226,8 @@ pub fn annotations(world: &World) {
             .ok_or_else(|| "the node may change it".to_owned())
     });
     assert!(refusal.contains("a node cannot choose the service of a pod"), "{refusal}");
-    let changed = as_node(&json!({"status": {"message": "running"}, "metadata": {"annotations": {"other": "a"}}}));
+    let changed = as_node(
+        &json!({"status": {"message": "running"}, "metadata": {"annotations": {"other": "a"}}}),
+    );
     assert_eq!(changed.expect("a status")["status"]["message"], "running");
 }

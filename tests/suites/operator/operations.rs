@@ -14,7 +14,8 @@ const LEFT: u8 = 3;
 /// Serf's status number for failed members.
 const FAILED: u8 = 4;
 
-/// Creates a ConsulCluster with one server in a namespace. The tests replace its StatefulSet controller and kubelet.
+/// Creates a ConsulCluster with one server in a namespace. The tests replace its StatefulSet
+/// controller and kubelet.
 pub fn cluster(world: &World, namespace: &str) {
     world.create(&json!({
         "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
@@ -25,8 +26,9 @@ pub fn cluster(world: &World, namespace: &str) {
     start_pod(world, namespace);
 }
 
-/// Creates the server's pod, which is ready immediately. Kubernetes stores times in seconds, so this waits for the next
-/// one: otherwise, a restart requested in the same second would treat the pod as already restarted.
+/// Creates the server's pod, which is ready immediately. Kubernetes stores times in seconds, so
+/// this waits for the next one: otherwise, a restart requested in the same second would treat the
+/// pod as already restarted.
 pub fn start_pod(world: &World, namespace: &str) -> Value {
     let labels = json!({
         "app.kubernetes.io/name": "concord",
@@ -40,10 +42,15 @@ pub fn start_pod(world: &World, namespace: &str) -> Value {
     }));
     let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": pod["metadata"]["creationTimestamp"]});
     let status = json!({"phase": "Running", "podIP": SERVER, "podIPs": [{"ip": SERVER}], "conditions": [ready]});
-    world.patch(&format!("/api/v1/namespaces/{namespace}/pods/{POD}/status"), &json!({"status": status}));
+    world.patch(
+        &format!("/api/v1/namespaces/{namespace}/pods/{POD}/status"),
+        &json!({"status": status}),
+    );
     let second = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let created = second();
-    eventually("the next second", TIMEOUT, || if second() == created { Err("not yet".to_owned()) } else { Ok(()) });
+    eventually("the next second", TIMEOUT, || {
+        if second() == created { Err("not yet".to_owned()) } else { Ok(()) }
+    });
     pod
 }
 
@@ -51,7 +58,9 @@ pub fn start_pod(world: &World, namespace: &str) -> Value {
 pub fn follow_restart(world: &World, namespace: &str, before: &Value) {
     let path = format!("/api/v1/namespaces/{namespace}/pods/{POD}");
     eventually("the pod to be deleted", TIMEOUT, || match world.call("GET", &path, None) {
-        Ok(pod) if pod["metadata"]["uid"] == before["metadata"]["uid"] => Err("still there".to_owned()),
+        Ok(pod) if pod["metadata"]["uid"] == before["metadata"]["uid"] => {
+            Err("still there".to_owned())
+        }
         _ => Ok(()),
     });
     start_pod(world, namespace);
@@ -83,10 +92,12 @@ pub fn one_shots(world: &World) {
     world.wait_gone(&restart);
 }
 
-/// Removes a failed second server from the Raft configuration and then forces it into the left state.
+/// Removes a failed second server from the Raft configuration and then forces it into the left
+/// state.
 pub fn lost_server(world: &World) {
     let namespace = world.namespace("lost-server");
-    // The second server never votes, so that its failure does not affect the quorum, and autopilot does not remove it.
+    // The second server never votes, so that its failure does not affect the quorum, and autopilot
+    // does not remove it.
     let settings = json!({"ServerStabilizationTime": "1h", "CleanupDeadServers": false});
     world.consul("PUT", "/v1/operator/autopilot/configuration", &settings.to_string());
     let second_server = world.start_second_server();
@@ -103,8 +114,10 @@ pub fn lost_server(world: &World) {
     let has_state = |state: u8| {
         world.wait_for_consul("/v1/agent/members", |response| {
             let members: Value = serde_json::from_str(&response.text()).unwrap_or_default();
-            let second_server =
-                members.as_array().and_then(|all| all.iter().find(|member| member["Name"] == SECOND_SERVER)).cloned();
+            let second_server = members
+                .as_array()
+                .and_then(|all| all.iter().find(|member| member["Name"] == SECOND_SERVER))
+                .cloned();
             second_server.is_some_and(|second_server| second_server["Status"] == state)
         });
     };

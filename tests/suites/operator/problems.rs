@@ -28,7 +28,9 @@ fn wait_for_condition(world: &World, path: &str, type_: &str, state: &str, text:
         let object = world.call("GET", path, None)?;
         let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let found = conditions.iter().any(|it| {
-            it["type"] == type_ && it["status"] == state && it["message"].as_str().is_some_and(|it| it.contains(text))
+            it["type"] == type_
+                && it["status"] == state
+                && it["message"].as_str().is_some_and(|it| it.contains(text))
         });
         if found { Ok(object) } else { Err(object["status"]["conditions"].to_string()) }
     })
@@ -39,12 +41,19 @@ pub fn wait_for_event(world: &World, namespace: &str, text: &str) {
     eventually(&format!("an event: {text}"), TIMEOUT, || {
         let events = world.call("GET", &format!("/api/v1/namespaces/{namespace}/events"), None)?;
         let all = events["items"].as_array().cloned().unwrap_or_default();
-        let found = all.iter().any(|event| event["message"].as_str().is_some_and(|message| message.contains(text)));
-        if found { Ok(()) } else { Err(all.iter().map(|event| event["message"].to_string()).collect()) }
+        let found = all
+            .iter()
+            .any(|event| event["message"].as_str().is_some_and(|message| message.contains(text)));
+        if found {
+            Ok(())
+        } else {
+            Err(all.iter().map(|event| event["message"].to_string()).collect())
+        }
     });
 }
 
-/// Forbids a resource in a namespace with a quota. No controller updates the quota's status, so this function sets it.
+/// Forbids a resource in a namespace with a quota. No controller updates the quota's status, so
+/// this function sets it.
 fn forbid(world: &World, namespace: &str, resource: &str) -> String {
     let object = json!({
         "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "none", "namespace": namespace},
@@ -52,7 +61,10 @@ fn forbid(world: &World, namespace: &str, resource: &str) -> String {
     });
     world.create(&object);
     let path = format!("{}/none", World::path(&object));
-    world.patch(&format!("{path}/status"), &json!({"status": {"hard": {resource: "0"}, "used": {resource: "0"}}}));
+    world.patch(
+        &format!("{path}/status"),
+        &json!({"status": {"hard": {resource: "0"}, "used": {resource: "0"}}}),
+    );
     path
 }
 
@@ -68,17 +80,33 @@ pub fn refused_clusters(world: &World) {
         ("typo", pod(json!({"spec": {"priorityClassname": "high"}})), "priorityClassname"),
         ("policy", pod(json!({"spec": {"restartPolicy": "OnFailure"}})), "supported values"),
         ("label", pod(json!({"metadata": {"labels": {"a": "b c"}}})), "a valid label must be"),
-        ("selector", pod(json!({"metadata": {"labels": {"app.kubernetes.io/instance": "x"}}})), "selector"),
+        (
+            "selector",
+            pod(json!({"metadata": {"labels": {"app.kubernetes.io/instance": "x"}}})),
+            "selector",
+        ),
         ("port", consul(json!({"ports": [{"name": "HTTP", "containerPort": 1}]})), "ports"),
         ("pull", consul(json!({"imagePullPolicy": "Sometimes"})), "imagePullPolicy"),
-        ("inherited", json!({"inheritedMetadata": {"labels": {"a": "b c"}}}), "a valid label must be"),
-        ("quantity", json!({"server": {"resources": {"limits": {"cpu": "many"}}}}), "not a quantity such as"),
+        (
+            "inherited",
+            json!({"inheritedMetadata": {"labels": {"a": "b c"}}}),
+            "a valid label must be",
+        ),
+        (
+            "quantity",
+            json!({"server": {"resources": {"limits": {"cpu": "many"}}}}),
+            "not a quantity such as",
+        ),
         (
             "limit",
             json!({"server": {"resources": {"limits": {"cpu": 1}, "requests": {"cpu": 2}}}}),
             "must be less than or equal to",
         ),
-        ("issuer", json!({"tls": {"mode": "CertManager", "issuerRef": {"name": "x"}}}), "Certificate"),
+        (
+            "issuer",
+            json!({"tls": {"mode": "CertManager", "issuerRef": {"name": "x"}}}),
+            "Certificate",
+        ),
         ("address", json!({"dns": {"service": {"clusterIP": "192.0.2.1"}}}), "192.0.2.1"),
     ];
     let namespace = world.namespace("refused");
@@ -87,7 +115,8 @@ pub fn refused_clusters(world: &World) {
         let _ = text;
     }
     for (name, _, text) in &cases {
-        let path = format!("/apis/concord.dev/v1alpha1/namespaces/{namespace}/consulclusters/{name}");
+        let path =
+            format!("/apis/concord.dev/v1alpha1/namespaces/{namespace}/consulclusters/{name}");
         wait_for_condition(world, &path, "Stalled", "True", text);
         let object = wait_for_condition(world, &path, "Ready", "False", text);
         assert_eq!(object["status"]["phase"], "Failed", "{name}");
@@ -106,19 +135,26 @@ pub fn refused_clusters(world: &World) {
     wait_for_condition(world, &path, "Stalled", "False", "");
 }
 
-/// Checks that the servers keep their current template when Kubernetes refuses a change, even if their pods are
-/// deleted.
+/// Checks that the servers keep their current template when Kubernetes refuses a change, even if
+/// their pods are deleted.
 pub fn refused_change(world: &World) {
     let namespace = world.namespace("refused-change");
     let path = cluster(world, &namespace, "consul", &json!({}));
     let set = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/consul-server");
     let before = eventually("the servers", TIMEOUT, || world.call("GET", &set, None));
-    world.patch(&path, &json!({"spec": {"server": {"podTemplate": {"spec": {"priorityClassname": "high"}}}}}));
+    world.patch(
+        &path,
+        &json!({"spec": {"server": {"podTemplate": {"spec": {"priorityClassname": "high"}}}}}),
+    );
     wait_for_condition(world, &path, "Ready", "False", "priorityClassname");
     world.patch(&set, &json!({"spec": {"replicas": 0}}));
     let after = eventually("the servers again", TIMEOUT, || {
         let set = world.call("GET", &set, None)?;
-        if set["spec"]["replicas"] == 1 { Ok(set) } else { Err(set["spec"]["replicas"].to_string()) }
+        if set["spec"]["replicas"] == 1 {
+            Ok(set)
+        } else {
+            Err(set["spec"]["replicas"].to_string())
+        }
     });
     assert_eq!(after["spec"]["template"], before["spec"]["template"]);
     world.patch(
@@ -126,15 +162,18 @@ pub fn refused_change(world: &World) {
         &json!({"spec": {"server": {"podTemplate": {"spec": null, "metadata": {"annotations": {"a": "b"}}}}}}),
     );
     eventually("the next change", TIMEOUT, || {
-        let template = world.call("GET", &set, None)?["spec"]["template"]["metadata"]["annotations"].clone();
+        let template =
+            world.call("GET", &set, None)?["spec"]["template"]["metadata"]["annotations"].clone();
         if template["a"] == "b" { Ok(()) } else { Err(template.to_string()) }
     });
 }
 
-/// Checks that client agents start in a namespace that forbids `hostPath` volumes, and that the status explains the
-/// consequences.
+/// Checks that client agents start in a namespace that forbids `hostPath` volumes, and that the
+/// status explains the consequences.
 pub fn client_data(world: &World) {
-    for (level, retained, volume) in [("privileged", "True", "hostPath"), ("restricted", "False", "emptyDir")] {
+    for (level, retained, volume) in
+        [("privileged", "True", "hostPath"), ("restricted", "False", "emptyDir")]
+    {
         let labels = json!({"pod-security.kubernetes.io/enforce": level});
         let metadata = json!({"name": format!("data-{level}"), "labels": labels});
         world.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
@@ -143,8 +182,10 @@ pub fn client_data(world: &World) {
         wait_for_condition(world, &path, "ClientDataKept", retained, "services");
         let set = format!("/apis/apps/v1/namespaces/{namespace}/daemonsets/consul-client");
         let set = eventually("the client agents", TIMEOUT, || world.call("GET", &set, None));
-        let volumes = set["spec"]["template"]["spec"]["volumes"].as_array().cloned().unwrap_or_default();
-        let data = volumes.iter().find(|volume| volume["name"] == "data").expect("a volume for the data");
+        let volumes =
+            set["spec"]["template"]["spec"]["volumes"].as_array().cloned().unwrap_or_default();
+        let data =
+            volumes.iter().find(|volume| volume["name"] == "data").expect("a volume for the data");
         assert!(data[volume].is_object(), "{level}: {data}");
     }
 }
@@ -160,16 +201,26 @@ pub fn refused_backup(world: &World) {
     world.delete(&quota);
     let pod = format!("/api/v1/namespaces/{namespace}/pods/blocked-backup-1");
     eventually("the pod", TIMEOUT, || world.call("GET", &pod, None));
-    let waiting = json!({"reason": "ImagePullBackOff", "message": "Back-off pulling image \"concord:test\""});
+    let waiting =
+        json!({"reason": "ImagePullBackOff", "message": "Back-off pulling image \"concord:test\""});
     set_container(world, &pod, "save", &json!({"waiting": waiting}), &json!({}));
-    wait_for_condition(world, &path, "Complete", "False", "blocked-backup-1: ImagePullBackOff: Back-off pulling image");
+    wait_for_condition(
+        world,
+        &path,
+        "Complete",
+        "False",
+        "blocked-backup-1: ImagePullBackOff: Back-off pulling image",
+    );
 }
 
 fn set_container(world: &World, pod: &str, name: &str, state: &Value, last: &Value) {
     let container = json!({
         "name": name, "image": "", "imageID": "", "ready": false, "restartCount": 3, "state": state, "lastState": last,
     });
-    world.patch(&format!("{pod}/status"), &json!({"status": {"phase": "Pending", "containerStatuses": [container]}}));
+    world.patch(
+        &format!("{pod}/status"),
+        &json!({"status": {"phase": "Pending", "containerStatuses": [container]}}),
+    );
 }
 
 /// Checks the status for each reason why a server does not start.
@@ -179,7 +230,8 @@ pub fn stuck_pods(world: &World) {
     let set = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/consul-server");
     eventually("the servers", TIMEOUT, || world.call("GET", &set, None));
     // The StatefulSet controller reports why there is no pod.
-    let refusal = "create Pod consul-server-0 in StatefulSet consul-server failed error: exceeded quota: q";
+    let refusal =
+        "create Pod consul-server-0 in StatefulSet consul-server failed error: exceeded quota: q";
     event(world, &namespace, "StatefulSet", "consul-server", "FailedCreate", refusal);
     wait_for_condition(world, &path, "Stalled", "True", "exceeded quota: q");
     let labels = json!({
@@ -196,19 +248,50 @@ pub fn stuck_pods(world: &World) {
         "message": "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.",
     });
     world.patch(&format!("{pod}/status"), &json!({"status": {"conditions": [unschedulable]}}));
-    wait_for_condition(world, &path, "Stalled", "True", "consul-server-0: Unschedulable: 0/3 nodes are available");
+    wait_for_condition(
+        world,
+        &path,
+        "Stalled",
+        "True",
+        "consul-server-0: Unschedulable: 0/3 nodes are available",
+    );
     world.patch(&format!("{pod}/status"), &json!({"status": {"conditions": []}}));
-    let image = json!({"waiting": {"reason": "ErrImagePull", "message": "concord:9.9.9: not found"}});
+    let image =
+        json!({"waiting": {"reason": "ErrImagePull", "message": "concord:9.9.9: not found"}});
     set_container(world, &pod, "consul", &image, &json!({}));
-    wait_for_condition(world, &path, "Stalled", "True", "consul-server-0: ErrImagePull: concord:9.9.9: not found");
+    wait_for_condition(
+        world,
+        &path,
+        "Stalled",
+        "True",
+        "consul-server-0: ErrImagePull: concord:9.9.9: not found",
+    );
     let crash = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 5m0s"}});
     let last = json!({"terminated": {"exitCode": 1, "reason": "Error", "message": "cannot read the certificate"}});
     set_container(world, &pod, "consul", &crash, &last);
-    wait_for_condition(world, &path, "Stalled", "True", "CrashLoopBackOff: exit status 1: cannot read the certificate");
+    wait_for_condition(
+        world,
+        &path,
+        "Stalled",
+        "True",
+        "CrashLoopBackOff: exit status 1: cannot read the certificate",
+    );
     wait_for_condition(world, &path, "Ready", "False", "cannot read the certificate");
-    set_container(world, &pod, "consul", &json!({"waiting": {"reason": "ContainerCreating"}}), &json!({}));
+    set_container(
+        world,
+        &pod,
+        "consul",
+        &json!({"waiting": {"reason": "ContainerCreating"}}),
+        &json!({}),
+    );
     event(world, &namespace, "Pod", "consul-server-0", "FailedMount", "secret \"mine\" not found");
-    wait_for_condition(world, &path, "Stalled", "True", "consul-server-0: FailedMount: secret \"mine\" not found");
+    wait_for_condition(
+        world,
+        &path,
+        "Stalled",
+        "True",
+        "consul-server-0: FailedMount: secret \"mine\" not found",
+    );
 }
 
 fn event(world: &World, namespace: &str, kind: &str, name: &str, reason: &str, message: &str) {

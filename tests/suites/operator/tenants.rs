@@ -1,4 +1,5 @@
-//! Tests with users who may only change one namespace: the operator must not lend them its permissions.
+//! Tests with users who may only change one namespace: the operator must not lend them its
+//! permissions.
 
 use std::net::TcpListener;
 
@@ -20,10 +21,12 @@ fn bind(world: &World, namespace: &str, user: &str, role: &str) {
     }));
 }
 
-/// Gives a user the role `edit`, which is the sum of these roles. The controller that adds them up does not run here.
+/// Gives a user the role `edit`, which is the sum of these roles. The controller that adds them up
+/// does not run here.
 fn make_editor(world: &World, namespace: &str, user: &str) {
     for level in ["view", "edit"] {
-        let path = format!("/apis/{RBAC}/v1/clusterroles?labelSelector={RBAC}/aggregate-to-{level}=true");
+        let path =
+            format!("/apis/{RBAC}/v1/clusterroles?labelSelector={RBAC}/aggregate-to-{level}=true");
         let roles = world.call("GET", &path, None).expect("the roles");
         for role in roles["items"].as_array().expect("a list") {
             bind(world, namespace, user, role["metadata"]["name"].as_str().expect("a name"));
@@ -38,21 +41,34 @@ fn resource(namespace: &str, kind: &str, name: &str, spec: &Value) -> Value {
 
 /// Creates an object as a user, as soon as the API server knows the user's roles. Returns its path.
 fn create_as(world: &World, user: &str, object: &Value) -> String {
-    eventually(&object.to_string(), TIMEOUT, || world.call_as(Some(user), "POST", &World::path(object), Some(object)));
+    eventually(&object.to_string(), TIMEOUT, || {
+        world.call_as(Some(user), "POST", &World::path(object), Some(object))
+    });
     format!("{}/{}", World::path(object), object["metadata"]["name"].as_str().expect("a name"))
 }
 
-/// Returns resources whose specs reach outside of their namespace. `address` belongs to the attacker.
+/// Returns resources whose specs reach outside of their namespace. `address` belongs to the
+/// attacker.
 fn attacks(address: &str) -> Vec<(&'static str, Value)> {
     let (own, foreign) = (json!({"name": "own"}), json!({"address": address}));
-    let primary = json!({"primaryDatacenter": "dc0", "cluster": {"name": "consul", "namespace": "landlord"}});
+    let primary =
+        json!({"primaryDatacenter": "dc0", "cluster": {"name": "consul", "namespace": "landlord"}});
     vec![
-        ("ConsulCluster", json!({"domain": "shop.svc.cluster.local", "dns": {"coreDNS": {"mode": "Patch"}}})),
+        (
+            "ConsulCluster",
+            json!({"domain": "shop.svc.cluster.local", "dns": {"coreDNS": {"mode": "Patch"}}}),
+        ),
         ("ConsulCluster", json!({"mesh": {"enabled": true}})),
         ("ConsulCluster", json!({"paused": true, "mesh": {"enabled": true}})),
         ("ConsulCluster", json!({"federation": primary})),
-        ("ConsulCluster", json!({"tls": {"mode": "CertManager", "issuerRef": {"name": "a", "kind": "ClusterIssuer"}}})),
-        ("ConsulKV", json!({"cluster": foreign, "key": "a", "valueFrom": {"secret": {"name": "a", "key": "a"}}})),
+        (
+            "ConsulCluster",
+            json!({"tls": {"mode": "CertManager", "issuerRef": {"name": "a", "kind": "ClusterIssuer"}}}),
+        ),
+        (
+            "ConsulKV",
+            json!({"cluster": foreign, "key": "a", "valueFrom": {"secret": {"name": "a", "key": "a"}}}),
+        ),
         ("ConsulACLPolicy", json!({"cluster": foreign, "rules": ""})),
         ("ConsulACLRole", json!({"cluster": foreign, "policies": ["a"]})),
         ("ConsulACLToken", json!({"cluster": foreign})),
@@ -62,9 +78,15 @@ fn attacks(address: &str) -> Vec<(&'static str, Value)> {
             json!({"cluster": foreign, "authMethod": "a", "selector": "", "bindType": "role", "bindName": "a"}),
         ),
         ("ConsulConfigEntry", json!({"cluster": foreign, "kind": "service-defaults", "name": "a"})),
-        ("ConsulIntention", json!({"cluster": foreign, "source": "a", "destination": "b", "action": "allow"})),
+        (
+            "ConsulIntention",
+            json!({"cluster": foreign, "source": "a", "destination": "b", "action": "allow"}),
+        ),
         ("ConsulCatalogSync", json!({"cluster": foreign, "toConsul": {"enabled": true}})),
-        ("ConsulCatalogSync", json!({"cluster": own, "toConsul": {"enabled": true, "namespaces": ["*"]}})),
+        (
+            "ConsulCatalogSync",
+            json!({"cluster": own, "toConsul": {"enabled": true, "namespaces": ["*"]}}),
+        ),
         ("ConsulCatalogSync", json!({"cluster": own, "toKubernetes": {"enabled": true}})),
     ]
 }
@@ -80,10 +102,15 @@ pub fn confined(world: &World) {
     }
     // The other namespaces have resources that later tests wait for.
     let others = world.call("GET", "/api/v1/namespaces", None).expect("the namespaces");
-    let others = others["items"].as_array().expect("a list").iter().filter_map(|it| it["metadata"]["name"].as_str());
+    let others = others["items"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter_map(|it| it["metadata"]["name"].as_str());
     world.trust(&others.chain(["landlord"]).collect::<Vec<_>>().join(","));
     let _reset = Reset(world);
-    let metadata = json!({"name": "tenant", "labels": {"pod-security.kubernetes.io/enforce": "restricted"}});
+    let metadata =
+        json!({"name": "tenant", "labels": {"pod-security.kubernetes.io/enforce": "restricted"}});
     world.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
     world.secret("tenant", "a", &json!({"a": "secret"}));
     make_editor(world, "tenant", "mallory");
@@ -96,30 +123,42 @@ pub fn confined(world: &World) {
 
     let mut paths = Vec::new();
     for (number, (kind, spec)) in attacks(&address).iter().enumerate() {
-        paths.push(create_as(world, "mallory", &resource("tenant", kind, &format!("attack-{number}"), spec)));
+        paths.push(create_as(
+            world,
+            "mallory",
+            &resource("tenant", kind, &format!("attack-{number}"), spec),
+        ));
     }
     for path in &paths {
         world.wait_for(path, "Ready", "NotPermitted");
     }
     let spec = json!({"cluster": {"address": address}, "action": "TransferLeader"});
-    let operation = create_as(world, "mallory", &resource("tenant", "ConsulOperation", "attack", &spec));
-    assert!(world.wait_for(&operation, "Failed", "Failed").to_string().contains("trusted namespace"));
+    let operation =
+        create_as(world, "mallory", &resource("tenant", "ConsulOperation", "attack", &spec));
+    assert!(
+        world.wait_for(&operation, "Failed", "Failed").to_string().contains("trusted namespace")
+    );
     let status = json!({"status": {"phase": "Running"}});
-    let forged = world.call_as(Some("mallory"), "PATCH", &format!("{}/status", paths[1]), Some(&status));
+    let forged =
+        world.call_as(Some("mallory"), "PATCH", &format!("{}/status", paths[1]), Some(&status));
     assert!(forged.is_err_and(|error| error.contains("forbidden")), "a tenant can write a status");
 
-    // A newer cluster in a trusted namespace gets the mesh and CoreDNS, and keeps them against a second one.
+    // A newer cluster in a trusted namespace gets the mesh and CoreDNS, and keeps them against a
+    // second one.
     world.namespace("landlord");
     let spec = json!({"mesh": {"enabled": true}, "dns": {"coreDNS": {"mode": "Patch"}}});
     let [first, second] = ["first", "second"].map(|name| {
         let object = world.create(&resource("landlord", "ConsulCluster", name, &spec));
         let path = format!("{}/{name}", World::path(&object));
-        let (condition, reason) = if name == "first" { ("MeshSecure", "NoACLs") } else { ("Ready", "NotPermitted") };
+        let (condition, reason) =
+            if name == "first" { ("MeshSecure", "NoACLs") } else { ("Ready", "NotPermitted") };
         world.wait_for(&path, condition, reason);
         path
     });
     world.wait_for(&first, "DNSReady", "Patched");
-    let corefile = world.call("GET", "/api/v1/namespaces/kube-system/configmaps/coredns", None).expect("a ConfigMap");
+    let corefile = world
+        .call("GET", "/api/v1/namespaces/kube-system/configmaps/coredns", None)
+        .expect("a ConfigMap");
     assert!(!corefile["data"].to_string().contains("shop"), "{corefile}");
     listener.set_nonblocking(true).expect("a setting");
     assert!(listener.accept().is_err(), "the operator has connected to the tenant's address");
@@ -137,8 +176,10 @@ pub fn confined(world: &World) {
 /// Returns resources with which the owner of the service `cart` tries to affect others.
 fn overreach() -> Vec<(&'static str, Value)> {
     let allow = |destination: &str| json!({"source": "cart", "destination": destination, "action": "allow"});
-    let entry = |kind: &str, name: &str, entry: Value| json!({"kind": kind, "name": name, "entry": entry});
-    let intentions = ["vault", "VAULT", "unknown", "*", "default/cart"].map(|name| ("ConsulIntention", allow(name)));
+    let entry =
+        |kind: &str, name: &str, entry: Value| json!({"kind": kind, "name": name, "entry": entry});
+    let intentions = ["vault", "VAULT", "unknown", "*", "default/cart"]
+        .map(|name| ("ConsulIntention", allow(name)));
     let entries = [
         entry("service-defaults", "vault", json!({})),
         entry("proxy-defaults", "global", json!({})),
@@ -148,11 +189,13 @@ fn overreach() -> Vec<(&'static str, Value)> {
     intentions.into_iter().chain(entries.map(|spec| ("ConsulConfigEntry", spec))).collect()
 }
 
-/// Declares intentions and config entries as the editor of a namespace, in the cluster of another one.
+/// Declares intentions and config entries as the editor of a namespace, in the cluster of another
+/// one.
 pub fn teams(world: &World) {
     let platform = world.namespace("platform");
     world.secret(&platform, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
-    let mesh = json!({"enabled": true, "services": [{"name": "vault", "serviceAccounts": ["safe/*"]}]});
+    let mesh =
+        json!({"enabled": true, "services": [{"name": "vault", "serviceAccounts": ["safe/*"]}]});
     let spec = json!({"server": {"replicas": 1}, "mesh": mesh});
     let cluster = world.create(&resource(&platform, "ConsulCluster", "consul", &spec));
     let cluster = format!("{}/consul", World::path(&cluster));
@@ -169,7 +212,8 @@ pub fn teams(world: &World) {
         create_as(world, "alice", &resource("team", kind, name, &spec))
     };
     let intention = |source: &str, action: &str| json!({"source": source, "destination": "cart", "action": action});
-    let exact = |source: &str| format!("/v1/connect/intentions/exact?source={source}&destination=cart");
+    let exact =
+        |source: &str| format!("/v1/connect/intentions/exact?source={source}&destination=cart");
     let own = declare("ConsulIntention", "own", intention("web", "allow"));
     world.wait_for(&own, "Ready", "NotPermitted");
     world.patch(&cluster, &json!({"spec": {"mesh": {"delegation": "Owned"}}}));
@@ -180,14 +224,17 @@ pub fn teams(world: &World) {
     }
     assert_eq!(world.consul("GET", &exact("web"), "").json()["Action"], "allow");
 
-    let attacks =
-        overreach().into_iter().zip(0..).map(|((kind, spec), at)| declare(kind, &format!("attack-{at}"), spec));
+    let attacks = overreach()
+        .into_iter()
+        .zip(0..)
+        .map(|((kind, spec), at)| declare(kind, &format!("attack-{at}"), spec));
     for path in attacks.collect::<Vec<_>>() {
         world.wait_for(&path, "Ready", "NotPermitted");
         world.delete(&path);
     }
 
-    // The objects of administrators stay as they are, and administrators can take over those of a team.
+    // The objects of administrators stay as they are, and administrators can take over those of a
+    // team.
     assert_eq!(world.consul("PUT", &exact("evil"), r#"{"Action": "deny"}"#).status, 200);
     let replacing = declare("ConsulIntention", "replacing", intention("evil", "allow"));
     world.wait_for(&replacing, "Ready", "Exists");
@@ -195,12 +242,15 @@ pub fn teams(world: &World) {
     (spec["cluster"], spec["management"]) = (json!({"name": "consul"}), json!({"takeOver": true}));
     let overriding = world.ours(&platform, "ConsulIntention", "overriding", spec);
     world.wait_for(&overriding, "Ready", "Synced");
-    assert!(!world.wait_for(&own, "Ready", "Conflict")["status"].to_string().contains("overriding"));
+    assert!(
+        !world.wait_for(&own, "Ready", "Conflict")["status"].to_string().contains("overriding")
+    );
     for path in [&replacing, &own, &entry] {
         world.delete(path);
     }
     assert_eq!(
-        ["evil", "web"].map(|source| world.consul("GET", &exact(source), "").json()["Action"].clone()),
+        ["evil", "web"]
+            .map(|source| world.consul("GET", &exact(source), "").json()["Action"].clone()),
         ["deny"; 2]
     );
     assert_eq!(world.consul("GET", "/v1/config/service-defaults/cart", "").status, 404);
@@ -212,20 +262,31 @@ pub fn teams(world: &World) {
     world.delete(&cluster);
 }
 
-/// Checks that a user who may only write the operator's resources cannot read Secrets or run pods through them.
+/// Checks that a user who may only write the operator's resources cannot read Secrets or run pods
+/// through them.
 pub fn authors(world: &World) {
     let namespace = world.namespace("authors");
     bind(world, &namespace, "author", "concord-operator-edit");
     bind(world, &namespace, "viewer", "concord-operator-view");
     make_editor(world, &namespace, "editor");
-    let (cluster, secret) = (json!({"name": "consul"}), json!({"name": "management", "key": "token"}));
-    let plain = resource(&namespace, "ConsulKV", "plain", &json!({"cluster": cluster, "key": "a", "value": "b"}));
+    let (cluster, secret) =
+        (json!({"name": "consul"}), json!({"name": "management", "key": "token"}));
+    let plain = resource(
+        &namespace,
+        "ConsulKV",
+        "plain",
+        &json!({"cluster": cluster, "key": "a", "value": "b"}),
+    );
     let plain = create_as(world, "author", &plain);
     eventually("a read", TIMEOUT, || world.call_as(Some("viewer"), "GET", &plain, None));
     assert!(world.call_as(Some("viewer"), "DELETE", &plain, None).is_err());
     let mut paths = Vec::new();
     for (kind, spec, message) in [
-        ("ConsulKV", json!({"cluster": cluster, "key": "b", "valueFrom": {"secret": secret}}), "spec.valueFrom.secret"),
+        (
+            "ConsulKV",
+            json!({"cluster": cluster, "key": "b", "valueFrom": {"secret": secret}}),
+            "spec.valueFrom.secret",
+        ),
         (
             "ConsulKV",
             json!({"cluster": cluster, "key": "c", "valueFrom": {"configMap": secret}}),
@@ -236,17 +297,24 @@ pub fn authors(world: &World) {
             json!({"cluster": {"address": "http://127.0.0.1:1", "token": secret}}),
             "spec.cluster.token",
         ),
-        ("ConsulBackup", json!({"cluster": cluster, "store": {"volume": {"claim": "a"}}}), "create pods"),
+        (
+            "ConsulBackup",
+            json!({"cluster": cluster, "store": {"volume": {"claim": "a"}}}),
+            "create pods",
+        ),
         ("ConsulCluster", json!({"paused": true}), "create pods"),
     ] {
         let object = resource(&namespace, kind, &format!("case-{}", paths.len()), &spec);
-        let refusal = world.call_as(Some("author"), "POST", &World::path(&object), Some(&object)).expect_err(kind);
+        let refusal = world
+            .call_as(Some("author"), "POST", &World::path(&object), Some(&object))
+            .expect_err(kind);
         assert!(refusal.contains(message), "{refusal}");
         paths.push(create_as(world, "editor", &object));
     }
     // The author cannot redirect the resource of another user either, but can still label it.
     let change = |patch: Value| world.call_as(Some("author"), "PATCH", &paths[2], Some(&patch));
-    change(json!({"spec": {"cluster": {"address": "http://127.0.0.1:2"}}})).expect_err("another address");
+    change(json!({"spec": {"cluster": {"address": "http://127.0.0.1:2"}}}))
+        .expect_err("another address");
     change(json!({"metadata": {"labels": {"a": "b"}}})).expect("a label");
     for path in paths.iter().chain([&plain]) {
         world.delete(path);
@@ -265,7 +333,8 @@ pub fn unreadable(world: &World) {
     let spec = json!({"action": "TransferLeader", "ttlSecondsAfterFinished": i64::MAX});
     let operation = world.ours(&namespace, "ConsulOperation", "large", spec);
     world.restart_operator();
-    let readable = world.ours(&namespace, "ConsulConfigEntry", "readable", entry("readable", json!({})));
+    let readable =
+        world.ours(&namespace, "ConsulConfigEntry", "readable", entry("readable", json!({})));
     world.wait_for(&readable, "Ready", "Synced");
     let spec = json!({"cluster": {"name": "none"}, "action": "TransferLeader"});
     let other = world.ours(&namespace, "ConsulOperation", "readable", spec);
@@ -291,5 +360,7 @@ pub fn spelling(world: &World) {
     for path in paths.iter().rev() {
         world.delete(path);
     }
-    world.wait_for_consul("/v1/connect/intentions", |list| !list.text().to_lowercase().contains("spelled"));
+    world.wait_for_consul("/v1/connect/intentions", |list| {
+        !list.text().to_lowercase().contains("spelled")
+    });
 }

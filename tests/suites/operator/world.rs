@@ -1,5 +1,5 @@
-//! Common environment of the tests: etcd, the API server, the operator with its regular permissions, and a server
-//! agent.
+//! Common environment of the tests: etcd, the API server, the operator with its regular
+//! permissions, and a server agent.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -92,14 +92,27 @@ impl World {
         }
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let client = runtime.block_on(async {
-            let text = kube::config::Kubeconfig::read_from(path.join("admin")).expect("a kubeconfig");
-            let config = kube::Config::from_custom_kubeconfig(text, &kube::config::KubeConfigOptions::default()).await;
+            let text =
+                kube::config::Kubeconfig::read_from(path.join("admin")).expect("a kubeconfig");
+            let config = kube::Config::from_custom_kubeconfig(
+                text,
+                &kube::config::KubeConfigOptions::default(),
+            )
+            .await;
             kube::Client::try_from(config.expect("a configuration")).expect("a client")
         });
         let trusted = Mutex::new("*".to_owned());
-        let world =
-            Self { dir, runtime, client, operator: Mutex::default(), trusted, _others: vec![etcd, consul, api] };
-        eventually("the API server", TIMEOUT, || world.call("GET", "/api/v1/namespaces/default", None));
+        let world = Self {
+            dir,
+            runtime,
+            client,
+            operator: Mutex::default(),
+            trusted,
+            _others: vec![etcd, consul, api],
+        };
+        eventually("the API server", TIMEOUT, || {
+            world.call("GET", "/api/v1/namespaces/default", None)
+        });
         world.install();
         world.restart_operator();
         eventually("the operator's definitions", TIMEOUT, || {
@@ -108,10 +121,12 @@ impl World {
         world
     }
 
-    /// Applies the objects of `operator.yaml` except the Deployment and the definitions; most of them grant
-    /// permissions.
+    /// Applies the objects of `operator.yaml` except the Deployment and the definitions; most of
+    /// them grant permissions.
     fn install(&self) {
-        let manifest = Command::new(named("CONCORD_OPERATOR")).args(["manifest", "--image=concord:test"]).output();
+        let manifest = Command::new(named("CONCORD_OPERATOR"))
+            .args(["manifest", "--image=concord:test"])
+            .output();
         let text = String::from_utf8(manifest.expect("it runs").stdout).expect("text");
         for document in serde_yaml::Deserializer::from_str(&text) {
             let object: Value = serde::Deserialize::deserialize(document).expect("an object");
@@ -141,7 +156,10 @@ impl World {
     pub fn operator(&self) -> Command {
         let mut command = Command::new(named("CONCORD_OPERATOR"));
         command.args(["run", "--image=concord:test"]);
-        command.arg(format!("--trusted-namespaces={}", self.trusted.lock().expect("nobody panicked with it")));
+        command.arg(format!(
+            "--trusted-namespaces={}",
+            self.trusted.lock().expect("nobody panicked with it")
+        ));
         command.env("KUBECONFIG", self.dir.path().join("operator")).env_remove("POD_NAMESPACE");
         command
     }
@@ -150,7 +168,12 @@ impl World {
     pub fn start_second_server(&self) -> Running {
         let ports = json!({"http": -1, "dns": -1});
         let settings = json!({"ports": ports, "retry_join": [SERVER], "retry_interval": "200ms"});
-        let mut command = server(&self.dir.path().join(SECOND_SERVER), SECOND_SERVER, SECOND_SERVER_ADDRESS, settings);
+        let mut command = server(
+            &self.dir.path().join(SECOND_SERVER),
+            SECOND_SERVER,
+            SECOND_SERVER_ADDRESS,
+            settings,
+        );
         Running::start(&mut command, &self.dir.path().join("guest.log"))
     }
 
@@ -165,13 +188,23 @@ impl World {
     }
 
     /// Like [`Self::call`], with the permissions of a user.
-    pub fn call_as(&self, user: Option<&str>, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
-        let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+    pub fn call_as(
+        &self,
+        user: Option<&str>,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, String> {
+        let kind =
+            if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let bytes = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
         let request = Request::builder().method(method).uri(path).header("content-type", kind);
-        let request =
-            user.into_iter().fold(request, |request, user| request.header("impersonate-user", user)).body(bytes);
-        let response = self.runtime.block_on(self.client.request::<Value>(request.expect("a request")));
+        let request = user
+            .into_iter()
+            .fold(request, |request, user| request.header("impersonate-user", user))
+            .body(bytes);
+        let response =
+            self.runtime.block_on(self.client.request::<Value>(request.expect("a request")));
         response.map_err(|error| error.to_string())
     }
 
@@ -197,7 +230,8 @@ impl World {
         created.unwrap_or_else(|error| panic!("{object}: {error}"))
     }
 
-    /// Creates a resource of the operator in a namespace, with the server agent as its cluster. Returns its path.
+    /// Creates a resource of the operator in a namespace, with the server agent as its cluster.
+    /// Returns its path.
     pub fn ours(&self, namespace: &str, kind: &str, name: &str, mut spec: Value) -> String {
         if spec["cluster"].is_null() {
             spec["cluster"] = json!({
@@ -230,7 +264,8 @@ impl World {
 
     /// Changes a part of an object, which must succeed.
     pub fn patch(&self, path: &str, patch: &Value) -> Value {
-        self.call("PATCH", path, Some(patch)).unwrap_or_else(|error| panic!("{path}: {patch}: {error}"))
+        self.call("PATCH", path, Some(patch))
+            .unwrap_or_else(|error| panic!("{path}: {patch}: {error}"))
     }
 
     /// Waits until an object's condition is `True`, or `False` for the given reason.
@@ -238,7 +273,8 @@ impl World {
         eventually(&format!("{path}: {condition} {reason}"), TIMEOUT, || {
             let object = self.call("GET", path, None)?;
             let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
-            let found = conditions.iter().any(|it| it["type"] == condition && it["reason"] == reason);
+            let found =
+                conditions.iter().any(|it| it["type"] == condition && it["reason"] == reason);
             if found { Ok(object) } else { Err(object["status"].to_string()) }
         })
     }
@@ -251,16 +287,19 @@ impl World {
 
     /// Waits until an object is gone.
     pub fn wait_gone(&self, path: &str) {
-        eventually(&format!("the end of {path}"), TIMEOUT * 2, || match self.call("GET", path, None) {
-            Err(error) if error.contains("not found") => Ok(()),
-            other => Err(format!("{other:?}")),
+        eventually(&format!("the end of {path}"), TIMEOUT * 2, || {
+            match self.call("GET", path, None) {
+                Err(error) if error.contains("not found") => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
         });
     }
 
     /// Sends a request to the server agent with a token.
     pub fn consul_as(&self, token: &str, method: &str, path: &str, body: &str) -> plain::Response {
         let address = format!("{SERVER}:8500").parse().expect("an address");
-        let response = plain::request(address, method, path, &[("X-Consul-Token", token)], body.as_bytes());
+        let response =
+            plain::request(address, method, path, &[("X-Consul-Token", token)], body.as_bytes());
         response.unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
 
@@ -273,14 +312,19 @@ impl World {
     pub fn wait_for_consul(&self, path: &str, check: impl Fn(&plain::Response) -> bool) {
         eventually(path, TIMEOUT, || {
             let response = self.consul("GET", path, "");
-            if check(&response) { Ok(()) } else { Err(format!("{} {}", response.status, response.text())) }
+            if check(&response) {
+                Ok(())
+            } else {
+                Err(format!("{} {}", response.status, response.text()))
+            }
         });
     }
 
     /// Prints the end of each log.
     pub fn print_logs(&self) {
         for name in ["kube-apiserver", "consul", "operator"] {
-            let text = std::fs::read(self.dir.path().join(format!("{name}.log"))).unwrap_or_default();
+            let text =
+                std::fs::read(self.dir.path().join(format!("{name}.log"))).unwrap_or_default();
             let text = String::from_utf8_lossy(&text).into_owned();
             let lines: Vec<&str> = text.lines().collect();
             println!("--- {name}\n{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
@@ -291,7 +335,10 @@ impl World {
 /// Starts the server agent.
 fn start_consul(dir: &Path) -> Running {
     let settings = json!({"bootstrap_expect": 1, "client_addr": "0.0.0.0"});
-    Running::start(&mut server(&dir.join("consul"), "consul-server-0", SERVER, settings), &dir.join("consul.log"))
+    Running::start(
+        &mut server(&dir.join("consul"), "consul-server-0", SERVER, settings),
+        &dir.join("consul.log"),
+    )
 }
 
 /// Returns a command for a server with ACLs enabled.

@@ -25,11 +25,20 @@ pub fn install(cluster: &Cluster) -> Result<()> {
         .replace("${FIRST_NODE}", &cluster.layout.nodes()[0].name());
     run_with_input(cluster.kubectl().args(["apply", "-f", "-"]), &manifest)?;
     create_volumes(cluster)?;
-    let ready = ["-n", "kube-system", "get", "deployment", "coredns", "-o", "jsonpath={.status.readyReplicas}"];
+    let ready = [
+        "-n",
+        "kube-system",
+        "get",
+        "deployment",
+        "coredns",
+        "-o",
+        "jsonpath={.status.readyReplicas}",
+    ];
     wait_until("cluster DNS", DNS_READY_MAX, || Ok(run(cluster.kubectl().args(ready))? == "1"))
 }
 
-/// Creates the storage class and its volumes, or replaces the volumes that were deleted with their claims.
+/// Creates the storage class and its volumes, or replaces the volumes that were deleted with their
+/// claims.
 pub fn create_volumes(cluster: &Cluster) -> Result<()> {
     let class = json!({
         "apiVersion": "storage.k8s.io/v1",

@@ -1,7 +1,8 @@
 //! The components of Kubernetes, built from their Go modules and cached.
 //!
-//! Each group has a `go.mod` and a `go.sum` in `tests/suites/kubernetes/tools`, which pin versions and checksums. The programs
-//! are cached in `<cache>/bin/<version>/`. With micromamba, Kubernetes itself is downloaded instead.
+//! Each group has a `go.mod` and a `go.sum` in `tests/suites/kubernetes/tools`, which pin versions
+//! and checksums. The programs are cached in `<cache>/bin/<version>/`. With micromamba, Kubernetes
+//! itself is downloaded instead.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -42,18 +43,35 @@ const GROUPS: &[Group] = &[
             ("etcd", "go.etcd.io/etcd/server/v3", 1),
         ],
     },
-    Group { dir: "coredns", version: "coredns-v1.15.0", linker_flags: "", programs: &[("coredns", ".", 2)] },
-    Group { dir: "helm", version: "helm-v3.22.1", linker_flags: "", programs: &[("helm", HELM, 3)] },
+    Group {
+        dir: "coredns",
+        version: "coredns-v1.15.0",
+        linker_flags: "",
+        programs: &[("coredns", ".", 2)],
+    },
+    Group {
+        dir: "helm",
+        version: "helm-v3.22.1",
+        linker_flags: "",
+        programs: &[("helm", HELM, 3)],
+    },
 ];
 
 /// Package of Helm, which only the tests use.
 const HELM: &str = "helm.sh/helm/v3/cmd/helm";
 
 /// Packages of conda-forge with the same minor version of Kubernetes.
-const PACKAGES: &[&str] = &["kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "kubernetes-client=1.34.3"];
+const PACKAGES: &[&str] =
+    &["kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "kubernetes-client=1.34.3"];
 /// Components in [`PACKAGES`].
-const DOWNLOADED: &[&str] =
-    &["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "kubectl"];
+const DOWNLOADED: &[&str] = &[
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+    "kubelet",
+    "kube-proxy",
+    "kubectl",
+];
 /// Directory of the downloaded components, relative to the cache.
 const DOWNLOAD_DIR: &str = "bin/kubernetes-v1.34.3-conda-forge";
 
@@ -65,7 +83,8 @@ fn find(name: &str) -> (&'static Group, &'static str, Minutes) {
     GROUPS
         .iter()
         .find_map(|group| {
-            let (_, package, minutes) = group.programs.iter().find(|(program, ..)| *program == name)?;
+            let (_, package, minutes) =
+                group.programs.iter().find(|(program, ..)| *program == name)?;
             Some((group, *package, *minutes))
         })
         .unwrap_or_else(|| panic!("{name} is not a component"))
@@ -80,7 +99,8 @@ pub fn program(cache: &Path, name: &str) -> PathBuf {
     cache.join("bin").join(find(name).0.version).join(name)
 }
 
-/// Downloads Kubernetes unless it is cached. A failure is only reported, because the components can be built instead.
+/// Downloads Kubernetes unless it is cached. A failure is only reported, because the components can
+/// be built instead.
 fn try_download(cache: &Path) {
     static ATTEMPT: Once = Once::new();
     ATTEMPT.call_once(|| {
@@ -88,9 +108,9 @@ fn try_download(cache: &Path) {
         if target.exists() || !conda::is_enabled() {
             return;
         }
-        if let Err(error) =
-            step("download Kubernetes from conda-forge", || conda::download(PACKAGES, DOWNLOADED, &target))
-        {
+        if let Err(error) = step("download Kubernetes from conda-forge", || {
+            conda::download(PACKAGES, DOWNLOADED, &target)
+        }) {
             println!("  {error:#}\n  Kubernetes is built from source instead.");
         }
     });
@@ -98,7 +118,8 @@ fn try_download(cache: &Path) {
 
 /// Builds the components of a cluster that are not cached.
 pub fn build_all(cache: &Path) -> Result<()> {
-    let programs = GROUPS.iter().flat_map(|group| group.programs).filter(|(_, package, _)| *package != HELM);
+    let programs =
+        GROUPS.iter().flat_map(|group| group.programs).filter(|(_, package, _)| *package != HELM);
     programs.into_iter().try_for_each(|(name, ..)| ensure(cache, name).map(drop))
 }
 
@@ -113,7 +134,9 @@ pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
     let target = program(cache, name);
     let (group, package, minutes) = find(name);
     if !target.exists() {
-        long_step(&format!("build {name} ({})", group.version), minutes, || build(group, package, &target))?;
+        long_step(&format!("build {name} ({})", group.version), minutes, || {
+            build(group, package, &target)
+        })?;
     }
     Ok(target)
 }

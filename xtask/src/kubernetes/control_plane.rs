@@ -40,7 +40,10 @@ fn start_api_server(cluster: &Cluster) -> Result<()> {
     cluster.start(&cluster.first(), "kube-apiserver", "kube-apiserver", |api| {
         api.args([
             "--etcd-servers=http://127.0.0.1:2379".to_owned(),
-            format!("--service-cluster-ip-range={}", cluster.layout.for_families(Family::service_range)),
+            format!(
+                "--service-cluster-ip-range={}",
+                cluster.layout.for_families(Family::service_range)
+            ),
             format!("--advertise-address={}", cluster.first().address(cluster.layout.primary())),
             "--secure-port=6443".into(),
             file("client-ca-file", "ca.crt"),
@@ -64,7 +67,8 @@ fn start_controllers(cluster: &Cluster) -> Result<()> {
     let run = &cluster.layout.run;
     let kubeconfigs = |user: &str| {
         let path = run.join(format!("{user}.kubeconfig")).display().to_string();
-        ["kubeconfig", "authentication-kubeconfig", "authorization-kubeconfig"].map(|flag| format!("--{flag}={path}"))
+        ["kubeconfig", "authentication-kubeconfig", "authorization-kubeconfig"]
+            .map(|flag| format!("--{flag}={path}"))
     };
     let pki = |flag: &str, name: &str| format!("--{flag}={}", cluster.layout.pki(name).display());
     let first = cluster.first();

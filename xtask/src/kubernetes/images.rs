@@ -1,4 +1,5 @@
-//! Container images for the components of the test cluster. They are built locally instead of pulled.
+//! Container images for the components of the test cluster. They are built locally instead of
+//! pulled.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,9 @@ fn build(cache: &Path, image: &str, target: &Path) -> Result<()> {
     let context = tempfile::tempdir()?;
     let dockerfile = match image {
         COREDNS => from_program(context.path(), &program(cache, "coredns"))?,
-        PAUSE => from_busybox(context.path(), r#"ENTRYPOINT ["/bin/busybox", "sleep", "2147483647"]"#)?,
+        PAUSE => {
+            from_busybox(context.path(), r#"ENTRYPOINT ["/bin/busybox", "sleep", "2147483647"]"#)?
+        }
         _ => from_busybox(context.path(), r#"CMD ["sh"]"#)?,
     };
     std::fs::write(context.path().join("Dockerfile"), dockerfile)?;
@@ -50,7 +53,8 @@ fn build(cache: &Path, image: &str, target: &Path) -> Result<()> {
 }
 
 fn from_program(context: &Path, program: &Path) -> Result<String> {
-    std::fs::copy(program, context.join("program")).with_context(|| format!("cannot copy {}", program.display()))?;
+    std::fs::copy(program, context.join("program"))
+        .with_context(|| format!("cannot copy {}", program.display()))?;
     Ok("FROM scratch\nCOPY program /program\nENTRYPOINT [\"/program\"]\n".to_owned())
 }
 
@@ -75,9 +79,14 @@ pub fn make_dirs(dist: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Builds an image of dynamically linked programs, with the libraries of this machine. `settings` are the last lines of
-/// its Dockerfile.
-pub fn image_from_programs(programs: &[PathBuf], settings: &str, image: &str, target: &Path) -> Result<()> {
+/// Builds an image of dynamically linked programs, with the libraries of this machine. `settings`
+/// are the last lines of its Dockerfile.
+pub fn image_from_programs(
+    programs: &[PathBuf],
+    settings: &str,
+    image: &str,
+    target: &Path,
+) -> Result<()> {
     let context = tempfile::tempdir()?;
     let root = context.path().join("root");
     for program in programs {
@@ -89,7 +98,10 @@ pub fn image_from_programs(programs: &[PathBuf], settings: &str, image: &str, ta
         }
     }
     make_dirs(&context.path().join("dist"))?;
-    std::fs::write(context.path().join("Dockerfile"), format!("FROM scratch\nCOPY root/ /\n{settings}\n"))?;
+    std::fs::write(
+        context.path().join("Dockerfile"),
+        format!("FROM scratch\nCOPY root/ /\n{settings}\n"),
+    )?;
     build_image(context.path(), image, target)
 }
 

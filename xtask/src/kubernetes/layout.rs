@@ -1,7 +1,7 @@
 //! Names and addresses of the clusters.
 //!
-//! Node 1 also runs the control plane. All addresses exist only inside the network namespaces, so that two clusters can
-//! use the same ones.
+//! Node 1 also runs the control plane. All addresses exist only inside the network namespaces, so
+//! that two clusters can use the same ones.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,8 @@ use crate::tools;
 
 /// Number of nodes in a cluster.
 pub const NODES: usize = 3;
-/// Environment variable with the IP families of a new cluster: `ipv4` (the default), `ipv6`, or both, the primary one first.
+/// Environment variable with the IP families of a new cluster: `ipv4` (the default), `ipv6`, or
+/// both, the primary one first.
 const FAMILIES: &str = "KUBERNETES_FAMILIES";
 
 /// Addresses of one IP family.
@@ -128,7 +129,8 @@ impl Layout {
         format!("{}-fabric", self.purpose.prefix())
     }
 
-    /// Returns the path of the administrator's kubeconfig, which is valid inside the node namespaces.
+    /// Returns the path of the administrator's kubeconfig, which is valid inside the node
+    /// namespaces.
     pub fn kubeconfig(&self) -> PathBuf {
         self.run.join("admin.kubeconfig")
     }
@@ -155,7 +157,11 @@ impl Layout {
 
     /// Returns all nodes in order.
     pub fn nodes(&self) -> Vec<Node> {
-        let node = |number| Node { purpose: self.purpose, number, dir: self.run.join(format!("node{number}")) };
+        let node = |number| Node {
+            purpose: self.purpose,
+            number,
+            dir: self.run.join(format!("node{number}")),
+        };
         (1..=NODES).map(node).collect()
     }
 }
@@ -172,8 +178,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Returns the node's name in Kubernetes. It differs between clusters, because all nodes share the directory for
-    /// data of client agents.
+    /// Returns the node's name in Kubernetes. It differs between clusters, because all nodes share
+    /// the directory for data of client agents.
     pub fn name(&self) -> String {
         match self.purpose {
             Purpose::Use => format!("concord-node{}", self.number),

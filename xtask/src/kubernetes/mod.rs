@@ -1,8 +1,9 @@
-//! A real Kubernetes cluster with three nodes on this machine: one for `cargo xtask up` and another one for the tests.
+//! A real Kubernetes cluster with three nodes on this machine: one for `cargo xtask up` and another
+//! one for the tests.
 //!
-//! Each node is a network namespace with its own containerd, kubelet and kube-proxy; node 1 also runs the control
-//! plane. Requires root. The cluster is not for production: etcd does not sync, certificates are valid for a month, and
-//! the cluster's network has no access to the outside.
+//! Each node is a network namespace with its own containerd, kubelet and kube-proxy; node 1 also
+//! runs the control plane. Requires root. The cluster is not for production: etcd does not sync,
+//! certificates are valid for a month, and the cluster's network has no access to the outside.
 
 mod addons;
 pub mod components;
@@ -58,7 +59,9 @@ impl Cluster {
     /// Removes the remains of an earlier cluster and starts a new one.
     pub fn start_new(self) -> Result<Self> {
         if !is_root() {
-            bail!("starting Kubernetes nodes requires root; set KUBECONFIG to use an existing cluster");
+            bail!(
+                "starting Kubernetes nodes requires root; set KUBECONFIG to use an existing cluster"
+            );
         }
         install_packages()?;
         components::build_all(&self.layout.cache)?;
@@ -87,7 +90,8 @@ impl Cluster {
             for node in layout.nodes() {
                 nodes::start_kubelet(self, &node)?;
             }
-            wait_until("the nodes", NODES_READY_MAX, || self.nodes_are_ready()).with_context(|| self.explain_nodes())
+            wait_until("the nodes", NODES_READY_MAX, || self.nodes_are_ready())
+                .with_context(|| self.explain_nodes())
         })?;
         step("cluster DNS and storage class", || addons::install(self))
     }
@@ -105,10 +109,12 @@ impl Cluster {
         Ok(ready.count() == NODES)
     }
 
-    /// Returns what the nodes report, and the last lines of their kubelets' logs, which are removed with the cluster.
+    /// Returns what the nodes report, and the last lines of their kubelets' logs, which are removed
+    /// with the cluster.
     fn explain_nodes(&self) -> String {
         let conditions = "jsonpath={range .items[*]}{.metadata.name}: {.status.conditions[-1].message}{'\\n'}{end}";
-        let mut text = run(self.kubectl().args(["get", "nodes", "-o", conditions])).unwrap_or_default();
+        let mut text =
+            run(self.kubectl().args(["get", "nodes", "-o", conditions])).unwrap_or_default();
         for node in self.layout.nodes() {
             let log = self.layout.log().join(format!("kubelet-{}.log", node.name()));
             let log = std::fs::read_to_string(log).unwrap_or_default();
@@ -139,14 +145,29 @@ impl Cluster {
     }
 
     /// Starts a component on a node.
-    fn start(&self, node: &Node, name: &str, component: &str, args: impl FnOnce(&mut Command)) -> Result<()> {
+    fn start(
+        &self,
+        node: &Node,
+        name: &str,
+        component: &str,
+        args: impl FnOnce(&mut Command),
+    ) -> Result<()> {
         self.start_program(node, name, &components::program(&self.layout.cache, component), args)
     }
 
     /// Starts a program on a node and records its process ID for `down`.
-    fn start_program(&self, node: &Node, name: &str, program: &Path, args: impl FnOnce(&mut Command)) -> Result<()> {
+    fn start_program(
+        &self,
+        node: &Node,
+        name: &str,
+        program: &Path,
+        args: impl FnOnce(&mut Command),
+    ) -> Result<()> {
         let mut command = enter(&node.namespace(), "nsenter");
-        command.arg(format!("--mount={}", mounts::namespace(node).display())).arg("--").arg(program);
+        command
+            .arg(format!("--mount={}", mounts::namespace(node).display()))
+            .arg("--")
+            .arg(program);
         args(&mut command);
         let log = self.layout.log();
         let pid = spawn_detached(&mut command, &log.join(format!("{name}.log")))?;
@@ -193,8 +214,13 @@ fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -
     parallel::for_each(NODES, cluster.layout.nodes().iter(), work)
 }
 
-/// Repeats a check until it returns true. Errors count as false; the last one is reported after the timeout.
-pub fn wait_until(what: &str, at_most: Duration, mut check: impl FnMut() -> Result<bool>) -> Result<()> {
+/// Repeats a check until it returns true. Errors count as false; the last one is reported after the
+/// timeout.
+pub fn wait_until(
+    what: &str,
+    at_most: Duration,
+    mut check: impl FnMut() -> Result<bool>,
+) -> Result<()> {
     let start = Instant::now();
     loop {
         let response = check();
@@ -202,8 +228,10 @@ pub fn wait_until(what: &str, at_most: Duration, mut check: impl FnMut() -> Resu
             return Ok(());
         }
         if start.elapsed() > at_most {
-            let reason = response.err().unwrap_or_else(|| anyhow::anyhow!("the condition is still false"));
-            return Err(reason).with_context(|| format!("{what}: not ready after {} s", at_most.as_secs()));
+            let reason =
+                response.err().unwrap_or_else(|| anyhow::anyhow!("the condition is still false"));
+            return Err(reason)
+                .with_context(|| format!("{what}: not ready after {} s", at_most.as_secs()));
         }
         std::thread::sleep(POLL);
     }

@@ -1,5 +1,5 @@
-//! Mount namespaces of the nodes, so that each has its own network plugins, and files at the paths where other Kubernetes nodes
-//! have them.
+//! Mount namespaces of the nodes, so that each has its own network plugins, and files at the paths
+//! where other Kubernetes nodes have them.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Network namespaces: one per node and one with the bridge that connects them. None has a route to the outside.
+//! Network namespaces: one per node and one with the bridge that connects them. None has a route to
+//! the outside.
 
 use std::ffi::OsStr;
 use std::process::Command;
@@ -21,7 +22,8 @@ pub fn create(layout: &Layout) -> Result<()> {
     for node in &nodes {
         for peer in nodes.iter().filter(|peer| peer.number != node.number) {
             for &family in &layout.families {
-                let route = format!("route add {} via {}", peer.pod_range(family), peer.address(family));
+                let route =
+                    format!("route add {} via {}", peer.pod_range(family), peer.address(family));
                 ip_in(&node.namespace(), &route)?;
             }
         }
@@ -33,22 +35,35 @@ fn create_node(layout: &Layout, node: &Node) -> Result<()> {
     let (namespace, fabric) = (node.namespace(), &layout.fabric());
     ip("netns", &["add", &namespace])?;
     let link = format!("cnode{}", node.number);
-    ip("link", &["add", &link, "netns", fabric, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
+    ip(
+        "link",
+        &[
+            "add", &link, "netns", fabric, "type", "veth", "peer", "name", "eth0", "netns",
+            &namespace,
+        ],
+    )?;
     ip_in(fabric, &format!("link set {link} master br0 up"))?;
     ip_in(&namespace, "link set eth0 up")?;
     ip_in(&namespace, "link set lo up")?;
-    // Packets to a Service need a route before kube-proxy's rules rewrite them. A bridge without ports replaces the
-    // dummy interface, which not every kernel supports.
+    // Packets to a Service need a route before kube-proxy's rules rewrite them. A bridge without
+    // ports replaces the dummy interface, which not every kernel supports.
     ip_in(&namespace, "link add services type bridge")?;
     ip_in(&namespace, "link set services up")?;
     for &family in &layout.families {
         let (length, forwarding, bridged) = match family {
             Family::V4 => ("24", "net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=1"),
-            Family::V6 => ("64 nodad", "net.ipv6.conf.all.forwarding=1", "net.bridge.bridge-nf-call-ip6tables=1"),
+            Family::V6 => (
+                "64 nodad",
+                "net.ipv6.conf.all.forwarding=1",
+                "net.bridge.bridge-nf-call-ip6tables=1",
+            ),
         };
         let address = node.address(family);
         ip_in(&namespace, &format!("addr add dev eth0 {address}/{length}"))?;
-        ip_in(&namespace, &format!("route add {} dev services src {address}", family.service_range()))?;
+        ip_in(
+            &namespace,
+            &format!("route add {} dev services src {address}", family.service_range()),
+        )?;
         run(enter(&namespace, "sysctl").args(["-qw", forwarding]))?;
         // The setting does not exist on kernels where the rules always apply to bridged packets.
         let _ = run(enter(&namespace, "sysctl").args(["-qw", bridged]));
@@ -56,8 +71,8 @@ fn create_node(layout: &Layout, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Returns a command that runs in a network namespace. Unlike `ip netns exec`, it does not remount `/sys`, so that
-/// cgroups remain accessible.
+/// Returns a command that runs in a network namespace. Unlike `ip netns exec`, it does not remount
+/// `/sys`, so that cgroups remain accessible.
 pub fn enter(namespace: &str, program: impl AsRef<OsStr>) -> Command {
     let mut enter = command("nsenter", [format!("--net=/run/netns/{namespace}")]);
     enter.arg("--").arg(program);

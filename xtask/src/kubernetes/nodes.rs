@@ -30,9 +30,14 @@ pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
     let config = node.dir.join("containerd.toml");
     std::fs::write(&config, containerd_config(node))?;
     make_cgroup(&node.namespace())?;
-    cluster.start_program(node, &format!("containerd-{}", node.name()), Path::new("containerd"), |containerd| {
-        containerd.arg("-c").arg(&config);
-    })?;
+    cluster.start_program(
+        node,
+        &format!("containerd-{}", node.name()),
+        Path::new("containerd"),
+        |containerd| {
+            containerd.arg("-c").arg(&config);
+        },
+    )?;
     wait_until("containerd", CONTAINERD_READY_MAX, || {
         run(command("ctr", ["-a"]).arg(node.containerd()).arg("version")).map(|_| true)
     })?;
@@ -47,16 +52,22 @@ pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
 
 /// Imports an image archive into a node's containerd.
 pub fn load(node: &Node, archive: &Path) -> Result<()> {
-    run(command("ctr", ["-a"]).arg(node.containerd()).args(["-n", "k8s.io", "image", "import"]).arg(archive))
-        .with_context(|| format!("cannot load an image into {}", node.name()))?;
+    run(command("ctr", ["-a"])
+        .arg(node.containerd())
+        .args(["-n", "k8s.io", "image", "import"])
+        .arg(archive))
+    .with_context(|| format!("cannot load an image into {}", node.name()))?;
     Ok(())
 }
 
 /// Gives an imported image another name, which replaces an earlier image of that name.
 pub fn tag(node: &Node, from: &str, to: &str) -> Result<()> {
     let names = [from, to].map(super::images::qualified_name);
-    run(command("ctr", ["-a"]).arg(node.containerd()).args(["-n", "k8s.io", "image", "tag", "--force"]).args(names))
-        .map(drop)
+    run(command("ctr", ["-a"])
+        .arg(node.containerd())
+        .args(["-n", "k8s.io", "image", "tag", "--force"])
+        .args(names))
+    .map(drop)
 }
 
 /// Starts kubelet and kube-proxy.
@@ -70,7 +81,10 @@ pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.start_program(node, &format!("kubelet-{}", node.name()), &kubelet, |kubelet| {
         kubelet.args([
             format!("--config={}", config.display()),
-            format!("--kubeconfig={}", layout.run.join(format!("{}.kubeconfig", node.name())).display()),
+            format!(
+                "--kubeconfig={}",
+                layout.run.join(format!("{}.kubeconfig", node.name())).display()
+            ),
             format!("--root-dir={}", root.display()),
             format!("--cert-dir={}", root.join("pki").display()),
             format!("--hostname-override={}", node.name()),
@@ -99,7 +113,8 @@ fn make_cgroup(name: &str) -> Result<()> {
         }
         return Ok(());
     }
-    let hierarchies = std::fs::read_dir(root).with_context(|| format!("{CGROUPS} is not mounted"))?;
+    let hierarchies =
+        std::fs::read_dir(root).with_context(|| format!("{CGROUPS} is not mounted"))?;
     for hierarchy in hierarchies {
         let hierarchy = hierarchy?.path();
         let dir = hierarchy.join(name);
@@ -135,7 +150,8 @@ fn remove_cgroup_tree(dir: &Path) {
             remove_cgroup_tree(&entry.path());
         }
     }
-    // Only empty cgroups can be removed. If a process is still exiting, the next `down` removes its cgroup.
+    // Only empty cgroups can be removed. If a process is still exiting, the next `down` removes its
+    // cgroup.
     let _ = std::fs::remove_dir(dir);
 }
 

@@ -1,4 +1,5 @@
-//! Certificates and kubeconfig files of the test cluster, created with openssl and valid for a month.
+//! Certificates and kubeconfig files of the test cluster, created with openssl and valid for a
+//! month.
 
 use anyhow::Result;
 
@@ -12,12 +13,18 @@ pub fn create(layout: &Layout) -> Result<()> {
     std::fs::create_dir_all(layout.pki(""))?;
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout ca.key -out ca.crt -subj /CN=concord-test-ca";
     openssl(layout, request, &["-days", DAYS])?;
-    openssl(layout, "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:prime256v1 -out sa.key", &[])?;
+    openssl(
+        layout,
+        "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:prime256v1 -out sa.key",
+        &[],
+    )?;
     openssl(layout, "pkey -in sa.key -pubout -out sa.pub", &[])?;
     let nodes = layout.nodes();
     let family = layout.primary();
-    let (api, service) =
-        (nodes.first().map(|node| node.address(family)).unwrap_or_default(), family.kubernetes_service());
+    let (api, service) = (
+        nodes.first().map(|node| node.address(family)).unwrap_or_default(),
+        family.kubernetes_service(),
+    );
     let names = format!(
         "IP:{api},IP:{service},IP:127.0.0.1,DNS:kubernetes,DNS:kubernetes.default,\
          DNS:kubernetes.default.svc,DNS:kubernetes.default.svc.cluster.local"
@@ -26,17 +33,28 @@ pub fn create(layout: &Layout) -> Result<()> {
     certificate(layout, "apikubelet", "/O=system:masters/CN=apikubelet", "DNS:apikubelet")?;
     let mut users = vec![
         ("admin".to_owned(), "/O=system:masters/CN=admin".to_owned(), "DNS:admin".to_owned()),
-        ("controller-manager".into(), "/CN=system:kube-controller-manager".into(), "DNS:kcm".into()),
+        (
+            "controller-manager".into(),
+            "/CN=system:kube-controller-manager".into(),
+            "DNS:kcm".into(),
+        ),
         ("scheduler".into(), "/CN=system:kube-scheduler".into(), "DNS:scheduler".into()),
         ("proxy".into(), "/CN=system:kube-proxy".into(), "DNS:proxy".into()),
     ];
     for node in &nodes {
         let subject = format!("/O=system:nodes/CN=system:node:{}", node.name());
-        users.push((node.name(), subject, format!("DNS:{},IP:{}", node.name(), node.address(family))));
+        users.push((
+            node.name(),
+            subject,
+            format!("DNS:{},IP:{}", node.name(), node.address(family)),
+        ));
     }
     for (user, subject, names) in users {
         certificate(layout, &user, &subject, &names)?;
-        std::fs::write(layout.run.join(format!("{user}.kubeconfig")), kubeconfig(layout, &api, &user))?;
+        std::fs::write(
+            layout.run.join(format!("{user}.kubeconfig")),
+            kubeconfig(layout, &api, &user),
+        )?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The stage `kubernetes` of `cargo xtask test`, which runs the end-to-end tests on a real Kubernetes, and `cargo xtask
-//! compare`.
+//! The stage `kubernetes` of `cargo xtask test`, which runs the end-to-end tests on a real
+//! Kubernetes, and `cargo xtask compare`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -30,11 +30,15 @@ const COMPARED: &[&str] = &[
 ];
 
 /// Measurement of the mesh, and the tests that it depends on.
-const MESH: &[&str] =
-    &["helm_install_with_its_cluster_works_the_first_time", "the_example_cluster_gets_ready", "the_mesh_beside_envoy"];
+const MESH: &[&str] = &[
+    "helm_install_with_its_cluster_works_the_first_time",
+    "the_example_cluster_gets_ready",
+    "the_mesh_beside_envoy",
+];
 
 /// Migration from Consul, and the test that installs the operator.
-const MIGRATION: &[&str] = &["helm_install_with_its_cluster_works_the_first_time", "a_running_consul_is_moved"];
+const MIGRATION: &[&str] =
+    &["helm_install_with_its_cluster_works_the_first_time", "a_running_consul_is_moved"];
 
 /// Environment variable that selects tests: parts of their names, separated by commas.
 const SELECTION: &str = "KUBERNETES_TEST";
@@ -46,8 +50,8 @@ pub fn run(log: &Log) -> Result<()> {
     on_new_cluster(|cluster| test(cluster, log, &image::build_for_tests(log)?, &cases))
 }
 
-/// Runs `cargo xtask compare`: the same server failures with Concord and with the real Consul, or with `mesh` the costs of the node
-/// proxies and of Envoy.
+/// Runs `cargo xtask compare`: the same server failures with Concord and with the real Consul, or
+/// with `mesh` the costs of the node proxies and of Envoy.
 pub fn compare(arguments: &[String]) -> Result<()> {
     let cases = match arguments {
         [] => COMPARED,
@@ -68,7 +72,8 @@ pub fn compare(arguments: &[String]) -> Result<()> {
     if outcome.is_ok { Ok(()) } else { bail!("the comparison failed") }
 }
 
-/// Runs a function on a new cluster, which is removed afterwards. The cluster of `cargo xtask up` is not affected.
+/// Runs a function on a new cluster, which is removed afterwards. The cluster of `cargo xtask up`
+/// is not affected.
 fn on_new_cluster(work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
     let layout = Layout::new(Purpose::Test)?;
     let _only_one = lock(&layout)?;
@@ -104,7 +109,10 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     cargo.env("CONCORD_ORACLE_IMAGE", ORACLE_IMAGE);
     let measurements = tools::target_dir().join("xtask/kubernetes-measurements.txt");
     log.run(cargo.env("CONCORD_MEASUREMENTS", &measurements).arg("--").args(cases))?;
-    print!("{}", std::fs::read_to_string(&measurements).context("the tests wrote no measurements")?);
+    print!(
+        "{}",
+        std::fs::read_to_string(&measurements).context("the tests wrote no measurements")?
+    );
     Ok(())
 }
 
@@ -115,7 +123,12 @@ fn envoy_image(log: &Log) -> Result<PathBuf> {
     // The archive of another version is not used.
     let archive = images::archive(&tools::cache()?, &name);
     if !archive.exists() {
-        images::image_from_programs(&[program], &format!("ENTRYPOINT [\"/bin/{name}\"]"), ENVOY_IMAGE, &archive)?;
+        images::image_from_programs(
+            &[program],
+            &format!("ENTRYPOINT [\"/bin/{name}\"]"),
+            ENVOY_IMAGE,
+            &archive,
+        )?;
     }
     Ok(archive)
 }

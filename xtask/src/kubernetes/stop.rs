@@ -1,4 +1,5 @@
-//! Removal of a cluster, based on the recorded process IDs and paths and never on the names of programs.
+//! Removal of a cluster, based on the recorded process IDs and paths and never on the names of
+//! programs.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::shell::{command, run};
 const CLIENT_DATA: &str = "/var/lib/concord";
 const PROCESSES_GONE_MAX: Duration = Duration::from_secs(20);
 
-/// Stops every process and removes mounts, namespaces, cgroups and the run directory. Can be repeated.
+/// Stops every process and removes mounts, namespaces, cgroups and the run directory. Can be
+/// repeated.
 pub fn stop(layout: &Layout) -> Result<()> {
     if layout.run.exists() {
         end_processes(layout)?;
@@ -27,19 +29,21 @@ pub fn stop(layout: &Layout) -> Result<()> {
         remove_client_data(&node)?;
     }
     if layout.run.exists() {
-        std::fs::remove_dir_all(&layout.run).with_context(|| format!("cannot remove {}", layout.run.display()))?;
+        std::fs::remove_dir_all(&layout.run)
+            .with_context(|| format!("cannot remove {}", layout.run.display()))?;
     }
     Ok(())
 }
 
-/// Removes the data of client agents on a node, in `<CLIENT_DATA>/<cluster>/<node>`, and directories that are empty
-/// afterwards.
+/// Removes the data of client agents on a node, in `<CLIENT_DATA>/<cluster>/<node>`, and
+/// directories that are empty afterwards.
 fn remove_client_data(node: &Node) -> Result<()> {
     let Ok(clusters) = std::fs::read_dir(CLIENT_DATA) else { return Ok(()) };
     for cluster in clusters.flatten().map(|entry| entry.path()) {
         let data = cluster.join(node.name());
         if data.exists() {
-            std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+            std::fs::remove_dir_all(&data)
+                .with_context(|| format!("cannot remove {}", data.display()))?;
             // Fails if the directory still contains the data of other nodes.
             let _ = std::fs::remove_dir(cluster);
         }
@@ -67,20 +71,25 @@ pub fn is_alive(pid: i32) -> bool {
 
 fn end_processes(layout: &Layout) -> Result<()> {
     let mut ours: Vec<i32> = pids(layout).into_iter().filter(|pid| is_ours(layout, *pid)).collect();
-    // Components that would restart containers are stopped first, followed by the shims and their containers.
+    // Components that would restart containers are stopped first, followed by the shims and their
+    // containers.
     for pid in &ours {
         end(*pid);
     }
-    wait_until("the components to end", PROCESSES_GONE_MAX, || Ok(ours.iter().all(|pid| !is_alive(*pid))))?;
+    wait_until("the components to end", PROCESSES_GONE_MAX, || {
+        Ok(ours.iter().all(|pid| !is_alive(*pid)))
+    })?;
     ours = containers(layout);
     for pid in &ours {
         end(*pid);
     }
-    wait_until("the containers to end", PROCESSES_GONE_MAX, || Ok(ours.iter().all(|pid| !is_alive(*pid))))
+    wait_until("the containers to end", PROCESSES_GONE_MAX, || {
+        Ok(ours.iter().all(|pid| !is_alive(*pid)))
+    })
 }
 
-/// Reports whether a process belongs to the cluster, because its recorded ID may have been reused. The command lines of
-/// the cluster's processes contain the run directory.
+/// Reports whether a process belongs to the cluster, because its recorded ID may have been reused.
+/// The command lines of the cluster's processes contain the run directory.
 fn is_ours(layout: &Layout, pid: i32) -> bool {
     command_line(pid).is_some_and(|line| line.contains(&run_prefix(layout)))
 }
@@ -95,17 +104,20 @@ fn command_line(pid: i32) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).replace('\0', " "))
 }
 
-/// Returns the containerd shims of the cluster, and every process in the network namespaces or cgroups of its pods.
+/// Returns the containerd shims of the cluster, and every process in the network namespaces or
+/// cgroups of its pods.
 fn containers(layout: &Layout) -> Vec<i32> {
     let run = run_prefix(layout);
-    let cgroups: Vec<String> = layout.nodes().iter().map(|node| format!("/{}/", node.namespace())).collect();
+    let cgroups: Vec<String> =
+        layout.nodes().iter().map(|node| format!("/{}/", node.namespace())).collect();
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     entries
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .filter(|pid| {
-            let shim =
-                command_line(*pid).is_some_and(|line| line.contains("containerd-shim-runc-v2") && line.contains(&run));
+            let shim = command_line(*pid).is_some_and(|line| {
+                line.contains("containerd-shim-runc-v2") && line.contains(&run)
+            });
             let cgroup = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
             shim || cgroups.iter().any(|name| cgroup.contains(name.as_str()))
         })

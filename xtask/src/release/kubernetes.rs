@@ -16,12 +16,25 @@ pub(super) fn image(release: &Release) -> Result<()> {
     let list = "localhost/release";
     for architecture in &release.architectures {
         let platform = format!("--platform=linux/{architecture}");
-        let mut build = buildah([&*root, &run_root, "bud", "--quiet", "--timestamp", &release.time]);
-        run(build.args([&*platform, "--manifest", list]).arg(image::context(&release.programs(*architecture))?))?;
+        let mut build =
+            buildah([&*root, &run_root, "bud", "--quiet", "--timestamp", &release.time]);
+        run(build
+            .args([&*platform, "--manifest", list])
+            .arg(image::context(&release.programs(*architecture))?))?;
     }
     let archive = release.output.join(format!("concord_{VERSION}_image.oci.tar"));
     let destination = format!("oci-archive:{}:{}:{VERSION}", archive.display(), release.repository);
-    run(&mut buildah([&*root, &run_root, "manifest", "push", "--quiet", "--all", list, &destination])).map(drop)
+    run(&mut buildah([
+        &*root,
+        &run_root,
+        "manifest",
+        "push",
+        "--quiet",
+        "--all",
+        list,
+        &destination,
+    ]))
+    .map(drop)
 }
 
 /// Writes the packaged chart, whose default image is that of the release.
@@ -30,9 +43,14 @@ pub(super) fn chart(release: &Release) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let chart = dir.path().join("concord");
     run(command("cp", ["-r"]).arg(tools::root().join("charts/concord")).arg(&chart))?;
-    let [old, new] = [image::REPOSITORY, &release.repository].map(|name| format!("  repository: {name}\n"));
-    std::fs::write(chart.join("values.yaml"), with_replacements("charts/concord/values.yaml", &[(&old, &new)])?)?;
-    let mut package = command(helm, ["package", "--version", VERSION, "--app-version", VERSION, "--destination"]);
+    let [old, new] =
+        [image::REPOSITORY, &release.repository].map(|name| format!("  repository: {name}\n"));
+    std::fs::write(
+        chart.join("values.yaml"),
+        with_replacements("charts/concord/values.yaml", &[(&old, &new)])?,
+    )?;
+    let mut package =
+        command(helm, ["package", "--version", VERSION, "--app-version", VERSION, "--destination"]);
     run(package.arg(&release.output).arg(&chart)).map(drop)
 }
 

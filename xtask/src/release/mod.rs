@@ -60,10 +60,13 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     for argument in arguments {
         match argument.split_once('=').unwrap_or((argument, "")) {
             ("--arch", list) => {
-                release.architectures = list.split(',').map(Architecture::parse).collect::<Result<_>>()?;
+                release.architectures =
+                    list.split(',').map(Architecture::parse).collect::<Result<_>>()?;
             }
             ("--repository", name) if !name.is_empty() => name.clone_into(&mut release.repository),
-            ("--programs", dir) if !dir.is_empty() => (release.programs, compiles) = (std::path::absolute(dir)?, false),
+            ("--programs", dir) if !dir.is_empty() => {
+                (release.programs, compiles) = (std::path::absolute(dir)?, false)
+            }
             ("--allow-dirty", "") => allows_dirty = true,
             ("--help" | "-h", "") => {
                 print!("{USAGE}");
@@ -73,7 +76,10 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         }
     }
     let changes = git(&["status", "--porcelain"])?;
-    ensure!(allows_dirty || changes.is_empty(), "commit these changes, or pass --allow-dirty:\n{changes}");
+    ensure!(
+        allows_dirty || changes.is_empty(),
+        "commit these changes, or pass --allow-dirty:\n{changes}"
+    );
     tools::install_packages(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("buildah", "buildah")])?;
     for architecture in &release.architectures {
         let dir = release.programs(*architecture);
@@ -103,10 +109,14 @@ fn package(release: &Release) -> Result<()> {
     step("image", || kubernetes::image(release))?;
     kubernetes::chart(release)?;
     kubernetes::manifest(release)?;
-    let mut names =
-        std::fs::read_dir(&release.output)?.map(|file| Ok(file?.file_name())).collect::<Result<Vec<_>>>()?;
+    let mut names = std::fs::read_dir(&release.output)?
+        .map(|file| Ok(file?.file_name()))
+        .collect::<Result<Vec<_>>>()?;
     names.sort();
-    std::fs::write(release.output.join(CHECKSUMS), run(command("sha256sum", &names).current_dir(&release.output))?)?;
+    std::fs::write(
+        release.output.join(CHECKSUMS),
+        run(command("sha256sum", &names).current_dir(&release.output))?,
+    )?;
     println!("{}", release.output.display());
     for name in names.iter().chain([&CHECKSUMS.into()]) {
         println!(
@@ -119,14 +129,23 @@ fn package(release: &Release) -> Result<()> {
 }
 
 /// Writes an archive with the licenses and a program, which it renames.
-fn archive(release: &Release, architecture: Architecture, name: &str, (program, renamed): (&str, &str)) -> Result<()> {
+fn archive(
+    release: &Release,
+    architecture: Architecture,
+    name: &str,
+    (program, renamed): (&str, &str),
+) -> Result<()> {
     let dir = tempfile::tempdir()?;
     install(&release.programs(architecture).join(program), &dir.path().join(renamed), "755")?;
     for license in LICENSES {
         install(&tools::root().join(license), &dir.path().join(license), "644")?;
     }
-    let mut tar = command("tar", ["--owner=0", "--group=0", "--numeric-owner", &format!("--mtime=@{}", release.time)]);
-    tar.arg("-czf").arg(release.output.join(format!("{name}_{VERSION}_linux_{architecture}.tar.gz")));
+    let mut tar = command(
+        "tar",
+        ["--owner=0", "--group=0", "--numeric-owner", &format!("--mtime=@{}", release.time)],
+    );
+    tar.arg("-czf")
+        .arg(release.output.join(format!("{name}_{VERSION}_linux_{architecture}.tar.gz")));
     run(tar.arg(renamed).args(LICENSES).current_dir(dir.path())).map(drop)
 }
 
@@ -137,7 +156,8 @@ fn install(from: &Path, to: &Path, mode: &str) -> Result<()> {
 
 /// Returns a file of the project with texts replaced, each of which it must contain.
 fn with_replacements(path: &str, replacements: &[(&str, &str)]) -> Result<String> {
-    let text = std::fs::read_to_string(tools::root().join(path)).with_context(|| format!("cannot read {path}"))?;
+    let text = std::fs::read_to_string(tools::root().join(path))
+        .with_context(|| format!("cannot read {path}"))?;
     replacements.iter().try_fold(text, |text, (old, new)| {
         ensure!(text.contains(old), "{path} does not contain {old:?}");
         Ok(text.replace(old, new))

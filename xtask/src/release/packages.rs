@@ -25,8 +25,11 @@ const FILES: &[(&str, &str)] = &[
 /// Copies the contents of a package into a new directory.
 fn stage(release: &Release, architecture: Architecture, root: &Path) -> Result<()> {
     install(&release.programs(architecture).join("consul"), &root.join("usr/bin/consul"), "755")?;
-    FILES.iter().try_for_each(|(from, to)| install(&tools::root().join(from), &root.join(to), "644"))?;
-    // Configuration files contain keys and tokens. The installation gives the directory to the group `consul`.
+    FILES
+        .iter()
+        .try_for_each(|(from, to)| install(&tools::root().join(from), &root.join(to), "644"))?;
+    // Configuration files contain keys and tokens. The installation gives the directory to the
+    // group `consul`.
     Ok(std::fs::set_permissions(root.join("etc/consul.d"), std::fs::Permissions::from_mode(0o750))?)
 }
 
@@ -41,10 +44,18 @@ pub(super) fn deb(release: &Release, architecture: Architecture) -> Result<()> {
     let root = dir.path().join("root");
     stage(release, architecture, &root)?;
     for (name, mode) in [("conffiles", "644"), ("postinst", "755"), ("prerm", "755")] {
-        install(&tools::root().join("packaging/deb").join(name), &root.join("DEBIAN").join(name), mode)?;
+        install(
+            &tools::root().join("packaging/deb").join(name),
+            &root.join("DEBIAN").join(name),
+            mode,
+        )?;
     }
-    let values = [("@VERSION@", &*package_version()), ("@ARCHITECTURE@", &*architecture.to_string())];
-    std::fs::write(root.join("DEBIAN/control"), with_replacements("packaging/deb/control", &values)?)?;
+    let values =
+        [("@VERSION@", &*package_version()), ("@ARCHITECTURE@", &*architecture.to_string())];
+    std::fs::write(
+        root.join("DEBIAN/control"),
+        with_replacements("packaging/deb/control", &values)?,
+    )?;
     let mut build = command("dpkg-deb", ["--root-owner-group", "-Zgzip", "--build"]);
     run(build.arg(&root).arg(&release.output).env("SOURCE_DATE_EPOCH", &release.time)).map(drop)
 }
@@ -64,5 +75,8 @@ pub(super) fn rpm(release: &Release, architecture: Architecture) -> Result<()> {
     ] {
         build.arg("--define").arg(definition);
     }
-    run(build.arg(tools::root().join("packaging/rpm/concord.spec")).env("SOURCE_DATE_EPOCH", &release.time)).map(drop)
+    run(build
+        .arg(tools::root().join("packaging/rpm/concord.spec"))
+        .env("SOURCE_DATE_EPOCH", &release.time))
+    .map(drop)
 }

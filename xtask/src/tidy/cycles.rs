@@ -1,5 +1,5 @@
-//! Check of the imports between modules of a crate: files in different directories must not depend on each other in a
-//! cycle.
+//! Check of the imports between modules of a crate: files in different directories must not depend
+//! on each other in a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,7 +31,9 @@ pub(super) fn check() -> Result<Vec<Violation>> {
         read(&dir.join("src"), &Vec::new(), &mut modules)?;
         let rendered = dir.strip_prefix(&root).unwrap_or(&dir).display().to_string();
         violations.extend(
-            cycles(&modules).into_iter().map(|cycle| format!("{rendered}: {cycle}; move what both need below them")),
+            cycles(&modules)
+                .into_iter()
+                .map(|cycle| format!("{rendered}: {cycle}; move what both need below them")),
         );
     }
     Ok(violations)
@@ -73,9 +75,15 @@ impl Imports {
                 path.push(part.ident.to_string());
                 self.add_use(&part.tree, &path, is_public);
             }
-            UseTree::Group(group) => group.items.iter().for_each(|tree| self.add_use(tree, before, is_public)),
-            UseTree::Name(name) => self.add_name(path, &name.ident.to_string(), &name.ident.to_string(), is_public),
-            UseTree::Rename(name) => self.add_name(path, &name.ident.to_string(), &name.rename.to_string(), is_public),
+            UseTree::Group(group) => {
+                group.items.iter().for_each(|tree| self.add_use(tree, before, is_public))
+            }
+            UseTree::Name(name) => {
+                self.add_name(path, &name.ident.to_string(), &name.ident.to_string(), is_public)
+            }
+            UseTree::Rename(name) => {
+                self.add_name(path, &name.ident.to_string(), &name.rename.to_string(), is_public)
+            }
             UseTree::Glob(_) => self.used.extend(self.resolve(&path)),
         }
     }
@@ -87,7 +95,8 @@ impl Imports {
         let resolved = self.resolve(&path);
         if is_public {
             // The path starts with a child module.
-            let target = resolved.unwrap_or_else(|| self.module.iter().cloned().chain(path).collect());
+            let target =
+                resolved.unwrap_or_else(|| self.module.iter().cloned().chain(path).collect());
             self.reexports.insert(rendered.to_owned(), target);
         } else {
             self.used.extend(resolved);
@@ -96,7 +105,9 @@ impl Imports {
 }
 
 fn is_test(attributes: &[Attribute]) -> bool {
-    attributes.iter().any(|attribute| attribute.path().is_ident("cfg") && quoted(attribute).contains("test"))
+    attributes
+        .iter()
+        .any(|attribute| attribute.path().is_ident("cfg") && quoted(attribute).contains("test"))
 }
 
 fn quoted(attribute: &Attribute) -> String {
@@ -116,7 +127,8 @@ impl<'ast> Visit<'ast> for Imports {
     }
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
-        let parts: Vec<String> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
+        let parts: Vec<String> =
+            path.segments.iter().map(|segment| segment.ident.to_string()).collect();
         if parts.len() > 1 {
             self.used.extend(self.resolve(&parts));
         }
@@ -139,7 +151,8 @@ fn read(dir: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>) ->
         if path.is_dir() {
             read(&path, &module, modules)?;
         } else if path.extension().is_some_and(|kind| kind == "rs") {
-            let file = syn::parse_file(&std::fs::read_to_string(&path)?).with_context(|| path.display().to_string())?;
+            let file = syn::parse_file(&std::fs::read_to_string(&path)?)
+                .with_context(|| path.display().to_string())?;
             let mut imports = Imports { module: module.clone(), ..Imports::default() };
             imports.visit_file(&file);
             modules.insert(module, imports);
@@ -152,7 +165,8 @@ fn read(dir: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>) ->
 fn owner(modules: &BTreeMap<Module, Imports>, path: &Module) -> Option<Module> {
     let mut path = path.clone();
     for _ in 0..REEXPORTS_MAX {
-        let length = (0..=path.len()).rev().find(|length| modules.contains_key(&path[..*length]))?;
+        let length =
+            (0..=path.len()).rev().find(|length| modules.contains_key(&path[..*length]))?;
         let module = &modules[&path[..length]];
         match path.get(length).and_then(|name| module.reexports.get(name)) {
             Some(target) => path = target.iter().chain(&path[length + 1..]).cloned().collect(),
@@ -181,9 +195,16 @@ fn cycles(modules: &BTreeMap<Module, Imports>) -> BTreeSet<String> {
             }
         }
         // Each cycle is found from all of its modules, but only reported for the first one by name.
-        for other in reached.iter().filter(|other| dir(modules, other) != dir(modules, start) && start < *other) {
+        for other in reached
+            .iter()
+            .filter(|other| dir(modules, other) != dir(modules, start) && start < *other)
+        {
             if edges.get(*other).is_some_and(|_| reaches(&edges, other, start)) {
-                found.insert(format!("{} and {} depend on each other", start.join("::"), other.join("::")));
+                found.insert(format!(
+                    "{} and {} depend on each other",
+                    start.join("::"),
+                    other.join("::")
+                ));
             }
         }
     }
@@ -203,7 +224,8 @@ fn reaches(edges: &BTreeMap<&Module, BTreeSet<Module>>, from: &Module, to: &Modu
     false
 }
 
-/// Returns the top-level directory of a module. A file `x.rs` belongs to the directory `x` if it exists.
+/// Returns the top-level directory of a module. A file `x.rs` belongs to the directory `x` if it
+/// exists.
 fn dir<'m>(modules: &BTreeMap<Module, Imports>, module: &'m Module) -> &'m str {
     let first = module.first().map_or("", String::as_str);
     let has_dir = modules.keys().any(|other| other.len() > 1 && other[0] == first);
@@ -216,7 +238,8 @@ mod tests {
 
     fn crate_of(files: &[(&str, &str)]) -> BTreeMap<Module, Imports> {
         let read = |(path, text): &(&str, &str)| {
-            let module: Module = path.split("::").filter(|part| !part.is_empty()).map(str::to_owned).collect();
+            let module: Module =
+                path.split("::").filter(|part| !part.is_empty()).map(str::to_owned).collect();
             let mut imports = Imports { module: module.clone(), ..Imports::default() };
             imports.visit_file(&syn::parse_file(text).unwrap());
             (module, imports)

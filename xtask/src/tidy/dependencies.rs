@@ -1,5 +1,5 @@
-//! Rules for dependencies between the project's crates and for the dependencies of pure crates, checked with `cargo
-//! metadata`.
+//! Rules for dependencies between the project's crates and for the dependencies of pure crates,
+//! checked with `cargo metadata`.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
@@ -61,7 +61,20 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "state",
         ],
     ),
-    ("tests", &["config", "gossip", "http-api", "load", "model", "operator", "operator-api", "serf", "xds"]),
+    (
+        "tests",
+        &[
+            "config",
+            "gossip",
+            "http-api",
+            "load",
+            "model",
+            "operator",
+            "operator-api",
+            "serf",
+            "xds",
+        ],
+    ),
     (
         "http-api",
         &[
@@ -133,8 +146,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("migration", &["archive", "client", "config", "gossip", "model", "server", "state"]),
     ("vault-ca", &["client", "connect-ca", "model"]),
-    ("dns-server", &["backend", "bounded-cache", "config", "dns", "model", "rpc", "server", "telemetry"]),
-    ("raft", &["archive", "config", "fault-injection", "model", "rpc", "server", "state", "telemetry"]),
+    (
+        "dns-server",
+        &["backend", "bounded-cache", "config", "dns", "model", "rpc", "server", "telemetry"],
+    ),
+    (
+        "raft",
+        &["archive", "config", "fault-injection", "model", "rpc", "server", "state", "telemetry"],
+    ),
     (
         "serf",
         &[
@@ -152,11 +171,39 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("bench", &["acl", "dns", "gossip", "load", "model", "server", "state", "xds"]),
-    ("rpc", &["backend", "budget", "client", "config", "connect-ca", "model", "server", "telemetry"]),
-    ("backend", &["acl", "bounded-cache", "config", "connect-ca", "model", "server", "stored-file", "telemetry"]),
+    (
+        "rpc",
+        &["backend", "budget", "client", "config", "connect-ca", "model", "server", "telemetry"],
+    ),
+    (
+        "backend",
+        &[
+            "acl",
+            "bounded-cache",
+            "config",
+            "connect-ca",
+            "model",
+            "server",
+            "stored-file",
+            "telemetry",
+        ],
+    ),
     ("load", &["xds"]),
     ("proxy", &["budget", "client", "connect-ca", "model"]),
-    ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "mesh-views", "model", "state"]),
+    (
+        "server",
+        &[
+            "acl",
+            "bounded-cache",
+            "connect-ca",
+            "filter",
+            "jwt",
+            "lenient",
+            "mesh-views",
+            "model",
+            "state",
+        ],
+    ),
     ("mesh-views", &["connect-ca", "model", "state"]),
     ("xds", &["connect-ca", "model"]),
     ("archive", &["config", "model", "state"]),
@@ -220,10 +267,17 @@ const PURE: &[&str] = &[
 ];
 
 /// Dependencies that pure crates must not have.
-const IMPURE: &[&str] = &["tokio", "hyper", "axum", "socket2", "openraft", "kube", "sled", "reqwest"];
+const IMPURE: &[&str] =
+    &["tokio", "hyper", "axum", "socket2", "openraft", "kube", "sled", "reqwest"];
 
 pub(super) fn check() -> Result<Vec<Violation>> {
-    let text = tools::run(tools::cargo().args(["metadata", "--no-deps", "--format-version", "1", "--offline"]))?;
+    let text = tools::run(tools::cargo().args([
+        "metadata",
+        "--no-deps",
+        "--format-version",
+        "1",
+        "--offline",
+    ]))?;
     let metadata: Value = serde_json::from_str(&text).context("cargo metadata")?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
     let ours: Vec<&str> = packages.iter().filter_map(|package| package["name"].as_str()).collect();
@@ -231,14 +285,18 @@ pub(super) fn check() -> Result<Vec<Violation>> {
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
         let Some((_, allowed)) = ALLOWED.iter().find(|(crate_name, _)| *crate_name == name) else {
-            violations.push(format!("{name}: no row in xtask/src/tidy/dependencies.rs says what it may use"));
+            violations.push(format!(
+                "{name}: no row in xtask/src/tidy/dependencies.rs says what it may use"
+            ));
             continue;
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let used = dependency["name"].as_str().unwrap_or_default();
             let only_tests = dependency["kind"].as_str() == Some("dev");
             if ours.contains(&used) && !allowed.contains(&used) && used != name {
-                violations.push(format!("{name} -> {used}: this arrow does not exist in ARCHITECTURE.md"));
+                violations.push(format!(
+                    "{name} -> {used}: this arrow does not exist in ARCHITECTURE.md"
+                ));
             }
             if PURE.contains(&name) && IMPURE.contains(&used) && !only_tests {
                 violations.push(format!("{name} is pure and must not depend on {used}"));

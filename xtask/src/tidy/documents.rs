@@ -49,8 +49,9 @@ fn wording(root: &Path) -> Result<Vec<Violation>> {
     for document in documents.lines().filter(|document| *document != "CHANGELOG.md") {
         let Ok(text) = std::fs::read_to_string(root.join(document)) else { continue };
         for (number, line) in (1..).zip(text.lines()) {
-            let found =
-                phrases_in(line).map(|(phrase, better)| format!("{document}:{number}: \"{phrase}\"; write: {better}"));
+            let found = phrases_in(line).map(|(phrase, better)| {
+                format!("{document}:{number}: \"{phrase}\"; write: {better}")
+            });
             violations.extend(found);
         }
     }
@@ -58,18 +59,31 @@ fn wording(root: &Path) -> Result<Vec<Violation>> {
 }
 
 /// Returns the phrases to avoid that a line contains as whole words.
-pub(super) fn phrases_in(line: &str) -> impl Iterator<Item = &'static (&'static str, &'static str)> {
-    let words =
-        |text: &str| format!(" {} ", text.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), " "));
+pub(super) fn phrases_in(
+    line: &str,
+) -> impl Iterator<Item = &'static (&'static str, &'static str)> {
+    let words = |text: &str| {
+        format!(" {} ", text.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), " "))
+    };
     let line = words(line);
     PHRASES.iter().filter(move |(phrase, _)| line.contains(&words(phrase)))
 }
 
-/// Reports whether a code span is a path of the project: it contains a slash but no space, and starts with an existing
-/// top-level directory.
+/// Reports whether a code span is a path of the project: it contains a slash but no space, and
+/// starts with an existing top-level directory.
 fn looks_like_path(span: &str) -> bool {
-    const DIRS: &[&str] =
-        &["agent/", "operator/", "crates/", "charts/", "crds/", "tests/", "bench/", "fuzz/", "docs/", "xtask/"];
+    const DIRS: &[&str] = &[
+        "agent/",
+        "operator/",
+        "crates/",
+        "charts/",
+        "crds/",
+        "tests/",
+        "bench/",
+        "fuzz/",
+        "docs/",
+        "xtask/",
+    ];
     !span.contains([' ', '<', '*', '{', '\n']) && DIRS.iter().any(|dir| span.starts_with(dir))
 }
 

@@ -1,4 +1,5 @@
-//! Checks links between documents: the file and the heading must exist, and the index must list each page.
+//! Checks links between documents: the file and the heading must exist, and the index must list
+//! each page.
 
 use std::path::Path;
 
@@ -35,7 +36,9 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
 
 fn links(text: &str) -> impl Iterator<Item = &str> {
     let outside_code = prose(text).flat_map(|line| line.split('`').step_by(2));
-    outside_code.flat_map(|part| part.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0))
+    outside_code
+        .flat_map(|part| part.split("](").skip(1))
+        .filter_map(|rest| Some(rest.split_once(')')?.0))
 }
 
 fn exists(from: &Path, link: &str) -> bool {

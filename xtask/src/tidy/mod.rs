@@ -1,4 +1,5 @@
-//! `cargo xtask tidy`: checks project rules that the compiler does not check. Prints all violations.
+//! `cargo xtask tidy`: checks project rules that the compiler does not check. Prints all
+//! violations.
 
 mod cycles;
 mod dependencies;

@@ -18,7 +18,10 @@ pub(super) fn check() -> Result<Vec<Violation>> {
         sizes.push((lines(&root.join(dir).join("src"))?, dir.to_owned()));
     }
     for dir in tools::library_dirs()? {
-        sizes.push((lines(&dir.join("src"))?, dir.file_name().unwrap_or_default().display().to_string()));
+        sizes.push((
+            lines(&dir.join("src"))?,
+            dir.file_name().unwrap_or_default().display().to_string(),
+        ));
     }
     sizes.sort_unstable_by(|left, right| right.cmp(left));
     println!("    lines of each crate:");
@@ -27,7 +30,9 @@ pub(super) fn check() -> Result<Vec<Violation>> {
         println!("      {}", row.join(", "));
     }
     let too_large = sizes.into_iter().filter(|(lines, _)| *lines > LINES_MAX);
-    Ok(too_large.map(|(lines, name)| format!("{name}: {lines} lines, the limit is {LINES_MAX}; split it")).collect())
+    Ok(too_large
+        .map(|(lines, name)| format!("{name}: {lines} lines, the limit is {LINES_MAX}; split it"))
+        .collect())
 }
 
 fn lines(dir: &Path) -> Result<usize> {

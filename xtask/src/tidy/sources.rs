@@ -11,11 +11,16 @@ use crate::tools;
 /// Maximum number of lines in a source file.
 const LINES_MAX: usize = 1_000;
 
-/// Forbidden text with the reason. The strings are split so that this table does not violate the rule.
+/// Forbidden text with the reason. The strings are split so that this table does not violate the
+/// rule.
 const BANNED: &[(&str, &str, &str)] = &[
     ("todo", "!(", "finish it, or return an error that says what is missing"),
     ("unimplemented", "!(", "finish it, or return an error that says what is missing"),
-    ("#[ign", "ore", "a test that does not run proves nothing; put long ones behind their own xtask command"),
+    (
+        "#[ign",
+        "ore",
+        "a test that does not run proves nothing; put long ones behind their own xtask command",
+    ),
     ("FIX", "ME", "fix it, or open an issue"),
     ("/// Whe", "ther ", "begin with `True if` or a verb"),
     ("/// Wh", "at ", "name the thing, or begin with a verb"),
@@ -46,7 +51,8 @@ pub(super) fn check() -> Result<Vec<Violation>> {
         "--exclude-standard",
         "*.rs",
     ]))?;
-    let files: Vec<PathBuf> = listed.lines().map(PathBuf::from).filter(|file| root.join(file).is_file()).collect();
+    let files: Vec<PathBuf> =
+        listed.lines().map(PathBuf::from).filter(|file| root.join(file).is_file()).collect();
     let mut violations = Vec::new();
     for file in &files {
         let text = std::fs::read_to_string(root.join(file))?;
@@ -61,7 +67,8 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
     let mut violations = Vec::new();
     let lines = text.lines().count();
     if lines > LINES_MAX {
-        violations.push(format!("{path}: {lines} lines, the limit is {LINES_MAX}; split it by noun"));
+        violations
+            .push(format!("{path}: {lines} lines, the limit is {LINES_MAX}; split it by noun"));
     }
     if !text.starts_with("//!") && !text.starts_with("#!") {
         violations.push(format!("{path}: starts without a `//!` that says what it is"));
@@ -74,13 +81,17 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
         }
     }
     for (number, line) in (1..).zip(text.lines()) {
-        violations
-            .extend(wording(line).iter().map(|(word, better)| format!("{path}:{number}: \"{word}\"; write: {better}")));
+        violations.extend(
+            wording(line)
+                .iter()
+                .map(|(word, better)| format!("{path}:{number}: \"{word}\"; write: {better}")),
+        );
     }
     violations
 }
 
-/// Returns the phrases to avoid in a comment, or the words to avoid in the code before the first string of a line.
+/// Returns the phrases to avoid in a comment, or the words to avoid in the code before the first
+/// string of a line.
 fn wording(line: &str) -> Vec<&'static (&'static str, &'static str)> {
     if line.trim_start().starts_with("//") {
         return phrases_in(line).collect();
@@ -105,17 +116,21 @@ fn check_declared(root: &Path, file: &Path) -> Option<Violation> {
     let src = parts.iter().position(|part| *part == "src")?;
     let stem = file.file_stem()?.to_str()?;
     let inside = &parts[src + 1..];
-    if inside.len() == 1 && ["lib", "main", "build"].contains(&stem) || inside.first() == Some(&"bin") {
+    if inside.len() == 1 && ["lib", "main", "build"].contains(&stem)
+        || inside.first() == Some(&"bin")
+    {
         return None;
     }
     let dir = file.parent()?;
-    let (module, dir) = if stem == "mod" { (dir.file_name()?.to_str()?, dir.parent()?) } else { (stem, dir) };
+    let (module, dir) =
+        if stem == "mod" { (dir.file_name()?.to_str()?, dir.parent()?) } else { (stem, dir) };
     let mut parents = vec![dir.join("mod.rs"), dir.with_extension("rs")];
     if dir.ends_with("src") {
         parents.extend([dir.join("lib.rs"), dir.join("main.rs")]);
     }
     let declared = parents.iter().any(|parent| {
-        std::fs::read_to_string(root.join(parent)).is_ok_and(|text| text.contains(&format!("mod {module};")))
+        std::fs::read_to_string(root.join(parent))
+            .is_ok_and(|text| text.contains(&format!("mod {module};")))
     });
     (!declared).then(|| format!("{}: no module declares it; it is dead", file.display()))
 }

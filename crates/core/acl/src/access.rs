@@ -47,7 +47,8 @@ impl Access {
         }
     }
 
-    /// Returns the rule that takes precedence for the same name: deny before write before list before read.
+    /// Returns the rule that takes precedence for the same name: deny before write before list
+    /// before read.
     #[must_use]
     pub fn stronger(self, other: Self) -> Self {
         let rank = |access| match access {
@@ -135,7 +136,8 @@ impl Resource {
         Self::Session,
     ];
 
-    /// Returns whether rules for this resource apply to it as a whole and have no name, such as `operator = "read"`.
+    /// Returns whether rules for this resource apply to it as a whole and have no name, such as
+    /// `operator = "read"`.
     #[must_use]
     pub fn is_unnamed(self) -> bool {
         matches!(self, Self::Acl | Self::Keyring | Self::Mesh | Self::Operator | Self::Peering)

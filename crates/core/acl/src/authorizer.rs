@@ -1,8 +1,9 @@
 //! Evaluation of several policies.
 //!
-//! A rule for the exact name takes precedence over prefix rules, and a longer prefix over a shorter one. Among rules
-//! for the same name, the one with the highest precedence applies (see [`Access::stronger`]). The default policy
-//! applies if no rule matches. Names that the catalog compares without case are compared without case here too.
+//! A rule for the exact name takes precedence over prefix rules, and a longer prefix over a shorter
+//! one. Among rules for the same name, the one with the highest precedence applies (see
+//! [`Access::stronger`]). The default policy applies if no rule matches. Names that the catalog
+//! compares without case are compared without case here too.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -47,12 +48,14 @@ impl Names {
     fn add(&mut self, is_prefix: bool, name: &[u8], grant: GrantedAccess) {
         let names = if is_prefix { &mut self.prefixes } else { &mut self.exact };
         names.entry(name.into()).and_modify(|old| *old = old.stronger(grant)).or_insert(grant);
-        if is_prefix && let Err(at) = self.lengths.binary_search_by(|length| name.len().cmp(length)) {
+        if is_prefix && let Err(at) = self.lengths.binary_search_by(|length| name.len().cmp(length))
+        {
             self.lengths.insert(at, name.len());
         }
     }
 
-    /// Returns the rule that applies to a name: whether it is a prefix rule, its name, and the granted access.
+    /// Returns the rule that applies to a name: whether it is a prefix rule, its name, and the
+    /// granted access.
     fn find<'a>(&self, name: &'a [u8]) -> Option<(bool, &'a [u8], GrantedAccess)> {
         if let Some(grant) = self.exact.get(name) {
             return Some((false, name, *grant));
@@ -62,7 +65,9 @@ impl Names {
 
     fn find_prefix<'a>(&self, name: &'a [u8]) -> Option<(bool, &'a [u8], GrantedAccess)> {
         let prefixes = self.lengths.iter().filter_map(|length| name.get(..*length));
-        prefixes.into_iter().find_map(|prefix| self.prefixes.get(prefix).map(|grant| (true, prefix, *grant)))
+        prefixes
+            .into_iter()
+            .find_map(|prefix| self.prefixes.get(prefix).map(|grant| (true, prefix, *grant)))
     }
 
     fn all(&self) -> impl Iterator<Item = (&[u8], GrantedAccess)> {
@@ -70,7 +75,8 @@ impl Names {
     }
 }
 
-/// Combined permissions of a token's policies. It is immutable and is created again when a policy changes.
+/// Combined permissions of a token's policies. It is immutable and is created again when a policy
+/// changes.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     default: Default,
@@ -95,7 +101,11 @@ impl Authorizer {
             ] {
                 let Some(access) = access else { continue };
                 let grant = GrantedAccess { access, policy };
-                authorizer.whole.entry(resource).and_modify(|old| *old = old.stronger(grant)).or_insert(grant);
+                authorizer
+                    .whole
+                    .entry(resource)
+                    .and_modify(|old| *old = old.stronger(grant))
+                    .or_insert(grant);
             }
             for rule in &rules.named {
                 let name = &*comparable(rule.resource, rule.name.as_bytes());
@@ -110,15 +120,16 @@ impl Authorizer {
         authorizer
     }
 
-    /// Derives rules for intentions: read or write access to a service includes read access to its intentions, unless
-    /// the rule specifies it.
+    /// Derives rules for intentions: read or write access to a service includes read access to its
+    /// intentions, unless the rule specifies it.
     fn derive_intentions(&mut self, mut intentions: Names) {
         let Some(services) = self.named.get(&Resource::Service) else { return };
         for (is_prefix, names) in [(false, &services.exact), (true, &services.prefixes)] {
             for (name, grant) in names {
                 let written = if is_prefix { &intentions.prefixes } else { &intentions.exact };
                 if !written.contains_key(name) {
-                    let access = if grant.access == Access::Deny { Access::Deny } else { Access::Read };
+                    let access =
+                        if grant.access == Access::Deny { Access::Deny } else { Access::Read };
                     intentions.add(is_prefix, name, GrantedAccess { access, ..*grant });
                 }
             }
@@ -143,27 +154,37 @@ impl Authorizer {
         let grant = match resource {
             _ if resource.is_unnamed() => self.whole(resource).map(|(_, grant)| grant),
             Resource::Intention if name == b"*" => return self.allows_wildcard(level),
-            _ => self.named.get(&resource).and_then(|names| names.find(name)).map(|(_, _, grant)| grant),
+            _ => self
+                .named
+                .get(&resource)
+                .and_then(|names| names.find(name))
+                .map(|(_, _, grant)| grant),
         };
         grant.map_or_else(|| self.default_allows(resource), |grant| grant.access.grants(level))
     }
 
-    /// Returns the rule that applies to an unnamed resource: the resource it was written for and the granted access.
+    /// Returns the rule that applies to an unnamed resource: the resource it was written for and
+    /// the granted access.
     fn whole(&self, resource: Resource) -> Option<(Resource, GrantedAccess)> {
         let rule = |resource: Resource| self.whole.get(&resource).map(|grant| (resource, *grant));
         let is_of_operator = matches!(resource, Resource::Mesh | Resource::Peering);
         rule(resource).or_else(|| is_of_operator.then(|| rule(Resource::Operator)).flatten())
     }
 
-    /// Returns whether access to the wildcard intention is allowed. Reading requires read access to at least one
-    /// intention, and writing requires write access to all of them.
+    /// Returns whether access to the wildcard intention is allowed. Reading requires read access to
+    /// at least one intention, and writing requires write access to all of them.
     fn allows_wildcard(&self, level: Level) -> bool {
         let default = self.default_allows(Resource::Intention);
         let Some(names) = self.named.get(&Resource::Intention) else { return default };
         match level {
-            Level::Read | Level::List => default || names.all().any(|(_, grant)| grant.access.grants(level)),
+            Level::Read | Level::List => {
+                default || names.all().any(|(_, grant)| grant.access.grants(level))
+            }
             Level::Write => {
-                let whole = names.prefixes.get(&b""[..]).map_or(default, |grant| grant.access.grants(level));
+                let whole = names
+                    .prefixes
+                    .get(&b""[..])
+                    .map_or(default, |grant| grant.access.grants(level));
                 whole && names.all().all(|(_, grant)| grant.access.grants(level))
             }
         }
@@ -173,7 +194,10 @@ impl Authorizer {
     #[must_use]
     pub fn allows_some(&self, resource: Resource, level: Level) -> bool {
         self.default_allows(resource)
-            || self.named.get(&resource).is_some_and(|names| names.all().any(|(_, grant)| grant.access.grants(level)))
+            || self
+                .named
+                .get(&resource)
+                .is_some_and(|names| names.all().any(|(_, grant)| grant.access.grants(level)))
     }
 
     /// Returns whether a level is granted for all names.
@@ -185,16 +209,19 @@ impl Authorizer {
             && names.all().all(|(_, grant)| grant.access.grants(level))
     }
 
-    /// Returns whether a level is granted for all names with a prefix. The prefix itself must grant it, and no rule
-    /// below the prefix may deny it.
+    /// Returns whether a level is granted for all names with a prefix. The prefix itself must grant
+    /// it, and no rule below the prefix may deny it.
     #[must_use]
     pub fn allows_prefix(&self, resource: Resource, prefix: &[u8], level: Level) -> bool {
         let Some(names) = self.named.get(&resource) else { return self.default_allows(resource) };
         let prefix = &*comparable(resource, prefix);
-        let base = names
-            .find_prefix(prefix)
-            .map_or_else(|| self.default_allows(resource), |(_, _, grant)| grant.access.grants(level));
-        base && names.all().all(|(name, grant)| !name.starts_with(prefix) || grant.access.grants(level))
+        let base = names.find_prefix(prefix).map_or_else(
+            || self.default_allows(resource),
+            |(_, _, grant)| grant.access.grants(level),
+        );
+        base && names
+            .all()
+            .all(|(name, grant)| !name.starts_with(prefix) || grant.access.grants(level))
     }
 
     /// Returns the decision for a request and the rule behind it.
@@ -204,9 +231,10 @@ impl Authorizer {
         let name = comparable(resource, name.as_bytes());
         let (rule, policy) = match resource {
             _ if resource.is_unnamed() => match self.whole(resource) {
-                Some((of, grant)) => {
-                    (Some(format!("{} = \"{}\"", of.as_str(), grant.access.as_str())), Some(grant.policy))
-                }
+                Some((of, grant)) => (
+                    Some(format!("{} = \"{}\"", of.as_str(), grant.access.as_str())),
+                    Some(grant.policy),
+                ),
                 None => (None, None),
             },
             _ => match self.named.get(&resource).and_then(|names| names.find(&name)) {
@@ -224,12 +252,16 @@ impl Authorizer {
 /// Returns the form in which the names of a resource are compared.
 fn comparable(resource: Resource, name: &[u8]) -> Cow<'_, [u8]> {
     use Resource::{
-        Acl, Agent, Event, Identity, Intention, Key, Keyring, Mesh, Node, Operator, Peering, Query, Service, Session,
+        Acl, Agent, Event, Identity, Intention, Key, Keyring, Mesh, Node, Operator, Peering, Query,
+        Service, Session,
     };
     match resource {
         Acl | Event | Key | Keyring | Mesh | Operator | Peering => Cow::Borrowed(name),
-        _ if name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) => Cow::Borrowed(name),
-        // The lower case of a sigma depends on whether it ends the name, which a prefix does not know.
+        _ if name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) => {
+            Cow::Borrowed(name)
+        }
+        // The lower case of a sigma depends on whether it ends the name, which a prefix does not
+        // know.
         Agent | Identity | Intention | Node | Query | Service | Session => {
             Cow::Owned(String::from_utf8_lossy(name).to_lowercase().replace('ς', "σ").into_bytes())
         }
@@ -251,7 +283,9 @@ pub fn minimal_rule(resource: Resource, name: &str, level: Level) -> String {
         _ if resource.is_unnamed() => {
             format!("{} = \"{}\"", resource.as_str(), level.as_str())
         }
-        Resource::Intention => format!("service {name:?} {{ policy = \"read\" intentions = \"{}\" }}", level.as_str()),
+        Resource::Intention => {
+            format!("service {name:?} {{ policy = \"read\" intentions = \"{}\" }}", level.as_str())
+        }
         _ => {
             let suffix = if level == Level::List { "_prefix" } else { "" };
             format!("{}{suffix} {name:?} {{ policy = \"{}\" }}", resource.as_str(), level.as_str())
@@ -267,14 +301,21 @@ mod tests {
     use crate::rules::Syntax;
 
     fn authorizer(texts: &[&str], default: Default) -> Authorizer {
-        let rules: Vec<Rules> = texts.iter().map(|text| Rules::parse(text, Syntax::Current).expect("rules")).collect();
+        let rules: Vec<Rules> =
+            texts.iter().map(|text| Rules::parse(text, Syntax::Current).expect("rules")).collect();
         Authorizer::new(&rules, default)
     }
 
     #[test]
     fn some_names_and_all_names_are_told_apart() {
-        let one = authorizer(&[r#"service "web" { policy = "write" intentions = "write" }"#], Default::Deny);
-        assert!(one.allows_some(Resource::Service, Level::Write) && !one.allows_some(Resource::Node, Level::Read));
+        let one = authorizer(
+            &[r#"service "web" { policy = "write" intentions = "write" }"#],
+            Default::Deny,
+        );
+        assert!(
+            one.allows_some(Resource::Service, Level::Write)
+                && !one.allows_some(Resource::Node, Level::Read)
+        );
         assert!(!one.allows(Resource::Intention, "*", Level::Write) && !one.allows_by_default());
         let most = authorizer(&[r#"service "web" { policy = "deny" }"#], Default::Allow);
         assert!(most.allows_some(Resource::Service, Level::Write) && most.allows_by_default());
@@ -283,8 +324,7 @@ mod tests {
 
     #[test]
     fn exact_before_longest_prefix_before_default() {
-        let rules =
-            r#"key_prefix "" { policy = "read" } key_prefix "a/" { policy = "write" } key "a/b" { policy = "deny" }"#;
+        let rules = r#"key_prefix "" { policy = "read" } key_prefix "a/" { policy = "write" } key "a/b" { policy = "deny" }"#;
         let it = authorizer(&[rules], Default::Deny);
         let may = |name: &str, level| it.allows(Resource::Key, name, level);
         assert!(may("x", Level::Read) && !may("x", Level::Write));
@@ -295,12 +335,12 @@ mod tests {
 
     #[test]
     fn another_case_of_a_name_does_not_get_around_a_rule() {
-        let rules =
-            r#"service "kdb" { policy = "deny" } node_prefix "Prod-" { policy = "read" } key "a" { policy = "deny" }"#;
+        let rules = r#"service "kdb" { policy = "deny" } node_prefix "Prod-" { policy = "read" } key "a" { policy = "deny" }"#;
         let it = authorizer(&[rules], Default::Allow);
         for name in ["kdb", "KDB", "\u{212a}db"] {
             assert!(
-                !it.allows(Resource::Service, name, Level::Read) && !it.allows(Resource::Intention, name, Level::Write)
+                !it.allows(Resource::Service, name, Level::Read)
+                    && !it.allows(Resource::Intention, name, Level::Write)
             );
         }
         assert!(!it.allows(Resource::Node, "prod-1", Level::Write));
@@ -310,7 +350,10 @@ mod tests {
     #[test]
     fn the_default_never_opens_the_acl_system() {
         let it = authorizer(&[], Default::Allow);
-        assert!(it.allows(Resource::Operator, "", Level::Write) && it.allows(Resource::Key, "x", Level::Write));
+        assert!(
+            it.allows(Resource::Operator, "", Level::Write)
+                && it.allows(Resource::Key, "x", Level::Write)
+        );
         assert!(!it.allows(Resource::Acl, "", Level::Read));
         assert!(it.allows(Resource::Intention, "*", Level::Write));
     }
@@ -319,9 +362,19 @@ mod tests {
     fn mesh_and_peering_follow_the_operator() {
         let it = authorizer(&[r#"operator = "write" peering = "read""#], Default::Deny);
         assert!(it.allows(Resource::Mesh, "", Level::Write));
-        assert!(it.allows(Resource::Peering, "", Level::Read) && !it.allows(Resource::Peering, "", Level::Write));
-        assert_eq!(it.explain(Resource::Mesh, "", Level::Read).rule.as_deref(), Some("operator = \"write\""));
-        assert!(!authorizer(&["mesh = \"write\""], Default::Deny).allows(Resource::Operator, "", Level::Read));
+        assert!(
+            it.allows(Resource::Peering, "", Level::Read)
+                && !it.allows(Resource::Peering, "", Level::Write)
+        );
+        assert_eq!(
+            it.explain(Resource::Mesh, "", Level::Read).rule.as_deref(),
+            Some("operator = \"write\"")
+        );
+        assert!(!authorizer(&["mesh = \"write\""], Default::Deny).allows(
+            Resource::Operator,
+            "",
+            Level::Read
+        ));
     }
 
     #[test]
@@ -343,12 +396,20 @@ mod tests {
     fn access_to_all_names_needs_a_wildcard_rule_and_no_denial() {
         let cases = [
             (r#"service_prefix "" { policy = "read" }"#, Default::Deny, true),
-            (r#"service_prefix "" { policy = "read" } service "x" { policy = "deny" }"#, Default::Deny, false),
+            (
+                r#"service_prefix "" { policy = "read" } service "x" { policy = "deny" }"#,
+                Default::Deny,
+                false,
+            ),
             (r#"service "x" { policy = "read" }"#, Default::Deny, false),
             (r#"node "x" { policy = "read" }"#, Default::Allow, true),
         ];
         for (rules, default, expected) in cases {
-            assert_eq!(authorizer(&[rules], default).allows_all(Resource::Service, Level::Read), expected, "{rules}");
+            assert_eq!(
+                authorizer(&[rules], default).allows_all(Resource::Service, Level::Read),
+                expected,
+                "{rules}"
+            );
         }
     }
 
@@ -394,7 +455,10 @@ mod tests {
 
     #[test]
     fn decisions_are_explained() {
-        let it = authorizer(&["operator = \"read\"", r#"key_prefix "a/" { policy = "read" }"#], Default::Deny);
+        let it = authorizer(
+            &["operator = \"read\"", r#"key_prefix "a/" { policy = "read" }"#],
+            Default::Deny,
+        );
         let decision = it.explain(Resource::Key, "a/b", Level::Write);
         assert_eq!(decision.rule.as_deref(), Some(r#"key_prefix "a/" { policy = "read" }"#));
         assert_eq!((decision.allowed, decision.policy), (false, Some(1)));
@@ -406,11 +470,13 @@ mod tests {
                 assert!(authorizer(&[&rule], Default::Deny).allows(resource, "x", level), "{rule}");
             }
         }
-        assert!(authorizer(&[&minimal_rule(Resource::Key, "x", Level::List)], Default::Deny).allows(
-            Resource::Key,
-            "xy",
-            Level::List
-        ));
+        assert!(
+            authorizer(&[&minimal_rule(Resource::Key, "x", Level::List)], Default::Deny).allows(
+                Resource::Key,
+                "xy",
+                Level::List
+            )
+        );
     }
 
     fn access() -> impl Strategy<Value = Access> {
@@ -418,19 +484,17 @@ mod tests {
     }
 
     fn rule() -> impl Strategy<Value = crate::NamedRule> {
-        (any::<bool>(), "[ab]{0,3}", access()).prop_map(|(is_prefix, name, access)| crate::NamedRule {
-            resource: Resource::Key,
-            is_prefix,
-            name,
-            access,
-            intentions: None,
+        (any::<bool>(), "[ab]{0,3}", access()).prop_map(|(is_prefix, name, access)| {
+            crate::NamedRule { resource: Resource::Key, is_prefix, name, access, intentions: None }
         })
     }
 
     /// Reference implementation: evaluates the rules directly from their definition.
     fn slowly(rules: &[crate::NamedRule], name: &str, level: Level) -> bool {
         let exact = rules.iter().filter(|rule| !rule.is_prefix && rule.name == name);
-        let strongest = |rules: Vec<&crate::NamedRule>| rules.iter().map(|rule| rule.access).reduce(Access::stronger);
+        let strongest = |rules: Vec<&crate::NamedRule>| {
+            rules.iter().map(|rule| rule.access).reduce(Access::stronger)
+        };
         if let Some(access) = strongest(exact.collect()) {
             return access.grants(level);
         }

@@ -2,8 +2,9 @@
 
 use crate::access::Access;
 
-/// Returns the rules of the built-in policies that grant one kind of access to everything: `global-management` and
-/// `builtin/global-read-only`. Clients compare the text, so it is identical to Consul's.
+/// Returns the rules of the built-in policies that grant one kind of access to everything:
+/// `global-management` and `builtin/global-read-only`. Clients compare the text, so it is identical
+/// to Consul's.
 #[must_use]
 pub fn global_rules(access: Access) -> String {
     const RULES: [&str; 13] = [
@@ -32,8 +33,8 @@ pub fn global_rules(access: Access) -> String {
     RULES.iter().map(rule).collect()
 }
 
-/// Returns the rules of a service identity: write access to the service and its sidecar, and read access to all
-/// services and nodes.
+/// Returns the rules of a service identity: write access to the service and its sidecar, and read
+/// access to all services and nodes.
 #[must_use]
 pub fn service_identity_rules(service: &str) -> String {
     format!(
@@ -48,8 +49,8 @@ pub fn node_identity_rules(node: &str) -> String {
     format!("node {node:?} {{ policy = \"write\" }}\nservice_prefix \"\" {{ policy = \"read\" }}\n")
 }
 
-/// Returns the rules of the agent recovery token (formerly "agent master token"): write access to the agent and read
-/// access to all nodes.
+/// Returns the rules of the agent recovery token (formerly "agent master token"): write access to
+/// the agent and read access to all nodes.
 #[must_use]
 pub fn agent_recovery_rules(node: &str) -> String {
     format!("agent {node:?} {{ policy = \"write\" }}\nnode_prefix \"\" {{ policy = \"read\" }}\n")

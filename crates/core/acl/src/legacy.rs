@@ -4,8 +4,8 @@ use crate::rules::{Rules, RulesError, Syntax};
 
 const WORDS: [&str; 7] = ["agent", "event", "key", "node", "query", "service", "session"];
 
-/// Translates legacy rules to equivalent rules in the current syntax. Each setting of a block gets its own line.
-/// Comments are preserved if the rules are HCL with one block per line.
+/// Translates legacy rules to equivalent rules in the current syntax. Each setting of a block gets
+/// its own line. Comments are preserved if the rules are HCL with one block per line.
 ///
 /// # Errors
 /// Returns an error if the text is not a valid set of rules.
@@ -17,7 +17,9 @@ pub fn translate(text: &str) -> Result<String, RulesError> {
     for token in tokens(text) {
         write_token(&mut out, token, &mut depth, &mut at_line_start);
     }
-    if text.trim_start().starts_with('{') || Rules::parse_stored(&out, Syntax::Current).as_ref() != Ok(&rules) {
+    if text.trim_start().starts_with('{')
+        || Rules::parse_stored(&out, Syntax::Current).as_ref() != Ok(&rules)
+    {
         out = rules.to_string();
     }
     Ok(out.trim_end().to_owned())
@@ -68,7 +70,8 @@ fn write_token(out: &mut String, token: &str, depth: &mut usize, at_line_start: 
     }
 }
 
-/// Splits rules into words, strings, comments, punctuation and line ends. The text must be valid HCL.
+/// Splits rules into words, strings, comments, punctuation and line ends. The text must be valid
+/// HCL.
 fn tokens(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut rest = text;

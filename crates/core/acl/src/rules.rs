@@ -1,6 +1,7 @@
 //! Parser for ACL policies in HCL and JSON. Error messages match Consul's where Consul has one.
 //!
-//! Unlike in Consul, unknown blocks and fields are errors, because they may be meant to deny something.
+//! Unlike in Consul, unknown blocks and fields are errors, because they may be meant to deny
+//! something.
 
 use serde_json::{Map, Value};
 
@@ -10,7 +11,8 @@ use crate::limits::RULES_BYTES_MAX;
 /// Syntax of ACL rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syntax {
-    /// Current syntax: `key` matches the exact name, and `key_prefix` matches all names with that prefix.
+    /// Current syntax: `key` matches the exact name, and `key_prefix` matches all names with that
+    /// prefix.
     Current,
     /// Syntax of legacy tokens: `key` matches all names with that prefix.
     Legacy,
@@ -20,7 +22,9 @@ pub enum Syntax {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
     /// Longer than [`RULES_BYTES_MAX`].
-    #[error("Failed to parse ACL rules: {0} bytes are more than the limit of {RULES_BYTES_MAX}: split the policy")]
+    #[error(
+        "Failed to parse ACL rules: {0} bytes are more than the limit of {RULES_BYTES_MAX}: split the policy"
+    )]
     TooLong(usize),
     /// Neither HCL nor JSON.
     #[error("Failed to parse ACL rules: {0}")]
@@ -112,7 +116,8 @@ impl Rules {
     /// Parses a policy.
     ///
     /// # Errors
-    /// Returns an error if the text is too long, is neither HCL nor JSON, or contains an invalid or unknown rule.
+    /// Returns an error if the text is too long, is neither HCL nor JSON, or contains an invalid or
+    /// unknown rule.
     pub fn parse(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
         let document = read(text)?;
         match document.replaced.as_ref().or_else(|| other_spelling(&document.root)) {
@@ -121,16 +126,22 @@ impl Rules {
         }
     }
 
-    /// Parses a stored policy, which Consul or an older version may have accepted. Unknown parts are ignored unless they
-    /// deny access or are Sentinel code.
+    /// Parses a stored policy, which Consul or an older version may have accepted. Unknown parts
+    /// are ignored unless they deny access or are Sentinel code.
     ///
     /// # Errors
     /// As [`Rules::parse`].
     pub fn parse_stored(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
-        Self::of(&read(text)?, syntax, |key, value| !key.eq_ignore_ascii_case("sentinel") && !restricts(value))
+        Self::of(&read(text)?, syntax, |key, value| {
+            !key.eq_ignore_ascii_case("sentinel") && !restricts(value)
+        })
     }
 
-    fn of(document: &hcl::Document, syntax: Syntax, may_ignore: MayIgnore) -> Result<Self, RulesError> {
+    fn of(
+        document: &hcl::Document,
+        syntax: Syntax,
+        may_ignore: MayIgnore,
+    ) -> Result<Self, RulesError> {
         let mut rules = Self::default();
         for (key, value) in &document.root {
             rules.add(&key.to_lowercase(), value, syntax, may_ignore)?;
@@ -138,7 +149,13 @@ impl Rules {
         Ok(rules)
     }
 
-    fn add(&mut self, key: &str, value: &Value, syntax: Syntax, may_ignore: MayIgnore) -> Result<(), RulesError> {
+    fn add(
+        &mut self,
+        key: &str,
+        value: &Value,
+        syntax: Syntax,
+        may_ignore: MayIgnore,
+    ) -> Result<(), RulesError> {
         match key {
             "acl" => self.acl = scalar(key, value)?,
             "keyring" => self.keyring = scalar(key, value)?,
@@ -170,13 +187,15 @@ impl Rules {
     ) -> Result<(), RulesError> {
         let has_intentions = matches!(block.resource, Resource::Service | Resource::Identity);
         let is_known = |field: &str| {
-            field.eq_ignore_ascii_case("policy") || (has_intentions && field.eq_ignore_ascii_case("intentions"))
+            field.eq_ignore_ascii_case("policy")
+                || (has_intentions && field.eq_ignore_ascii_case("intentions"))
         };
         for by_name in objects(key, value)? {
             for (name, bodies) in by_name {
                 for body in objects(key, bodies)? {
                     self.named.push(named_rule(block, key, is_prefix, name, body)?);
-                    if let Some((field, _)) = body.iter().find(|(field, it)| !is_known(field) && !may_ignore(field, it))
+                    if let Some((field, _)) =
+                        body.iter().find(|(field, it)| !is_known(field) && !may_ignore(field, it))
                     {
                         return Err(RulesError::Unknown(format!("{key}.{field}")));
                     }
@@ -192,7 +211,11 @@ impl std::fmt::Display for Rules {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { acl, keyring, mesh, operator, peering, named } = self;
         for NamedRule { resource, is_prefix, name, access, intentions } in named {
-            let word = BLOCKS.iter().find(|block| block.resource == *resource).ok_or(std::fmt::Error)?.word;
+            let word = BLOCKS
+                .iter()
+                .find(|block| block.resource == *resource)
+                .ok_or(std::fmt::Error)?
+                .word;
             let name = Value::from(name.as_str()).to_string().replace("${", "\\u0024{");
             writeln!(f, "{word}{} {name} {{", if *is_prefix { "_prefix" } else { "" })?;
             writeln!(f, "  policy = {:?}", access.as_str())?;
@@ -201,15 +224,24 @@ impl std::fmt::Display for Rules {
             }
             writeln!(f, "}}\n")?;
         }
-        let scalars =
-            [("acl", acl), ("keyring", keyring), ("mesh", mesh), ("operator", operator), ("peering", peering)];
+        let scalars = [
+            ("acl", acl),
+            ("keyring", keyring),
+            ("mesh", mesh),
+            ("operator", operator),
+            ("peering", peering),
+        ];
         let mut given = scalars.into_iter().filter_map(|(word, access)| Some((word, (*access)?)));
         given.try_for_each(|(word, access)| writeln!(f, "{word} = {:?}", access.as_str()))
     }
 }
 
 fn read(text: &str) -> Result<hcl::Document, RulesError> {
-    if text.len() > RULES_BYTES_MAX { Err(RulesError::TooLong(text.len())) } else { Ok(hcl::parse(text)?) }
+    if text.len() > RULES_BYTES_MAX {
+        Err(RulesError::TooLong(text.len()))
+    } else {
+        Ok(hcl::parse(text)?)
+    }
 }
 
 /// Returns a text field, at any depth, that is also set in another letter case.
@@ -234,23 +266,32 @@ fn restricts(value: &Value) -> bool {
     match value {
         Value::String(text) => text.eq_ignore_ascii_case("deny"),
         Value::Array(items) => items.iter().any(restricts),
-        Value::Object(fields) => fields.iter().any(|(key, it)| key.eq_ignore_ascii_case("sentinel") || restricts(it)),
+        Value::Object(fields) => {
+            fields.iter().any(|(key, it)| key.eq_ignore_ascii_case("sentinel") || restricts(it))
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 
 fn objects<'a>(key: &str, value: &'a Value) -> Result<Vec<&'a Map<String, Value>>, RulesError> {
-    let wrong = || RulesError::Shape(format!("{key} must be a block with a name: {key} \"name\" {{ policy = ... }}"));
+    let wrong = || {
+        RulesError::Shape(format!(
+            "{key} must be a block with a name: {key} \"name\" {{ policy = ... }}"
+        ))
+    };
     match value {
         Value::Object(object) => Ok(vec![object]),
-        Value::Array(items) => items.iter().map(|item| item.as_object().ok_or_else(wrong)).collect(),
+        Value::Array(items) => {
+            items.iter().map(|item| item.as_object().ok_or_else(wrong)).collect()
+        }
         _ => Err(wrong()),
     }
 }
 
 /// Returns a setting as text. Numbers are converted too, so that the error message can show them.
 fn word(body: &Map<String, Value>, key: &str) -> Result<String, RulesError> {
-    let found = body.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value);
+    let found =
+        body.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value);
     match found {
         None | Some(Value::Null) => Ok(String::new()),
         Some(Value::String(text)) => Ok(text.clone()),
@@ -272,7 +313,9 @@ fn scalar(key: &str, value: &Value) -> Result<Option<Access>, RulesError> {
         return Ok(None);
     }
     match Access::parse(&text) {
-        Some(Access::List) | None => Err(RulesError::Access { kind: key.to_owned(), rendered: format!("{text:?}") }),
+        Some(Access::List) | None => {
+            Err(RulesError::Access { kind: key.to_owned(), rendered: format!("{text:?}") })
+        }
         access => Ok(access),
     }
 }
@@ -288,7 +331,8 @@ fn named_rule(
     let policy = word(body, "policy")?;
     let intentions = if is_service { word(body, "intentions")? } else { String::new() };
     let refuse = |kind: String| {
-        let mut rendered = format!("&acl.{}{{{}:{name:?}, Policy:{policy:?}", block.type_name, block.name_field);
+        let mut rendered =
+            format!("&acl.{}{{{}:{name:?}, Policy:{policy:?}", block.type_name, block.name_field);
         if is_service {
             rendered.push_str(&format!(", Intentions:{intentions:?}"));
         }
@@ -299,7 +343,9 @@ fn named_rule(
         RulesError::Access { kind, rendered }
     };
     let access = match Access::parse(&policy) {
-        Some(Access::List) if block.resource != Resource::Key => return Err(refuse(key.to_owned())),
+        Some(Access::List) if block.resource != Resource::Key => {
+            return Err(refuse(key.to_owned()));
+        }
         None => return Err(refuse(key.to_owned())),
         Some(access) => access,
     };
@@ -360,7 +406,11 @@ mod tests {
             (r#"bogus = "read""#, true),
         ] {
             assert!(matches!(parse(text), Err(RulesError::Unknown(_))), "{text}");
-            assert_eq!(Rules::parse_stored(text, Syntax::Current).is_ok(), is_usable_if_stored, "{text}");
+            assert_eq!(
+                Rules::parse_stored(text, Syntax::Current).is_ok(),
+                is_usable_if_stored,
+                "{text}"
+            );
         }
     }
 
@@ -380,7 +430,10 @@ mod tests {
     #[test]
     fn errors_match_consul() {
         for (text, message) in [
-            (r#"agent "a" { policy = "zz" }"#, r#"Invalid agent policy: &acl.AgentRule{Node:"a", Policy:"zz"}"#),
+            (
+                r#"agent "a" { policy = "zz" }"#,
+                r#"Invalid agent policy: &acl.AgentRule{Node:"a", Policy:"zz"}"#,
+            ),
             (
                 r#"key_prefix "a" { }"#,
                 r#"Invalid key_prefix policy: &acl.KeyRule{Prefix:"a", Policy:"", EnterpriseRule:acl.EnterpriseRule{}}"#,
@@ -399,7 +452,10 @@ mod tests {
             assert_eq!(parse(text).unwrap_err().to_string(), message, "{text}");
         }
         for text in ["key = \"read\"", "acl \"x\" { policy = \"read\" }", "key \"a\" {", "[1]"] {
-            assert!(parse(text).unwrap_err().to_string().starts_with("Failed to parse ACL rules: "), "{text}");
+            assert!(
+                parse(text).unwrap_err().to_string().starts_with("Failed to parse ACL rules: "),
+                "{text}"
+            );
         }
     }
 

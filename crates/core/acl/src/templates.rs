@@ -62,7 +62,9 @@ impl Template {
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
-            Self::Service => "Register and find a service, as the service itself and its sidecar need it.",
+            Self::Service => {
+                "Register and find a service, as the service itself and its sidecar need it."
+            }
             Self::Node => "Register a node, as its agent needs it.",
             Self::Dns => "Answer questions over DNS for everything that there is.",
             Self::NomadServer => "Run a server of Nomad beside this cluster.",
@@ -91,7 +93,8 @@ impl Template {
     /// Returns the rules for a name. The name must not need quoting.
     #[must_use]
     pub fn rules(self, name: &str) -> String {
-        const READ_ALL: &str = "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n";
+        const READ_ALL: &str =
+            "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n";
         const OF_NOMAD: &str = "agent_prefix \"\" { policy = \"read\" }\nnode_prefix \"\" { policy = \"read\" }\n\
                                 service_prefix \"\" { policy = \"write\" }\n";
         match self {
@@ -101,7 +104,9 @@ impl Template {
             Self::NomadServer => format!("acl = \"write\"\n{OF_NOMAD}"),
             Self::NomadClient => format!("{OF_NOMAD}key_prefix \"\" {{ policy = \"read\" }}\n"),
             Self::WorkloadIdentity => format!("identity {name:?} {{ policy = \"write\" }}\n"),
-            Self::ApiGateway => format!("mesh = \"read\"\n{READ_ALL}service {name:?} {{ policy = \"write\" }}\n"),
+            Self::ApiGateway => {
+                format!("mesh = \"read\"\n{READ_ALL}service {name:?} {{ policy = \"write\" }}\n")
+            }
         }
     }
 }
@@ -115,7 +120,10 @@ mod tests {
     fn each_template_grants_its_permissions() {
         for template in Template::ALL {
             assert_eq!(Template::find(template.name()), Some(template));
-            assert_eq!(template.rules(NAME_VARIABLE).contains(NAME_VARIABLE), template.needs_name());
+            assert_eq!(
+                template.rules(NAME_VARIABLE).contains(NAME_VARIABLE),
+                template.needs_name()
+            );
             assert_eq!(template.schema().is_empty(), !template.needs_name());
             let rules = Rules::parse(&template.rules("web"), Syntax::Current).expect("good rules");
             let it = Authorizer::new([&rules], Default::Deny);
@@ -124,7 +132,9 @@ mod tests {
             assert_eq!(may(Resource::Service, Level::Read), is_of_services, "{template:?}");
             assert_eq!(may(Resource::Identity, Level::Write), !is_of_services, "{template:?}");
             let (service, node, acls) = match template {
-                Template::Service | Template::ApiGateway | Template::NomadClient => (true, false, false),
+                Template::Service | Template::ApiGateway | Template::NomadClient => {
+                    (true, false, false)
+                }
                 Template::Node => (false, true, false),
                 Template::Dns | Template::WorkloadIdentity => (false, false, false),
                 Template::NomadServer => (true, false, true),
@@ -132,7 +142,10 @@ mod tests {
             assert_eq!(may(Resource::Service, Level::Write), service, "{template:?}");
             assert_eq!(may(Resource::Node, Level::Write), node, "{template:?}");
             assert_eq!(may(Resource::Acl, Level::Write), acls, "{template:?}");
-            assert!(!it.allows(Resource::Key, "web", Level::Write) && !it.allows(Resource::Operator, "", Level::Read));
+            assert!(
+                !it.allows(Resource::Key, "web", Level::Write)
+                    && !it.allows(Resource::Operator, "", Level::Read)
+            );
         }
         assert_eq!(Template::find("builtin/other"), None);
     }

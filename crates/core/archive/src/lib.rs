@@ -1,8 +1,9 @@
-//! Snapshot archives: a gzipped tar of `meta.json`, `state.bin` and `SHA256SUMS`, in Consul's layout.
+//! Snapshot archives: a gzipped tar of `meta.json`, `state.bin` and `SHA256SUMS`, in Consul's
+//! layout.
 //!
-//! Archives are read and written as streams; only the state itself is held in memory. The `state` crate decodes
-//! `state.bin`, including Consul's format. An archive may come from an untrusted source, so every size, name and
-//! checksum is verified.
+//! Archives are read and written as streams; only the state itself is held in memory. The `state`
+//! crate decodes `state.bin`, including Consul's format. An archive may come from an untrusted
+//! source, so every size, name and checksum is verified.
 
 mod read;
 mod tar;

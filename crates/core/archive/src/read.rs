@@ -10,11 +10,12 @@ use ring::digest::{Context, SHA256};
 use super::tar::{BLOCK, Entry};
 use super::{ArchiveError, META, Meta, SMALL_BYTES_MAX, STATE, SUMS, content};
 
-/// Maximum number of bytes between the end of the tar and the end of the gzip stream; writers pad to a record of 10
-/// KiB.
+/// Maximum number of bytes between the end of the tar and the end of the gzip stream; writers pad
+/// to a record of 10 KiB.
 const PADDING_MAX: u64 = 1024 * 1024;
 
-/// Maximum number of bytes that are still read after an unusable state, in order to report a wrong checksum as well.
+/// Maximum number of bytes that are still read after an unusable state, in order to report a wrong
+/// checksum as well.
 const REST_MAX: u64 = 64 * 1024 * 1024;
 
 /// Complete, verified archive.
@@ -27,7 +28,8 @@ pub struct Opened {
     pub inventory: state::Inventory,
 }
 
-/// Reads and verifies an archive of this program or of a Consul 1.8 server. Blocks while the input blocks.
+/// Reads and verifies an archive of this program or of a Consul 1.8 server. Blocks while the input
+/// blocks.
 ///
 /// # Errors
 /// See [`ArchiveError`].
@@ -45,7 +47,9 @@ pub fn read(input: impl Read) -> Result<Opened, ArchiveError> {
 ///
 /// # Errors
 /// Describes the invalid or unknown field.
-pub fn read_entry(json: &model::Json) -> Result<model::ConfigEntry, Box<dyn std::error::Error + Send + Sync>> {
+pub fn read_entry(
+    json: &model::Json,
+) -> Result<model::ConfigEntry, Box<dyn std::error::Error + Send + Sync>> {
     let parsed = config::read_entry(json)?;
     if !parsed.unknown_keys.is_empty() {
         let fields = parsed.unknown_keys.join(", ");
@@ -145,7 +149,9 @@ fn next_entry(tar: &mut impl Read) -> Result<Option<Entry>, ArchiveError> {
 
 fn small(member: &mut impl Read, size: u64) -> Result<Vec<u8>, ArchiveError> {
     if size > SMALL_BYTES_MAX {
-        return Err(content(format!("{META} or {SUMS} has {size} bytes, more than the limit of {SMALL_BYTES_MAX}")));
+        return Err(content(format!(
+            "{META} or {SUMS} has {size} bytes, more than the limit of {SMALL_BYTES_MAX}"
+        )));
     }
     let mut bytes = Vec::new();
     member.read_to_end(&mut bytes).map_err(broken)?;
@@ -175,18 +181,25 @@ fn check_end<R: BufRead>(mut tar: GzDecoder<R>) -> Result<(), ArchiveError> {
 }
 
 fn check_sums(sums: &[u8], found: &BTreeMap<String, String>) -> Result<(), ArchiveError> {
-    let failed = |reason: String| content(format!("failed checking integrity of snapshot: {reason}"));
-    let text = std::str::from_utf8(sums).map_err(|_| failed(format!("{SUMS} is not valid UTF-8")))?;
+    let failed =
+        |reason: String| content(format!("failed checking integrity of snapshot: {reason}"));
+    let text =
+        std::str::from_utf8(sums).map_err(|_| failed(format!("{SUMS} is not valid UTF-8")))?;
     let mut listed = BTreeMap::new();
     for line in text.lines() {
-        let (sum, name) =
-            line.split_once("  ").ok_or_else(|| failed(format!("{SUMS} contains the invalid line {line:?}")))?;
+        let (sum, name) = line
+            .split_once("  ")
+            .ok_or_else(|| failed(format!("{SUMS} contains the invalid line {line:?}")))?;
         if listed.insert(name, sum).is_some() || (name != META && name != STATE) {
-            return Err(failed(format!("list has more than one checksum, or an unexpected file: {name:?}")));
+            return Err(failed(format!(
+                "list has more than one checksum, or an unexpected file: {name:?}"
+            )));
         }
     }
     for name in [META, STATE] {
-        let Some(sum) = listed.get(name) else { return Err(failed(format!("file missing for {name:?}"))) };
+        let Some(sum) = listed.get(name) else {
+            return Err(failed(format!("file missing for {name:?}")));
+        };
         if found.get(name).is_none_or(|found| !found.eq_ignore_ascii_case(sum)) {
             return Err(content(hash_failed(name)));
         }

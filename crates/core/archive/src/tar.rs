@@ -1,5 +1,6 @@
-//! Headers of regular files in a tar. The `tar` crate encodes and decodes them. Its reader and builder are not used,
-//! because the state writes itself to the output, and because anything but regular files must be refused.
+//! Headers of regular files in a tar. The `tar` crate encodes and decodes them. Its reader and
+//! builder are not used, because the state writes itself to the output, and because anything but
+//! regular files must be refused.
 
 use ::tar::{EntryType, Header};
 
@@ -16,8 +17,8 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Encodes the header of a file that is readable by its owner only; `now` is in seconds since 1970. Fails if the
-    /// name is too long or not a relative path.
+    /// Encodes the header of a file that is readable by its owner only; `now` is in seconds
+    /// since 1970. Fails if the name is too long or not a relative path.
     pub(super) fn header(&self, now: u64) -> std::io::Result<[u8; BLOCK]> {
         let mut header = Header::new_ustar();
         header.set_path(&self.name)?;
@@ -45,7 +46,8 @@ impl Entry {
         let name = String::from_utf8_lossy(&header.path_bytes()).into_owned();
         match header.entry_size() {
             Ok(size) if header.entry_type().is_file() => Ok(Some(Self { name, size })),
-            // Links, directories, devices and extended headers are refused, whatever their names are.
+            // Links, directories, devices and extended headers are refused, whatever their names
+            // are.
             _ => Err(content(format!("unexpected file {name:?} in snapshot"))),
         }
     }

@@ -26,7 +26,12 @@ fn store() -> state::Store {
 
 fn archive() -> Vec<u8> {
     let server = Server { suffrage: 0, id: "x".to_owned(), address: "127.0.0.1:8300".to_owned() };
-    let info = SnapshotInfo { term: 2, servers: vec![server], configuration_index: 1, now_ms: 1_795_375_637_354 };
+    let info = SnapshotInfo {
+        term: 2,
+        servers: vec![server],
+        configuration_index: 1,
+        now_ms: 1_795_375_637_354,
+    };
     let mut bytes = Vec::new();
     write(&mut bytes, &info, &store().snapshot()).expect("memory takes it");
     bytes
@@ -98,9 +103,15 @@ fn hostile_members_are_refused() {
     let lying = Entry { name: "state.bin".to_owned(), size: u64::MAX / 2 }.header(0).unwrap();
     assert!(refusal(&gzip(&lying)).contains("the snapshot cannot be read"));
     let trailing = gzip(&[&tar[..], &[1; 512]].concat());
-    assert_eq!(refusal(&trailing), "failed to read snapshot file: 1024 unread uncompressed bytes remain");
+    assert_eq!(
+        refusal(&trailing),
+        "failed to read snapshot file: 1024 unread uncompressed bytes remain"
+    );
     let more = [&archive()[..], b"more"].concat();
-    assert_eq!(refusal(&more), "failed to read snapshot file: there is more after the end of the archive");
+    assert_eq!(
+        refusal(&more),
+        "failed to read snapshot file: there is more after the end of the archive"
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Writing of an archive as a stream. The state is encoded twice, first to compute its size and checksum, because a tar
-//! header precedes the content. A snapshot is immutable, so both passes produce the same bytes.
+//! Writing of an archive as a stream. The state is encoded twice, first to compute its size and
+//! checksum, because a tar header precedes the content. A snapshot is immutable, so both passes
+//! produce the same bytes.
 
 use std::io::{self, BufWriter, Write};
 
@@ -29,13 +30,20 @@ pub fn write(output: impl Write, info: &SnapshotInfo, state: &state::Snapshot) -
 ///
 /// # Errors
 /// If writing to the output fails.
-pub fn write_for_consul(output: impl Write, opened: &Opened, version: state::ConsulVersion) -> io::Result<()> {
+pub fn write_for_consul(
+    output: impl Write,
+    opened: &Opened,
+    version: state::ConsulVersion,
+) -> io::Result<()> {
     let mut bytes = Vec::new();
     opened.state.write_for_consul(version, &mut bytes)?;
     let Meta { id, term, configuration, configuration_index, .. } = opened.meta.clone();
     let now_ms = id.rsplit('-').next().and_then(|text| text.parse().ok()).unwrap_or_default();
     let info = SnapshotInfo { term, servers: configuration.servers, configuration_index, now_ms };
-    write_with(output, &info, opened.state.index(), |out| out.write_all(&bytes).map(|()| bytes.len() as u64)).map(drop)
+    write_with(output, &info, opened.state.index(), |out| {
+        out.write_all(&bytes).map(|()| bytes.len() as u64)
+    })
+    .map(drop)
 }
 
 /// Writes an archive. `write_state` runs twice, and returns the size of the state.

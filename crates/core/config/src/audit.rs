@@ -50,10 +50,15 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Option<AuditSink> {
 
 fn sink(value: &Value) -> Result<AuditSink, String> {
     let sinks = object(value).filter(|sinks| sinks.len() == 1);
-    let (name, fields) = sinks.and_then(|sinks| sinks.iter().next()).ok_or("there must be exactly one sink")?;
+    let (name, fields) =
+        sinks.and_then(|sinks| sinks.iter().next()).ok_or("there must be exactly one sink")?;
     let fields = object(fields).ok_or_else(|| format!("{name:?} must be a block"))?;
-    let mut sink =
-        AuditSink { path: PathBuf::new(), rotate_bytes: 0, rotate_duration: ROTATE_DURATION, rotate_max_files: 0 };
+    let mut sink = AuditSink {
+        path: PathBuf::new(),
+        rotate_bytes: 0,
+        rotate_duration: ROTATE_DURATION,
+        rotate_max_files: 0,
+    };
     for (key, value) in fields {
         let wrong = || format!("{name:?}: {key} cannot be {value}");
         match key.as_str() {
@@ -65,11 +70,14 @@ fn sink(value: &Value) -> Result<AuditSink, String> {
             "path" => sink.path = value.as_str().map(PathBuf::from).ok_or_else(wrong)?,
             "rotate_bytes" => sink.rotate_bytes = value.as_u64().ok_or_else(wrong)?,
             "rotate_max_files" => {
-                sink.rotate_max_files =
-                    value.as_u64().and_then(|count| usize::try_from(count).ok()).ok_or_else(wrong)?;
+                sink.rotate_max_files = value
+                    .as_u64()
+                    .and_then(|count| usize::try_from(count).ok())
+                    .ok_or_else(wrong)?;
             }
             "rotate_duration" => {
-                sink.rotate_duration = value.as_str().and_then(|text| parse_duration(text).ok()).ok_or_else(wrong)?;
+                sink.rotate_duration =
+                    value.as_str().and_then(|text| parse_duration(text).ok()).ok_or_else(wrong)?;
             }
             _ => return Err(format!("{name:?} has no field {key:?}")),
         }
@@ -88,7 +96,12 @@ mod tests {
             "rotate_max_files": 2, "delivery_guarantee": "best-effort"});
         let good = sink(&json!([{"x": [fields]}])).expect("a sink");
         let hour = Duration::from_hours(1);
-        let wanted = AuditSink { path: "/a".into(), rotate_bytes: 5, rotate_duration: hour, rotate_max_files: 2 };
+        let wanted = AuditSink {
+            path: "/a".into(),
+            rotate_bytes: 5,
+            rotate_duration: hour,
+            rotate_max_files: 2,
+        };
         assert_eq!(good, wanted);
         for bad in [
             json!({}),

@@ -1,5 +1,5 @@
-//! Settings of `auto_encrypt` (for agents with a token) and `auto_config` (for agents with a valid JWT), read from the
-//! merged values.
+//! Settings of `auto_encrypt` (for agents with a token) and `auto_config` (for agents with a valid
+//! JWT), read from the merged values.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -93,15 +93,23 @@ pub(crate) fn auto_config(reader: &mut Reader<'_>) -> AutoConfigSettings {
         false => ("auto_encrypt.dns_san", "auto_encrypt.ip_san"),
     };
     let authorizer = reader.flag("auto_config.authorization.enabled").then(|| {
-        let given = KEYS.iter().chain(&LISTS).map(|(key, name)| ((*name).to_owned(), reader.any(key)));
+        let given =
+            KEYS.iter().chain(&LISTS).map(|(key, name)| ((*name).to_owned(), reader.any(key)));
         let method = Value::Object(given.collect());
-        Authorizer { method, assertions: reader.text_list("auto_config.authorization.static.claim_assertions") }
+        Authorizer {
+            method,
+            assertions: reader.text_list("auto_config.authorization.static.claim_assertions"),
+        }
     });
     AutoConfigSettings {
         by,
         names: reader.text_list(names),
         // Those that cannot be read are warned of.
-        addresses: reader.text_list(addresses).iter().filter_map(|text| text.parse().ok()).collect(),
+        addresses: reader
+            .text_list(addresses)
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .collect(),
         gives_certificates: reader.flag("auto_encrypt.allow_tls"),
         authorizer,
     }
@@ -109,9 +117,10 @@ pub(crate) fn auto_config(reader: &mut Reader<'_>) -> AutoConfigSettings {
 
 /// Validates the settings, with Consul's error messages.
 pub(crate) fn check(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
-    for (key, key_path) in
-        [("auto_encrypt.ip_san", "AutoEncrypt.IPSAN"), ("auto_config.ip_sans", "auto_config.ip_sans")]
-    {
+    for (key, key_path) in [
+        ("auto_encrypt.ip_san", "AutoEncrypt.IPSAN"),
+        ("auto_config.ip_sans", "auto_config.ip_sans"),
+    ] {
         let texts = reader.text_list(key);
         let wrong = texts.iter().filter(|text| text.parse::<IpAddr>().is_err());
         warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {key_path}")));
@@ -128,7 +137,10 @@ fn check_server(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
         reader.refuse("auto_encrypt.tls", "auto_encrypt.tls can only be used on a client.");
     }
     if reader.flag("auto_config.enabled") {
-        reader.refuse("auto_config.enabled", "auto_config.enabled cannot be set to true for server agents.");
+        reader.refuse(
+            "auto_config.enabled",
+            "auto_config.enabled cannot be set to true for server agents.",
+        );
     }
     if config.auto_config.gives_certificates && !rpc.verify_incoming {
         warnings.push(
@@ -146,7 +158,10 @@ fn check_server(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
 fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
     let rpc = &config.tls.internal_rpc;
     if config.auto_config.gives_certificates {
-        reader.refuse("auto_encrypt.allow_tls", "auto_encrypt.allow_tls can only be used on a server.");
+        reader.refuse(
+            "auto_encrypt.allow_tls",
+            "auto_encrypt.allow_tls can only be used on a server.",
+        );
     }
     if config.auto_config.authorizer.is_some() {
         let text = "auto_config.authorization.enabled cannot be set to true for client agents";
@@ -154,7 +169,9 @@ fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
     }
     match &config.auto_config.by {
         None => {}
-        Some(AutoConfigMethod::Token) if !rpc.has_authorities() && !reader.has_refused("verify_outgoing") => {
+        Some(AutoConfigMethod::Token)
+            if !rpc.has_authorities() && !reader.has_refused("verify_outgoing") =>
+        {
             let text = "auto_encrypt.tls needs ca_file or ca_path: without authorities anybody could pass for a server";
             reader.refuse("auto_encrypt.tls", text);
         }
@@ -162,7 +179,10 @@ fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
         Some(AutoConfigMethod::Jwt { token, file, servers }) => {
             let key = "auto_config.enabled";
             if reader.flag("auto_encrypt.tls") {
-                reader.refuse(key, "both auto_encrypt.tls and auto_config.enabled cannot be set to true.");
+                reader.refuse(
+                    key,
+                    "both auto_encrypt.tls and auto_config.enabled cannot be set to true.",
+                );
             } else if !rpc.verify_outgoing {
                 let text = "auto_config.enabled cannot be set without configuring TLS for server communications";
                 reader.refuse(key, text);
@@ -171,7 +191,10 @@ fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
                             environment variable must be set to enable auto_config";
                 reader.refuse(key, text);
             } else if servers.is_empty() {
-                reader.refuse(key, "auto_config.enabled is set without providing a list of addresses");
+                reader.refuse(
+                    key,
+                    "auto_config.enabled is set without providing a list of addresses",
+                );
             }
             if !token.secret().is_empty() && file.is_some() {
                 let text = "Both an intro token and intro token file are set. The intro token will be used instead of the file";
@@ -191,7 +214,9 @@ pub(crate) fn authorizer_json(config: &Config) -> Value {
         "OIDCDiscoveryURL": "",
     });
     if let Value::Object(fields) = &mut method {
-        fields.extend(authorizer.into_iter().filter_map(|it| it.method.as_object().cloned()).flatten());
+        fields.extend(
+            authorizer.into_iter().filter_map(|it| it.method.as_object().cloned()).flatten(),
+        );
     }
     json!({
         "AllowReuse": false,

@@ -26,7 +26,8 @@ pub struct Config {
     pub migration: Option<crate::MigrationSource>,
     /// Name of this node. Defaults to the host name.
     pub node_name: String,
-    /// Identity of this node, lower case UUID; `None` means the one kept in the data directory, or a new one.
+    /// Identity of this node, lower case UUID; `None` means the one kept in the data directory, or
+    /// a new one.
     pub node_id: Option<String>,
     /// Metadata of this node.
     pub node_meta: TextMap,
@@ -55,7 +56,8 @@ pub struct Config {
     pub advertise_addr: IpAddr,
     /// Address advertised to the WAN; never unspecified.
     pub advertise_addr_wan: IpAddr,
-    /// Advertised addresses of the other IP family, by tag: `lan_ipv4`, `lan_ipv6`, `wan_ipv4`, `wan_ipv6`.
+    /// Advertised addresses of the other IP family, by tag: `lan_ipv4`, `lan_ipv6`, `wan_ipv4`,
+    /// `wan_ipv6`.
     pub other_addresses: BTreeMap<&'static str, IpAddr>,
     /// Default listen addresses for HTTP and DNS; `addresses` overrides them.
     pub client_addrs: Vec<IpAddr>,
@@ -67,7 +69,8 @@ pub struct Config {
     pub tls: Tls,
     /// Settings of `auto_encrypt` and `auto_config`.
     pub auto_config: AutoConfigSettings,
-    /// Default for connections without a matching intention; `None` if the ACL default policy decides.
+    /// Default for connections without a matching intention; `None` if the ACL default policy
+    /// decides.
     pub default_intention_allow: Option<bool>,
     /// Cluster peering.
     pub peering: Peering,
@@ -139,7 +142,8 @@ pub struct Config {
     pub check_output_max_size: usize,
     /// Time in which half of a check's flapping is forgotten; zero for no damping.
     pub check_flap_half_life: Duration,
-    /// Most nodes that gossip may turn critical within a minute, percent of those alive, at most 100; 0 for no limit.
+    /// Most nodes that gossip may turn critical within a minute, percent of those alive, at most
+    /// 100; 0 for no limit.
     pub mass_failure_limit_percent: u8,
     /// Keep no output of checks at all.
     pub discard_check_output: bool,
@@ -176,7 +180,8 @@ pub struct Config {
     pub limits: Limits,
     /// Return WAN addresses to other datacenters.
     pub translate_wan_addrs: bool,
-    /// Default maximum age of the state for catalog and health requests; zero requires the leader's state.
+    /// Default maximum age of the state for catalog and health requests; zero requires the leader's
+    /// state.
     pub discovery_max_stale: Duration,
     /// Use a random node ID instead of deriving it from the host.
     pub disable_host_node_id: bool,
@@ -574,7 +579,8 @@ impl Config {
         with_port(&self.addresses.http, self.ports.http)
     }
 
-    /// Addresses that HTTPS listens on; empty when it is off or there will be no certificate to show.
+    /// Addresses that HTTPS listens on; empty when it is off or there will be no certificate to
+    /// show.
     #[must_use]
     pub fn https_addrs(&self) -> Vec<SocketAddr> {
         let has_identity = self.tls.https.has_identity() || self.auto_config.by.is_some();
@@ -625,7 +631,8 @@ pub struct Telemetry {
     pub prefix: String,
     /// Leave the host name out of the names of gauges.
     pub disable_hostname: bool,
-    /// Time after which a metric without new values is no longer exported to Prometheus; zero disables the format.
+    /// Time after which a metric without new values is no longer exported to Prometheus; zero
+    /// disables the format.
     pub prometheus_retention_time: Duration,
     /// Record metrics that no rule matches.
     pub filter_default: bool,

@@ -41,17 +41,26 @@ pub(crate) fn connect(reader: &mut Reader<'_>) -> Connect {
         match name.as_str() {
             "" => {}
             "aws-pca" => {
-                let text = r#"connect.ca_provider: "aws-pca" is not supported; use "consul" or "vault""#;
+                let text =
+                    r#"connect.ca_provider: "aws-pca" is not supported; use "consul" or "vault""#;
                 reader.refuse("connect.ca_provider", text);
             }
-            other => reader.refuse("connect.ca_provider", &format!("{other} is not a valid CA provider")),
+            other => {
+                reader.refuse("connect.ca_provider", &format!("{other} is not a valid CA provider"))
+            }
         }
         CaProvider::Consul
     });
     // Clients cannot be given certificates without an authority.
-    let enabled = ["connect.enabled", "auto_encrypt.allow_tls", "auto_config.authorization.enabled"];
+    let enabled =
+        ["connect.enabled", "auto_encrypt.allow_tls", "auto_config.authorization.enabled"];
     let enabled = enabled.into_iter().any(|key| reader.flag(key));
-    Connect { enabled, ca_provider, ca_config: ca_config(reader), bootstrap_entries: bootstrap_entries(reader) }
+    Connect {
+        enabled,
+        ca_provider,
+        ca_config: ca_config(reader),
+        bootstrap_entries: bootstrap_entries(reader),
+    }
 }
 
 fn ca_config(reader: &mut Reader<'_>) -> Map<String, Value> {
@@ -63,7 +72,9 @@ fn ca_config(reader: &mut Reader<'_>) -> Map<String, Value> {
             Map::new()
         }
     };
-    let spelled = |name: String| CA_NAMES.iter().find(|(file, _)| *file == name).map_or(name, |(_, api)| (*api).into());
+    let spelled = |name: String| {
+        CA_NAMES.iter().find(|(file, _)| *file == name).map_or(name, |(_, api)| (*api).into())
+    };
     given.into_iter().map(|(name, value)| (spelled(name), value)).collect()
 }
 
@@ -72,12 +83,20 @@ fn bootstrap_entries(reader: &mut Reader<'_>) -> Vec<model::ConfigEntry> {
     let mut entries = Vec::new();
     for (number, given) in reader.list_of_any(KEY).iter().enumerate() {
         match read_entry(given) {
-            Ok(parsed) if parsed.unknown_keys.is_empty() => match model::protection::entry_refusal(&parsed.entry) {
-                Some(refusal) => reader.refuse(KEY, &format!("{KEY}[{number}]: {refusal}")),
-                None => entries.push(parsed.entry),
-            },
+            Ok(parsed) if parsed.unknown_keys.is_empty() => {
+                match model::protection::entry_refusal(&parsed.entry) {
+                    Some(refusal) => reader.refuse(KEY, &format!("{KEY}[{number}]: {refusal}")),
+                    None => entries.push(parsed.entry),
+                }
+            }
             Ok(parsed) => {
-                reader.refuse(KEY, &format!("{KEY}[{number}]: invalid config key {}", parsed.unknown_keys.join(", ")));
+                reader.refuse(
+                    KEY,
+                    &format!(
+                        "{KEY}[{number}]: invalid config key {}",
+                        parsed.unknown_keys.join(", ")
+                    ),
+                );
             }
             Err(error) => reader.refuse(KEY, &format!("{KEY}[{number}]: {error}")),
         }

@@ -17,17 +17,35 @@ pub(crate) struct Diagnostics {
 }
 
 /// Turns one definition, or a list of them, into a list of registrations.
-pub(crate) fn definitions(fields: &[Field], value: &Value, key_path: &str, notes: &mut Diagnostics) -> Value {
+pub(crate) fn definitions(
+    fields: &[Field],
+    value: &Value,
+    key_path: &str,
+    notes: &mut Diagnostics,
+) -> Value {
     let Some(found) = objects(value) else {
-        notes.wrong.push((key_path.to_owned(), format!("'{key_path}' expected a map, got '{}'", type_name(value))));
+        notes.wrong.push((
+            key_path.to_owned(),
+            format!("'{key_path}' expected a map, got '{}'", type_name(value)),
+        ));
         return Value::Null;
     };
-    let path = |index: usize| if value.is_array() { format!("{key_path}[{index}]") } else { key_path.to_owned() };
-    let all = found.iter().enumerate().map(|(index, object)| definition(fields, object, &path(index), notes));
+    let path = |index: usize| {
+        if value.is_array() { format!("{key_path}[{index}]") } else { key_path.to_owned() }
+    };
+    let all = found
+        .iter()
+        .enumerate()
+        .map(|(index, object)| definition(fields, object, &path(index), notes));
     Value::Array(all.collect())
 }
 
-fn definition(fields: &[Field], object: &Map<String, Value>, key_path: &str, notes: &mut Diagnostics) -> Value {
+fn definition(
+    fields: &[Field],
+    object: &Map<String, Value>,
+    key_path: &str,
+    notes: &mut Diagnostics,
+) -> Value {
     let mut done = Map::new();
     for (key, value) in object {
         let path = format!("{key_path}.{key}");
@@ -41,10 +59,14 @@ fn definition(fields: &[Field], object: &Map<String, Value>, key_path: &str, not
             (_, Value::Null) => {}
             (FieldKind::Tenancy, name) if name == "" || name == model::DEFAULT_NAMESPACE => {}
             (FieldKind::Tenancy, _) => {
-                let text = format!("{path}: namespaces and partitions are a Consul Enterprise feature; remove it");
+                let text = format!(
+                    "{path}: namespaces and partitions are a Consul Enterprise feature; remove it"
+                );
                 notes.wrong.push((path.clone(), text));
             }
-            (FieldKind::NoEffect(reason), _) => notes.warnings.push(format!("{path:?} will have no effect: {reason}")),
+            (FieldKind::NoEffect(reason), _) => {
+                notes.warnings.push(format!("{path:?} will have no effect: {reason}"))
+            }
             (FieldKind::Shell, Value::String(line)) => {
                 let shell = object.get("shell").and_then(Value::as_str).unwrap_or("/bin/sh");
                 done.insert(field.json.to_owned(), json!([shell, "-c", line]));
@@ -61,8 +83,10 @@ fn converted(kind: FieldKind, value: &Value, key_path: &str, notes: &mut Diagnos
     let mut refuse = |name: &str| {
         let got = type_name(value);
         let has_several = key_path.ends_with("check") && value.is_array();
-        let fix = if has_several { "; write several checks as checks = [{...}, {...}]" } else { "" };
-        let text = format!("'{key_path}' expected type '{name}', got unconvertible type '{got}'{fix}");
+        let fix =
+            if has_several { "; write several checks as checks = [{...}, {...}]" } else { "" };
+        let text =
+            format!("'{key_path}' expected type '{name}', got unconvertible type '{got}'{fix}");
         notes.wrong.push((key_path.to_owned(), text));
         Value::Null
     };
@@ -73,7 +97,10 @@ fn converted(kind: FieldKind, value: &Value, key_path: &str, notes: &mut Diagnos
         FieldKind::Duration => {
             let text = value.as_str().unwrap_or_default();
             if let Err(error) = parse_nanos(text) {
-                notes.wrong.push((key_path.to_owned(), format!("{key_path}: invalid duration: {text:?}: {error}")));
+                notes.wrong.push((
+                    key_path.to_owned(),
+                    format!("{key_path}: invalid duration: {text:?}: {error}"),
+                ));
             }
             value.clone()
         }
@@ -95,9 +122,11 @@ fn converted(kind: FieldKind, value: &Value, key_path: &str, notes: &mut Diagnos
         },
         FieldKind::Many(fields) => definitions(fields, value, key_path, notes),
         FieldKind::Shell => refuse("string"),
-        FieldKind::Bool | FieldKind::Text | FieldKind::Free | FieldKind::Tenancy | FieldKind::NoEffect(_) => {
-            value.clone()
-        }
+        FieldKind::Bool
+        | FieldKind::Text
+        | FieldKind::Free
+        | FieldKind::Tenancy
+        | FieldKind::NoEffect(_) => value.clone(),
     }
 }
 

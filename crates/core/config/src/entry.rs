@@ -1,5 +1,5 @@
-//! Normalization of config entries from HTTP requests, `consul config write` and the agent's configuration. The servers
-//! validate the relations between entries.
+//! Normalization of config entries from HTTP requests, `consul config write` and the agent's
+//! configuration. The servers validate the relations between entries.
 
 use std::cell::RefCell;
 
@@ -13,8 +13,8 @@ use crate::suggest::closest;
 /// Fields of all kinds, besides those in their types.
 const COMMON_FIELDS: [&str; 5] = ["Kind", "Name", "CreateIndex", "ModifyIndex", "Hash"];
 
-/// Fields that protect a service, in entries that also have others. An unknown key in one of them, or with a similar name, is
-/// an error.
+/// Fields that protect a service, in entries that also have others. An unknown key in one of them,
+/// or with a similar name, is an error.
 const PROTECTIVE_FIELDS: [&str; 12] = [
     "Protocol",
     "Config",
@@ -60,29 +60,38 @@ pub struct ParsedEntry {
 }
 
 impl ParsedEntry {
-    /// Returns the error for unknown keys that may be meant to protect something; `None` if there are none.
+    /// Returns the error for unknown keys that may be meant to protect something; `None` if there
+    /// are none.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
-        use EntryKind::{ProxyDefaults, ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter};
+        use EntryKind::{
+            ProxyDefaults, ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter,
+        };
         let has_harmless_fields = matches!(
             self.entry.kind(),
             ProxyDefaults | ServiceDefaults | ServiceResolver | ServiceRouter | ServiceSplitter
         );
-        let is_protective = |step: &str| closest(&normalize_name(step), PROTECTIVE_FIELDS).is_some();
-        let key =
-            self.unknown_keys.iter().find(|key| !has_harmless_fields || key.split(['.', '[']).any(is_protective))?;
+        let is_protective =
+            |step: &str| closest(&normalize_name(step), PROTECTIVE_FIELDS).is_some();
+        let key = self
+            .unknown_keys
+            .iter()
+            .find(|key| !has_harmless_fields || key.split(['.', '[']).any(is_protective))?;
         Some(format!(
             "invalid config key {key:?}: ignoring it could grant access or remove a limit; correct or remove it"
         ))
     }
 
-    /// Returns a warning about the keys that were left out or are not supported; `None` when there are none.
+    /// Returns a warning about the keys that were left out or are not supported; `None` when there
+    /// are none.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        let keys = self.unknown_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ");
+        let keys =
+            self.unknown_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ");
         let (kind, name) = (self.entry.kind(), &self.entry.name);
-        let unknown = (!keys.is_empty())
-            .then(|| format!("the config entry {kind}/{name} has unknown keys, which are ignored: {keys}"));
+        let unknown = (!keys.is_empty()).then(|| {
+            format!("the config entry {kind}/{name} has unknown keys, which are ignored: {keys}")
+        });
         unknown
             .into_iter()
             .chain(model::protection::entry_warning(&self.entry))
@@ -107,8 +116,8 @@ pub fn parse_entry(text: &str) -> Result<ParsedEntry, EntryError> {
     read_entry(&Value::Object(document.root))
 }
 
-/// Reads an entry from JSON: names in any case or with underscores, numbers and texts for each other as Consul takes
-/// them, blocks of HCL (lists of one object) for objects.
+/// Reads an entry from JSON: names in any case or with underscores, numbers and texts for each
+/// other as Consul takes them, blocks of HCL (lists of one object) for objects.
 ///
 /// # Errors
 /// Fails when the kind is unknown or a field is invalid.
@@ -121,7 +130,8 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
         return Err(EntryError::KindIsNoText);
     };
     let kind: EntryKind = kind.parse()?;
-    let name: String = field("Name").map(|name| name.weak().decode()).transpose()?.unwrap_or_default();
+    let name: String =
+        field("Name").map(|name| name.weak().decode()).transpose()?.unwrap_or_default();
     let unknown_keys = RefCell::new(Vec::new());
     let note = |field: &Decoder<'_>| {
         unknown_keys.borrow_mut().extend(unknown_key(field)?);
@@ -135,7 +145,8 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
     Ok(ParsedEntry { entry: ConfigEntry::new(name, body), unknown_keys })
 }
 
-/// Returns the path of a field that the type of the entry does not have, unless nothing is lost with it.
+/// Returns the path of a field that the type of the entry does not have, unless nothing is lost
+/// with it.
 fn unknown_key(field: &Decoder<'_>) -> Result<Option<String>, lenient::Error> {
     let is_one_of = |names: &[&str]| names.iter().any(|name| same_name(name, field.name()));
     // Newer clients send their new fields also when they are not set.
@@ -193,11 +204,15 @@ mod tests {
             r#"{"TransparentProxy":{},"Config":null,"MeshGateway":{},"Expose":{},"AccessLogs":{}}"#
         );
         assert_eq!(
-            normalize(r#"{"Kind":"service-router","Name":"a","Routes":[{},{"Match":{"HTTP":{}}}]}"#),
+            normalize(
+                r#"{"Kind":"service-router","Name":"a","Routes":[{},{"Match":{"HTTP":{}}}]}"#
+            ),
             r#"{"Routes":[{},{"Match":{"HTTP":{}}}]}"#
         );
         assert_eq!(
-            normalize(r#"{"Kind":"ingress-gateway","Name":"a","Listeners":[{"Port":1,"Services":[{"Name":"x"}]}]}"#),
+            normalize(
+                r#"{"Kind":"ingress-gateway","Name":"a","Listeners":[{"Port":1,"Services":[{"Name":"x"}]}]}"#
+            ),
             r#"{"TLS":{"Enabled":false},"Listeners":[{"Port":1,"Protocol":"","Services":[{"Name":"x","Hosts":null}]}]}"#
         );
         assert_eq!(

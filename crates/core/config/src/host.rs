@@ -32,7 +32,13 @@ impl Interface {
     /// Creates an interface from a name and an address.
     #[must_use]
     pub fn new(name: &str, ip: IpAddr) -> Self {
-        Self { name: name.to_owned(), ip, prefix: if ip.is_ipv4() { 32 } else { 128 }, mtu: 0, flags: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            ip,
+            prefix: if ip.is_ipv4() { 32 } else { 128 },
+            mtu: 0,
+            flags: Vec::new(),
+        }
     }
 }
 
@@ -58,8 +64,8 @@ impl Host {
     }
 }
 
-/// Addresses that routers do not forward to the outside: the private networks, and those kept for carriers,
-/// documentation and benchmarks (RFC 6890).
+/// Addresses that routers do not forward to the outside: the private networks, and those kept for
+/// carriers, documentation and benchmarks (RFC 6890).
 fn is_private(ip: Ipv4Addr) -> bool {
     let octets = ip.octets();
     ip.is_private()
@@ -77,7 +83,10 @@ mod tests {
     fn templates_stand_among_other_text() {
         let interfaces = vec![Interface::new("eth0", "10.1.2.3".parse().unwrap())];
         let host = Host { interfaces, ..Host::default() };
-        assert_eq!(host.expand("127.0.0.1 {{ GetPrivateIP }} ").as_deref(), Ok("127.0.0.1 10.1.2.3"));
+        assert_eq!(
+            host.expand("127.0.0.1 {{ GetPrivateIP }} ").as_deref(),
+            Ok("127.0.0.1 10.1.2.3")
+        );
         assert_eq!(host.expand("1.2.3.4").as_deref(), Ok("1.2.3.4"));
         assert!(host.expand("{{ GetPrivateIP").unwrap_err().to_string().contains("has no closing"));
     }

@@ -1,4 +1,5 @@
-//! One source of settings, checked against the schema for unknown keys, wrong types and unsupported features.
+//! One source of settings, checked against the schema for unknown keys, wrong types and unsupported
+//! features.
 
 use std::sync::Arc;
 
@@ -77,7 +78,9 @@ impl Layer {
                 let mut walk = Walk { layer: &mut layer, lines: &document.lines, source: name };
                 walk.object(&document.root, "", "");
             }
-            Err(error) => layer.refuse(Origin { source: name, line: None }, error.to_string(), true),
+            Err(error) => {
+                layer.refuse(Origin { source: name, line: None }, error.to_string(), true)
+            }
         }
         layer
     }
@@ -103,11 +106,14 @@ impl Layer {
 
     fn accept(&mut self, setting: &'static Setting, value: Value, origin: Origin) {
         let default: Value = serde_json::from_str(setting.default).unwrap_or_default();
-        let unchanged = value == default || value.as_f64().is_some_and(|n| Some(n) == default.as_f64());
+        let unchanged =
+            value == default || value.as_f64().is_some_and(|n| Some(n) == default.as_f64());
         let is_empty = match &value {
             Value::Bool(value) => !value,
             Value::String(text) => text.is_empty(),
-            Value::Array(items) => items.iter().all(|item| item.as_object().is_some_and(Map::is_empty)),
+            Value::Array(items) => {
+                items.iter().all(|item| item.as_object().is_some_and(Map::is_empty))
+            }
             Value::Object(object) => object.is_empty(),
             Value::Null | Value::Number(_) => false,
         };
@@ -116,7 +122,11 @@ impl Layer {
             Support::Works | Support::NoOp => {}
             Support::NoEffect(reason) => self.without_effect.push((setting.key, reason)),
             Support::Refused(reason) => {
-                self.refuse(origin.clone(), format!("{} is not supported: {reason}; remove it", setting.key), true);
+                self.refuse(
+                    origin.clone(),
+                    format!("{} is not supported: {reason}; remove it", setting.key),
+                    true,
+                );
             }
         }
         self.entries.push(Entry { setting, value, origin });
@@ -130,17 +140,21 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `path` is the key in the schema, `key_path` the path in the document (with the indexes of repeated blocks).
+    /// `path` is the key in the schema, `key_path` the path in the document (with the indexes of
+    /// repeated blocks).
     fn object(&mut self, object: &Map<String, Value>, path: &str, key_path: &str) {
         for (key, value) in object {
-            let join = |path: &str| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+            let join =
+                |path: &str| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
             let (path, key_path) = (join(path), join(key_path));
             if value.is_null() {
                 continue;
             }
             if let Some(setting) = setting(&path) {
                 self.setting(setting, value, &key_path);
-            } else if let Some((row, setting)) = renamed(&path).and_then(|row| Some((row, setting(row.new)?))) {
+            } else if let Some((row, setting)) =
+                renamed(&path).and_then(|row| Some((row, setting(row.new)?)))
+            {
                 self.setting(setting, &(row.convert)(value), &key_path);
             } else if is_section(&path) {
                 self.section(value, &path, &key_path);
@@ -158,7 +172,10 @@ impl Walk<'_> {
                     self.object(item, path, key_path);
                 }
             }
-            other => self.refuse(key_path, format!("'{key_path}' expected a map, got '{}'", type_name(other))),
+            other => self.refuse(
+                key_path,
+                format!("'{key_path}' expected a map, got '{}'", type_name(other)),
+            ),
         }
     }
 
@@ -184,10 +201,16 @@ impl Walk<'_> {
     fn unknown(&mut self, path: &str, key_path: &str) {
         let (parent, last) = path.rsplit_once('.').unwrap_or(("", path));
         let siblings = settings().flat_map(|row| [row.key, row.alias]).filter_map(|key| {
-            let rest = if parent.is_empty() { key } else { key.strip_prefix(parent)?.strip_prefix('.')? };
+            let rest = if parent.is_empty() {
+                key
+            } else {
+                key.strip_prefix(parent)?.strip_prefix('.')?
+            };
             rest.split('.').next().filter(|name| !name.is_empty())
         });
-        let hint = closest(last, siblings).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
+        let hint = closest(last, siblings)
+            .map(|name| format!("; did you mean {name:?}?"))
+            .unwrap_or_default();
         self.refuse(key_path, format!("invalid config key {key_path}{hint}"));
     }
 
@@ -203,8 +226,12 @@ impl Walk<'_> {
 
 /// Checks a value's type; single values of structured kinds may come as a list of blocks.
 fn typed(kind: Kind, value: &Value, key_path: &str) -> Result<Value, String> {
-    let expected =
-        |name: &str| format!("'{key_path}' expected type '{name}', got unconvertible type '{}'", type_name(value));
+    let expected = |name: &str| {
+        format!(
+            "'{key_path}' expected type '{name}', got unconvertible type '{}'",
+            type_name(value)
+        )
+    };
     match kind {
         Kind::Bool if !value.is_boolean() => Err(expected("bool")),
         Kind::Int => whole(value).map(Value::from).ok_or_else(|| expected("int")),
@@ -217,15 +244,21 @@ fn typed(kind: Kind, value: &Value, key_path: &str) -> Result<Value, String> {
                 }
                 Ok(value.clone())
             }
-            other => Err(format!("'{key_path}': source data must be an array or slice, got {}", type_name(other))),
+            other => Err(format!(
+                "'{key_path}': source data must be an array or slice, got {}",
+                type_name(other)
+            )),
         },
         Kind::TextMap | Kind::DurationMap => {
             let mut merged = Map::new();
-            for object in
-                objects(value).ok_or_else(|| format!("'{key_path}' expected a map, got '{}'", type_name(value)))?
+            for object in objects(value)
+                .ok_or_else(|| format!("'{key_path}' expected a map, got '{}'", type_name(value)))?
             {
                 for (key, item) in object {
-                    merged.insert(key.clone(), typed(Kind::Text, item, &format!("{key_path}[{key}]"))?);
+                    merged.insert(
+                        key.clone(),
+                        typed(Kind::Text, item, &format!("{key_path}[{key}]"))?,
+                    );
                 }
             }
             Ok(Value::Object(merged))
@@ -245,7 +278,9 @@ pub(crate) fn objects(value: &Value) -> Option<Vec<&Map<String, Value>>> {
 
 /// Reads an integer, which can be written as `8500.0`.
 pub(crate) fn whole(value: &Value) -> Option<i64> {
-    value.as_i64().or_else(|| value.as_f64().filter(|n| n.fract() == 0.0 && n.abs() < 9.0e15).map(|n| n as i64))
+    value.as_i64().or_else(|| {
+        value.as_f64().filter(|n| n.fract() == 0.0 && n.abs() < 9.0e15).map(|n| n as i64)
+    })
 }
 
 /// Returns Go's name for the type of a value, as in Consul's messages.

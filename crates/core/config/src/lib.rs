@@ -1,5 +1,6 @@
-//! Agent configuration: schema, parser, merge, validation and output. The crate is pure: it takes text and facts about
-//! the host, and returns a validated [`Config`] or all problems. The caller reads the files and inspects the host.
+//! Agent configuration: schema, parser, merge, validation and output. The crate is pure: it takes
+//! text and facts about the host, and returns a validated [`Config`] or all problems. The caller
+//! reads the files and inspects the host.
 
 mod audit;
 mod auto_config;
@@ -30,8 +31,9 @@ mod xds;
 pub use audit::AuditSink;
 pub use auto_config::{Authorizer, AutoConfigMethod, AutoConfigSettings};
 pub use config::{
-    Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, Http, HttpLimits, KvReplication, Limits,
-    LogLevel, Performance, Ports, RaftRecovery, RequestLimits, Soa, Ui, UiMetrics, UnixSockets,
+    Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, Http, HttpLimits,
+    KvReplication, Limits, LogLevel, Performance, Ports, RaftRecovery, RequestLimits, Soa, Ui,
+    UiMetrics, UnixSockets,
 };
 pub use entry::{EntryError, ParsedEntry, parse_document, parse_entry, read_entry};
 pub use host::{Host, Interface};

@@ -9,7 +9,8 @@ use crate::read::Reader;
 
 pub(crate) fn addresses(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Addresses {
     let (http, http_sockets) = reader.ips_and_sockets("addresses.http");
-    let or_default = |given: Vec<IpAddr>| if given.is_empty() { client_addrs.to_vec() } else { given };
+    let or_default =
+        |given: Vec<IpAddr>| if given.is_empty() { client_addrs.to_vec() } else { given };
     Addresses {
         dns: or_default(reader.ips("addresses.dns")),
         // If only a Unix socket is configured, no port is opened.
@@ -23,12 +24,18 @@ pub(crate) fn unix_sockets(reader: &mut Reader<'_>) -> UnixSockets {
     let mode = reader.some_text("unix_sockets.mode").and_then(|text| {
         let mode = u32::from_str_radix(&text, 8).ok().filter(|mode| *mode <= 0o7777);
         if mode.is_none() {
-            reader
-                .refuse("unix_sockets.mode", &format!("unix_sockets.mode: {text:?} is no octal mode such as \"0770\""));
+            reader.refuse(
+                "unix_sockets.mode",
+                &format!("unix_sockets.mode: {text:?} is no octal mode such as \"0770\""),
+            );
         }
         mode
     });
-    UnixSockets { user: reader.text("unix_sockets.user"), group: reader.text("unix_sockets.group"), mode }
+    UnixSockets {
+        user: reader.text("unix_sockets.user"),
+        group: reader.text("unix_sockets.group"),
+        mode,
+    }
 }
 
 pub(crate) fn bind_address(reader: &mut Reader<'_>) -> IpAddr {
@@ -49,12 +56,14 @@ pub(crate) fn bind_address(reader: &mut Reader<'_>) -> IpAddr {
     }
 }
 
-/// Returns the address to bind, so that others reach the advertised one. `0.0.0.0` includes IPv6 in Consul.
+/// Returns the address to bind, so that others reach the advertised one. `0.0.0.0` includes IPv6 in
+/// Consul.
 pub(crate) fn reachable_at(bind: IpAddr, advertised: IpAddr) -> IpAddr {
     if bind.is_unspecified() && advertised.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { bind }
 }
 
-/// Returns the configured address, or the bind address, or the only private (or global IPv6) address of the host.
+/// Returns the configured address, or the bind address, or the only private (or global IPv6)
+/// address of the host.
 pub(crate) fn advertise_address(reader: &mut Reader<'_>, bind: IpAddr, host: &Host) -> IpAddr {
     if let Some(ip) = reader.one_ip("advertise_addr") {
         if ip.is_unspecified() {
@@ -66,7 +75,9 @@ pub(crate) fn advertise_address(reader: &mut Reader<'_>, bind: IpAddr, host: &Ho
         return bind;
     }
     let (kind, found): (&str, Vec<IpAddr>) = match bind {
-        IpAddr::V4(_) => ("private IPv4", host.private_ipv4().into_iter().map(IpAddr::V4).collect()),
+        IpAddr::V4(_) => {
+            ("private IPv4", host.private_ipv4().into_iter().map(IpAddr::V4).collect())
+        }
         IpAddr::V6(_) => ("public IPv6", host.global_ipv6()),
     };
     match found.as_slice() {
@@ -125,12 +136,14 @@ pub(crate) fn ports(reader: &mut Reader<'_>) -> Ports {
 }
 
 fn sidecar_ports(reader: &mut Reader<'_>) -> Option<(u16, u16)> {
-    let (first, last) = (reader.port("ports.sidecar_min_port")?, reader.port("ports.sidecar_max_port")?);
+    let (first, last) =
+        (reader.port("ports.sidecar_min_port")?, reader.port("ports.sidecar_max_port")?);
     if first == 0 || last == 0 {
         return None;
     }
     if first > last {
-        let text = format!("sidecar_min_port must be less than sidecar_max_port: {first} is above {last}");
+        let text =
+            format!("sidecar_min_port must be less than sidecar_max_port: {first} is above {last}");
         reader.refuse("ports.sidecar_min_port", &text);
     }
     Some((first, last))
@@ -140,7 +153,8 @@ fn exposed_ports(reader: &mut Reader<'_>) -> (u16, u16) {
     let mut port = |key| reader.port(key).unwrap_or(0);
     let (first, last) = (port("ports.expose_min_port"), port("ports.expose_max_port"));
     if first > last {
-        let text = format!("expose_min_port must be less than expose_max_port: {first} is above {last}");
+        let text =
+            format!("expose_min_port must be less than expose_max_port: {first} is above {last}");
         reader.refuse("ports.expose_min_port", &text);
     }
     (first, last)
@@ -156,7 +170,11 @@ pub(crate) fn check_listeners(reader: &mut Reader<'_>, config: &Config) {
         ("HTTPS", &addresses.https[..], ports.https),
         ("RPC Advertise", &[config.advertise_addr][..], Some(ports.server)),
         ("Serf Advertise LAN", &[config.advertise_addr][..], Some(ports.serf_lan)),
-        ("Serf Advertise WAN", &[config.advertise_addr_wan][..], ports.serf_wan.filter(|_| config.server)),
+        (
+            "Serf Advertise WAN",
+            &[config.advertise_addr_wan][..],
+            ports.serf_wan.filter(|_| config.server),
+        ),
     ];
     for (name, ips, port) in listeners {
         let Some(port) = port.filter(|port| *port != 0) else { continue };
@@ -164,7 +182,10 @@ pub(crate) fn check_listeners(reader: &mut Reader<'_>, config: &Config) {
             match taken.iter().find(|(other, other_port, _)| other == ip && *other_port == port) {
                 Some((_, _, owner)) => {
                     let address = std::net::SocketAddr::new(*ip, port);
-                    reader.refuse("ports", &format!("{name} address {address} already configured for {owner}"));
+                    reader.refuse(
+                        "ports",
+                        &format!("{name} address {address} already configured for {owner}"),
+                    );
                 }
                 None => taken.push((*ip, port, name)),
             }

@@ -60,7 +60,10 @@ impl MergedValues {
 
     /// Returns the keys whose values differ, in the order of their names.
     pub fn changed<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'static Setting> + 'a {
-        self.0.iter().filter(|(key, (value, _))| other.get(key) != value).filter_map(|(key, _)| setting(key))
+        self.0
+            .iter()
+            .filter(|(key, (value, _))| other.get(key) != value)
+            .filter_map(|(key, _)| setting(key))
     }
 }
 
@@ -68,23 +71,28 @@ fn default_of(key: &str) -> Value {
     setting(key).and_then(|setting| serde_json::from_str(setting.default).ok()).unwrap_or_default()
 }
 
-/// Merges and validates. Lists of flags come before those of files; otherwise flags win over files and `-hcl` over both.
+/// Merges and validates. Lists of flags come before those of files; otherwise flags win over files
+/// and `-hcl` over both.
 pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     let mut merged = Merged::defaults();
     if inputs.dev {
-        let source = Source { name: String::new(), format: Format::Json, text: DEV_OVERLAY.to_owned() };
+        let source =
+            Source { name: String::new(), format: Format::Json, text: DEV_OVERLAY.to_owned() };
         // Ignored settings only cause a warning if the user set them.
         merged.add(Layer { without_effect: Vec::new(), ..Layer::of_source(&source) });
     }
     let flags: Vec<Layer> = inputs
         .flags
         .iter()
-        .filter_map(|(flag, text)| setting_of_flag(flag).map(|setting| Layer::of_flag(setting, text)))
+        .filter_map(|(flag, text)| {
+            setting_of_flag(flag).map(|setting| Layer::of_flag(setting, text))
+        })
         .collect();
     let (lists, scalars): (Vec<Layer>, Vec<Layer>) = flags.into_iter().partition(is_list);
     let files = inputs.files.iter().map(Layer::of_source);
     let fragments = inputs.fragments.iter().enumerate().map(|(index, text)| {
-        let name = if index == 0 { "flag -hcl".to_owned() } else { format!("flag -hcl ({})", index + 1) };
+        let name =
+            if index == 0 { "flag -hcl".to_owned() } else { format!("flag -hcl ({})", index + 1) };
         Layer::of_source(&Source { name, format: Format::Hcl, text: text.clone() })
     });
     for layer in lists.into_iter().chain(files).chain(scalars).chain(fragments) {
@@ -102,12 +110,15 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     let (config, found) = validate(&values, inputs.dev, host, &mut warnings);
     problems.extend(found);
     match config {
-        Some(config) if problems.is_empty() => Ok(Loaded { config, warnings, settings: MergedValues(values) }),
+        Some(config) if problems.is_empty() => {
+            Ok(Loaded { config, warnings, settings: MergedValues(values) })
+        }
         _ => Err(Problems(problems)),
     }
 }
 
-/// Returns the service definitions of files in the format of the HTTP API. Other settings are checked and ignored.
+/// Returns the service definitions of files in the format of the HTTP API. Other settings are
+/// checked and ignored.
 pub fn services(files: &[Source]) -> Result<Vec<Value>, Problems> {
     let (mut found, mut problems) = (Vec::new(), Vec::new());
     for layer in files.iter().map(Layer::of_source) {
@@ -139,7 +150,12 @@ struct Merged {
 impl Merged {
     fn defaults() -> Self {
         let values = settings()
-            .map(|row| (row.key, (serde_json::from_str(row.default).unwrap_or_default(), Origin::default())))
+            .map(|row| {
+                (
+                    row.key,
+                    (serde_json::from_str(row.default).unwrap_or_default(), Origin::default()),
+                )
+            })
             .collect();
         Self { values, problems: Vec::new(), warnings: Vec::new(), without_effect: BTreeMap::new() }
     }
@@ -148,7 +164,11 @@ impl Merged {
         for Entry { setting, value, origin } in layer.entries {
             let slot = self.values.entry(setting.key).or_default();
             slot.0 = match (setting.kind, slot.0.take(), value) {
-                (Kind::TextList | Kind::Definitions(_), Value::Array(mut items), Value::Array(more)) => {
+                (
+                    Kind::TextList | Kind::Definitions(_),
+                    Value::Array(mut items),
+                    Value::Array(more),
+                ) => {
                     items.extend(more);
                     Value::Array(items)
                 }
@@ -174,7 +194,8 @@ mod tests {
     #[test]
     fn every_default_is_json_of_its_kind() {
         for row in settings() {
-            let value: Value = serde_json::from_str(row.default).unwrap_or_else(|e| panic!("{}: {e}", row.key));
+            let value: Value =
+                serde_json::from_str(row.default).unwrap_or_else(|e| panic!("{}: {e}", row.key));
             let fits = match row.kind {
                 Kind::Bool => value.is_boolean(),
                 Kind::Int => value.is_i64(),
@@ -191,8 +212,10 @@ mod tests {
 
     #[test]
     fn keys_and_flags_are_unique() {
-        let mut keys: Vec<_> = settings().flat_map(|row| [row.key, row.alias]).filter(|key| !key.is_empty()).collect();
-        let mut flags: Vec<_> = settings().map(|row| row.flag).filter(|flag| !flag.is_empty()).collect();
+        let mut keys: Vec<_> =
+            settings().flat_map(|row| [row.key, row.alias]).filter(|key| !key.is_empty()).collect();
+        let mut flags: Vec<_> =
+            settings().map(|row| row.flag).filter(|flag| !flag.is_empty()).collect();
         for names in [&mut keys, &mut flags] {
             let all = names.len();
             names.sort_unstable();

@@ -40,13 +40,18 @@ pub(crate) fn migration(reader: &mut Reader<'_>, datacenter: &str) -> Option<Mig
         return None;
     }
     if source.addresses.iter().any(|address| address.contains('@')) {
-        reader.refuse(ADDRESSES, "migration.addresses cannot contain a user or a password: use migration.token");
+        reader.refuse(
+            ADDRESSES,
+            "migration.addresses cannot contain a user or a password: use migration.token",
+        );
     }
     if !reader.flag("server") {
         reader.refuse(ADDRESSES, "migration is a setting of servers; client agents need none");
     }
-    let primary = reader.some_text("primary_datacenter").or_else(|| reader.some_text("acl_datacenter"));
-    let is_federated = ["retry_join_wan", "start_join_wan"].iter().any(|key| !reader.text_list(key).is_empty());
+    let primary =
+        reader.some_text("primary_datacenter").or_else(|| reader.some_text("acl_datacenter"));
+    let is_federated =
+        ["retry_join_wan", "start_join_wan"].iter().any(|key| !reader.text_list(key).is_empty());
     if is_federated || primary.is_some_and(|primary| !primary.eq_ignore_ascii_case(datacenter)) {
         let text = "a migration needs a datacenter that is not federated: remove retry_join_wan and primary_datacenter";
         reader.refuse(ADDRESSES, text);

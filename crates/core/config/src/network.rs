@@ -34,7 +34,10 @@ pub(crate) const SPECIAL: &[&str] = &[
 
 /// Returns whether an address is private.
 pub(crate) fn is_private_network(ip: IpAddr) -> bool {
-    SPECIAL.iter().filter_map(|text| text.parse::<Network>().ok()).any(|network| network.contains(ip))
+    SPECIAL
+        .iter()
+        .filter_map(|text| text.parse::<Network>().ok())
+        .any(|network| network.contains(ip))
 }
 
 impl Network {
@@ -127,6 +130,8 @@ mod tests {
             (network.to_string(), network.last().to_string()),
             ("10.0.0.0/8".to_owned(), "10.255.255.255".to_owned())
         );
-        assert!("10.0.0.0".parse::<Network>().is_err() && "10.0.0.0/33".parse::<Network>().is_err());
+        assert!(
+            "10.0.0.0".parse::<Network>().is_err() && "10.0.0.0/33".parse::<Network>().is_err()
+        );
     }
 }

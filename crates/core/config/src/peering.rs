@@ -19,7 +19,8 @@ pub struct Peering {
     pub is_port_given: bool,
 }
 
-/// Reads the peering settings. `has_mesh` is true if the Connect CA is enabled, which peers require.
+/// Reads the peering settings. `has_mesh` is true if the Connect CA is enabled, which peers
+/// require.
 pub(crate) fn peering(reader: &mut Reader<'_>, client_addrs: &[IpAddr], has_mesh: bool) -> Peering {
     let (enabled, is_port_given) = (reader.flag("peering.enabled"), reader.is_set(TLS_PORT));
     let port = if is_port_given { reader.port(TLS_PORT) } else { Some(DEFAULT_PORT) };

@@ -75,7 +75,8 @@ fn list(problems: &[&Problem], show: impl Fn(&Problem) -> String) -> String {
     match problems {
         [problem] => show(problem),
         _ => {
-            let lines: String = problems.iter().map(|problem| format!("\n\t* {}", show(problem))).collect();
+            let lines: String =
+                problems.iter().map(|problem| format!("\n\t* {}", show(problem))).collect();
             format!("{} errors occurred:{lines}", problems.len())
         }
     }

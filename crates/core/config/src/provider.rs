@@ -1,10 +1,15 @@
-//! Parser for cloud auto-join entries in `retry_join`, such as `provider=aws tag_key=role tag_value=consul`.
+//! Parser for cloud auto-join entries in `retry_join`, such as
+//! `provider=aws tag_key=role tag_value=consul`.
 
 use std::collections::BTreeMap;
 
-/// Providers and their arguments, under the names of go-discover. `endpoint` replaces the address of the API.
+/// Providers and their arguments, under the names of go-discover. `endpoint` replaces the address
+/// of the API.
 pub const PROVIDERS: &[(&str, &[&str])] = &[
-    ("aliyun", &["region", "tag_key", "tag_value", "access_key_id", "access_key_secret", "endpoint"]),
+    (
+        "aliyun",
+        &["region", "tag_key", "tag_value", "access_key_id", "access_key_secret", "endpoint"],
+    ),
     (
         "aws",
         &[
@@ -61,7 +66,15 @@ pub const PROVIDERS: &[(&str, &[&str])] = &[
     ("scaleway", &["organization", "tag_name", "token", "region", "endpoint"]),
     (
         "tencentcloud",
-        &["region", "tag_key", "tag_value", "address_type", "access_key_id", "access_key_secret", "endpoint"],
+        &[
+            "region",
+            "tag_key",
+            "tag_value",
+            "address_type",
+            "access_key_id",
+            "access_key_secret",
+            "endpoint",
+        ],
     ),
 ];
 
@@ -93,7 +106,11 @@ impl Provider {
         let name = &self.name;
         let Some((_, known)) = PROVIDERS.iter().find(|(provider, _)| provider == name) else {
             let names: Vec<&str> = PROVIDERS.iter().map(|(provider, _)| *provider).collect();
-            let what = if UNAVAILABLE.contains(&name.as_str()) { "is not available" } else { "is not known" };
+            let what = if UNAVAILABLE.contains(&name.as_str()) {
+                "is not available"
+            } else {
+                "is not known"
+            };
             return Some(format!(
                 "the provider {name:?} {what}; use the addresses or a DNS name of the servers, or one of {}",
                 names.join(", ")
@@ -110,8 +127,8 @@ impl Provider {
     }
 }
 
-/// Returns the name, the value and the written value of each `key=value` word. A value may be in single or double
-/// quotes, and a backslash keeps a quote in it.
+/// Returns the name, the value and the written value of each `key=value` word. A value may be in
+/// single or double quotes, and a backslash keeps a quote in it.
 pub(crate) fn arguments(entry: &str) -> Vec<(&str, String, &str)> {
     let (mut pairs, mut rest) = (Vec::new(), entry.trim());
     while !rest.is_empty() {
@@ -138,7 +155,9 @@ fn quoted(text: &str, quote: char) -> (String, &str) {
                 is_escaped = true;
                 continue;
             }
-            letter if letter == quote && !is_escaped => return (value, &text[at + letter.len_utf8()..]),
+            letter if letter == quote && !is_escaped => {
+                return (value, &text[at + letter.len_utf8()..]);
+            }
             letter => value.push(letter),
         }
         is_escaped = false;
@@ -153,14 +172,18 @@ mod tests {
     #[test]
     fn entries_are_read() {
         assert_eq!(Provider::parse("10.0.0.1:8301"), None);
-        let entry =
-            "provider=k8s label_selector=\"app=consul,component in (server)\" namespace='a b' host_network=true";
+        let entry = "provider=k8s label_selector=\"app=consul,component in (server)\" namespace='a b' host_network=true";
         let provider = Provider::parse(entry).unwrap();
         assert_eq!(provider.get("label_selector"), "app=consul,component in (server)");
         assert_eq!((provider.get("namespace"), provider.get("host_network")), ("a b", "true"));
         assert_eq!(provider.problem(), None);
-        let provider = Provider::parse(r#"tag_value="a \"b\" \\c" provider=aws secret_access_key=x=="#).unwrap();
-        assert_eq!((provider.get("tag_value"), provider.get("secret_access_key")), (r#"a "b" \c"#, "x=="));
+        let provider =
+            Provider::parse(r#"tag_value="a \"b\" \\c" provider=aws secret_access_key=x=="#)
+                .unwrap();
+        assert_eq!(
+            (provider.get("tag_value"), provider.get("secret_access_key")),
+            (r#"a "b" \c"#, "x==")
+        );
         for (entry, part) in [
             ("provider=vsphere category_name=x", "\"vsphere\" is not available; use the addresses"),
             ("provider=nope", "\"nope\" is not known"),

@@ -1,4 +1,5 @@
-//! Typed reading of merged values. A wrong value is noted as a problem and read as something harmless.
+//! Typed reading of merged values. A wrong value is noted as a problem and read as something
+//! harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -79,7 +80,9 @@ impl<'a> Reader<'a> {
         let number = self.int(key);
         if number < i64::from(least) || number > i64::from(u32::MAX) {
             let text = match (least, number < 0) {
-                (0, true) => format!("{key} cannot be {number}. Must be greater than or equal to zero"),
+                (0, true) => {
+                    format!("{key} cannot be {number}. Must be greater than or equal to zero")
+                }
                 _ => format!("{key} cannot be {number}. Must be between {least} and {}", u32::MAX),
             };
             self.refuse(key, &text);
@@ -153,7 +156,9 @@ impl<'a> Reader<'a> {
     pub(crate) fn text_map(&self, key: &str) -> TextMap {
         let map = self.value(key).and_then(Value::as_object);
         let pairs = map.into_iter().flatten();
-        pairs.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
+        pairs
+            .map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
+            .collect()
     }
 
     pub(crate) fn duration(&mut self, key: &'static str) -> Duration {
@@ -186,8 +191,12 @@ impl<'a> Reader<'a> {
         }
         match parse_nanos(text).map(u64::try_from) {
             Ok(Ok(nanos)) => return Duration::from_nanos(nanos),
-            Ok(Err(_)) => self.refuse(key, &format!("{key_path} cannot be {text:?}. Must not be negative")),
-            Err(error) => self.refuse(key, &format!("{key_path}: invalid duration: {text:?}: {error}")),
+            Ok(Err(_)) => {
+                self.refuse(key, &format!("{key_path} cannot be {text:?}. Must not be negative"))
+            }
+            Err(error) => {
+                self.refuse(key, &format!("{key_path}: invalid duration: {text:?}: {error}"))
+            }
         }
         Duration::ZERO
     }
@@ -196,7 +205,10 @@ impl<'a> Reader<'a> {
     pub(crate) fn ips(&mut self, key: &'static str) -> Vec<IpAddr> {
         let (ips, sockets) = self.ips_and_sockets(key);
         for path in sockets {
-            let text = format!("{key}: a unix socket serves HTTP alone: use addresses.http, not {:?}", path.display());
+            let text = format!(
+                "{key}: a unix socket serves HTTP alone: use addresses.http, not {:?}",
+                path.display()
+            );
             self.refuse(key, &text);
         }
         ips
@@ -214,7 +226,8 @@ impl<'a> Reader<'a> {
         };
         let (mut ips, mut sockets) = (Vec::new(), Vec::new());
         for word in expanded.split_whitespace() {
-            let bare = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')).unwrap_or(word);
+            let bare =
+                word.strip_prefix('[').and_then(|word| word.strip_suffix(']')).unwrap_or(word);
             let path = word.strip_prefix("unix://").unwrap_or(word);
             if path.starts_with('/') || (word.starts_with("unix://") && !path.is_empty()) {
                 sockets.push(PathBuf::from(path));
@@ -266,16 +279,21 @@ impl<'a> Reader<'a> {
         let mut found = Vec::new();
         for text in self.expanded_list(key) {
             let (host, port) = match text.rsplit_once(':') {
-                Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, port.parse().ok()),
+                Some((host, port)) if host.ends_with(']') || !host.contains(':') => {
+                    (host, port.parse().ok())
+                }
                 _ => (text.as_str(), Some(DNS_PORT)),
             };
-            let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+            let host =
+                host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
             let is_name = host.contains(|it: char| it.is_ascii_alphabetic())
                 && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
             let is_address = host.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok());
             match port.filter(|_| is_name || is_address) {
                 Some(port) => found.push((host.to_owned(), port)),
-                None => self.refuse(key, &format!("{key}: invalid ip address or host name: {text}")),
+                None => {
+                    self.refuse(key, &format!("{key}: invalid ip address or host name: {text}"))
+                }
             }
         }
         found

@@ -1,4 +1,5 @@
-//! A configuration file written by a program: settings checked against the schema, rendered as JSON.
+//! A configuration file written by a program: settings checked against the schema, rendered as
+//! JSON.
 
 use serde_json::{Map, Value};
 
@@ -7,7 +8,8 @@ use crate::layer::{Format, Source};
 use crate::load::{Inputs, load};
 use crate::problem::Problems;
 
-/// Builder for a configuration file. The operator uses it, so that its files always match the agent's schema.
+/// Builder for a configuration file. The operator uses it, so that its files always match the
+/// agent's schema.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Draft {
     root: Map<String, Value>,
@@ -38,10 +40,12 @@ impl Draft {
         self
     }
 
-    /// Validates the file like the agent does, and returns its text. `host` supplies the host name and addresses.
+    /// Validates the file like the agent does, and returns its text. `host` supplies the host name
+    /// and addresses.
     pub fn render(&self, host: &Host) -> Result<String, Problems> {
         let text = format!("{:#}\n", Value::Object(self.root.clone()));
-        let source = Source { name: "rendered".to_owned(), format: Format::Json, text: text.clone() };
+        let source =
+            Source { name: "rendered".to_owned(), format: Format::Json, text: text.clone() };
         load(&Inputs { files: vec![source], ..Inputs::default() }, host)?;
         Ok(text)
     }

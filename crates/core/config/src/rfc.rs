@@ -1,4 +1,5 @@
-//! Networks that RFCs set aside, by the numbers that address templates know (`include "rfc" "1918"`).
+//! Networks that RFCs set aside, by the numbers that address templates know
+//! (`include "rfc" "1918"`).
 
 /// Addresses that routers do not forward.
 pub(crate) const NOT_FORWARDABLE: &[&str] = &[
@@ -96,8 +97,10 @@ const RFCS: &[(u32, &[&str])] = &[
 /// Fails when the RFC is unknown; the error lists the known ones.
 pub(crate) fn networks(number: &str) -> Result<&'static [&'static str], String> {
     let wanted = number.trim().parse::<u32>().ok();
-    RFCS.iter().find(|(known, _)| Some(*known) == wanted).map(|(_, networks)| *networks).ok_or_else(|| {
-        let known: Vec<String> = RFCS.iter().map(|(known, _)| known.to_string()).collect();
-        format!("RFC {number:?} is not one of {}; use network", known.join(", "))
-    })
+    RFCS.iter().find(|(known, _)| Some(*known) == wanted).map(|(_, networks)| *networks).ok_or_else(
+        || {
+            let known: Vec<String> = RFCS.iter().map(|(known, _)| known.to_string()).collect();
+            format!("RFC {number:?} is not one of {}; use network", known.join(", "))
+        },
+    )
 }

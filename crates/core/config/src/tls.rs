@@ -1,6 +1,8 @@
-//! Settings of TLS: the flat keys, `tls.defaults`, and the blocks of the protocols that may differ from them.
+//! Settings of TLS: the flat keys, `tls.defaults`, and the blocks of the protocols that may differ
+//! from them.
 //!
-//! A protocol's block wins over `tls.defaults`, which wins over the flat keys. No file is opened here.
+//! A protocol's block wins over `tls.defaults`, which wins over the flat keys. No file is opened
+//! here.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,7 +37,8 @@ pub struct TlsProtocol {
     pub cert_file: Option<PathBuf>,
     /// Private key.
     pub key_file: Option<PathBuf>,
-    /// Require a certificate from a trusted authority on incoming connections. For RPC, this also requires TLS.
+    /// Require a certificate from a trusted authority on incoming connections. For RPC, this also
+    /// requires TLS.
     pub verify_incoming: bool,
     /// Use TLS for all connections to servers.
     pub verify_outgoing: bool,
@@ -106,7 +109,8 @@ const GRPC: Keys = keys!("grpc");
 /// Reads and checks all of it.
 pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
     let mut https = protocol(reader, &HTTPS, &["verify_incoming", "verify_incoming_https"]);
-    let mut internal_rpc = protocol(reader, &INTERNAL_RPC, &["verify_incoming", "verify_incoming_rpc"]);
+    let mut internal_rpc =
+        protocol(reader, &INTERNAL_RPC, &["verify_incoming", "verify_incoming_rpc"]);
     // As in Consul, the flat key is older than TLS settings for gRPC and does not apply to it.
     let mut grpc = protocol(reader, &GRPC, &[]);
     https.handshake_timeout = reader.positive_duration("limits.https_handshake_timeout");
@@ -134,11 +138,14 @@ pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
 
 fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &[&str]) -> TlsProtocol {
     let text = |key: fn(&Keys) -> &'static str| {
-        [key(block), key(&DEFAULTS), key(&FLAT)].into_iter().find_map(|key| Some((key, reader.some_text(key)?)))
+        [key(block), key(&DEFAULTS), key(&FLAT)]
+            .into_iter()
+            .find_map(|key| Some((key, reader.some_text(key)?)))
     };
     let path = |key: fn(&Keys) -> &'static str| text(key).map(|(_, path)| PathBuf::from(path));
-    let flag =
-        |key: fn(&Keys) -> &'static str| [key(block), key(&DEFAULTS)].into_iter().find_map(|it| reader.some_flag(it));
+    let flag = |key: fn(&Keys) -> &'static str| {
+        [key(block), key(&DEFAULTS)].into_iter().find_map(|it| reader.some_flag(it))
+    };
     let suites = text(|keys| keys.cipher_suites).map(|(_, names)| names).unwrap_or_default();
     let min_version = text(|keys| keys.min_version);
     let mut protocol = TlsProtocol {
@@ -148,9 +155,14 @@ fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &[&str]
         key_file: path(|keys| keys.key_file),
         verify_incoming: flag(|keys| keys.verify_incoming)
             .unwrap_or_else(|| flat_verify_incoming.iter().any(|key| reader.flag(key))),
-        verify_outgoing: flag(|keys| keys.verify_outgoing).unwrap_or_else(|| reader.flag("verify_outgoing")),
+        verify_outgoing: flag(|keys| keys.verify_outgoing)
+            .unwrap_or_else(|| reader.flag("verify_outgoing")),
         only_tls13: false,
-        cipher_suites: suites.split(',').map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect(),
+        cipher_suites: suites
+            .split(',')
+            .map(|it| it.trim().to_owned())
+            .filter(|it| !it.is_empty())
+            .collect(),
         handshake_timeout: Duration::ZERO,
     };
     if let Some((key, text)) = min_version {
@@ -165,17 +177,22 @@ fn is_only_tls13(reader: &mut Reader<'_>, key: &'static str, text: &str) -> bool
         "tls10" | "tls11" | "tls12" | "TLSv1_0" | "TLSv1_1" | "TLSv1_2" | "TLS_AUTO" => false,
         other if !reader.has_refused(key) => {
             let known = if key == FLAT.min_version { "tls12,tls13" } else { "TLSv1_2,TLSv1_3" };
-            reader.refuse(key, &format!("{key}: value {other:?} not supported, please specify one of [{known}]"));
+            reader.refuse(
+                key,
+                &format!("{key}: value {other:?} not supported, please specify one of [{known}]"),
+            );
             false
         }
         _ => false,
     }
 }
 
-/// Validates the settings, with Consul's error messages. `key` is the setting named in errors about an incomplete
-/// identity.
+/// Validates the settings, with Consul's error messages. `key` is the setting named in errors about
+/// an incomplete identity.
 fn check(reader: &mut Reader<'_>, protocol: &TlsProtocol, key: &'static str) {
-    if reader.has_refused("cert_file") || reader.has_refused("verify_incoming") || reader.has_refused("verify_outgoing")
+    if reader.has_refused("cert_file")
+        || reader.has_refused("verify_incoming")
+        || reader.has_refused("verify_outgoing")
     {
         return;
     }

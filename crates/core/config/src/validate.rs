@@ -1,4 +1,5 @@
-//! Merged values to a checked [`Config`]; every problem is reported, in Consul's words where it has some.
+//! Merged values to a checked [`Config`]; every problem is reported, in Consul's words where it has
+//! some.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,13 +10,15 @@ use serde_json::Value;
 use model::AutopilotConfig;
 
 use crate::config::{
-    Acl, AclTokens, Config, Dns, DownPolicy, GossipEncryption, GossipTiming, Http, KvReplication, Limits, LogLevel,
-    Logging, Performance, RaftRecovery, RequestLimits, Soa, Telemetry, Traces, Ui, UiMetrics,
+    Acl, AclTokens, Config, Dns, DownPolicy, GossipEncryption, GossipTiming, Http, KvReplication,
+    Limits, LogLevel, Logging, Performance, RaftRecovery, RequestLimits, Soa, Telemetry, Traces,
+    Ui, UiMetrics,
 };
 use crate::connect::connect;
 use crate::host::Host;
 use crate::listen::{
-    addresses, advertise_address, bind_address, check_listeners, other_addresses, ports, reachable_at, unix_sockets,
+    addresses, advertise_address, bind_address, check_listeners, other_addresses, ports,
+    reachable_at, unix_sockets,
 };
 use crate::load::Values;
 use crate::network::Network;
@@ -52,18 +55,28 @@ pub(crate) fn validate(
     check_definitions(&mut reader, &config);
     check_limits(&mut reader, &config, warnings);
     if reader.flag("audit.enabled") && config.audit.is_none() {
-        warnings.push("audit.enabled has no effect without audit.sink, which says where the log goes".to_owned());
+        warnings.push(
+            "audit.enabled has no effect without audit.sink, which says where the log goes"
+                .to_owned(),
+        );
     }
     let provider = reader.text("ui_config.metrics_provider");
     if !matches!(provider.as_str(), "" | PROMETHEUS) {
-        warnings.push(format!("ui_config.metrics_provider {provider:?} is not known; the web page shows no metrics"));
+        warnings.push(format!(
+            "ui_config.metrics_provider {provider:?} is not known; the web page shows no metrics"
+        ));
     }
     if config.ports.https.is_some() && config.https_addrs().is_empty() {
-        warnings.push("ports.https is set, but there is no cert_file and key_file: HTTPS stays off".to_owned());
+        warnings.push(
+            "ports.https is set, but there is no cert_file and key_file: HTTPS stays off"
+                .to_owned(),
+        );
     }
     if config.xds.tls_addrs != config.xds_tls_addrs() {
-        warnings
-            .push("ports.grpc_tls is set, but there is no cert_file and key_file: the port stays closed".to_owned());
+        warnings.push(
+            "ports.grpc_tls is set, but there is no cert_file and key_file: the port stays closed"
+                .to_owned(),
+        );
     }
     let problems = reader.into_problems();
     (problems.is_empty().then_some(config), problems)
@@ -93,7 +106,11 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         kv_replication: kv_replication(reader, &datacenter),
         migration: crate::migration::migration(reader, &datacenter),
         datacenter,
-        node_name: reader.some_text("node_name").unwrap_or_else(|| host.name.clone()).trim().to_owned(),
+        node_name: reader
+            .some_text("node_name")
+            .unwrap_or_else(|| host.name.clone())
+            .trim()
+            .to_owned(),
         node_id: reader.some_text("node_id").map(|id| id.to_ascii_lowercase()),
         node_meta: reader.text_map("node_meta"),
         locality: locality(reader),
@@ -123,11 +140,18 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         serf_lan_bind: reader.one_ip("serf_lan").unwrap_or(bind_addr),
         serf_wan_bind: reader.one_ip("serf_wan").unwrap_or(bind_addr),
         domain: reader.text("domain").trim_matches('.').to_owned(),
-        alt_domain: reader.some_text("alt_domain").map(|domain| domain.trim_matches('.').to_owned()),
+        alt_domain: reader
+            .some_text("alt_domain")
+            .map(|domain| domain.trim_matches('.').to_owned()),
         dns: dns(reader),
         recursors: reader.recursors("recursors"),
-        retry_join: [reader.expanded_list("start_join"), reader.expanded_list("retry_join")].concat(),
-        retry_join_wan: [reader.expanded_list("start_join_wan"), reader.expanded_list("retry_join_wan")].concat(),
+        retry_join: [reader.expanded_list("start_join"), reader.expanded_list("retry_join")]
+            .concat(),
+        retry_join_wan: [
+            reader.expanded_list("start_join_wan"),
+            reader.expanded_list("retry_join_wan"),
+        ]
+        .concat(),
         retry_interval: reader.duration("retry_interval"),
         retry_interval_wan: reader.duration("retry_interval_wan"),
         retry_max: reader.at_least_zero("retry_max"),
@@ -197,7 +221,9 @@ fn locality(reader: &mut Reader<'_>) -> Option<model::Locality> {
 fn ui(reader: &mut Reader<'_>, dev: bool) -> Ui {
     let path = reader.text("ui_config.content_path");
     if !path.chars().all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c)) {
-        let text = format!("ui-content-path can only contain alphanumeric, -, _, or /. received: {path:?}");
+        let text = format!(
+            "ui-content-path can only contain alphanumeric, -, _, or /. received: {path:?}"
+        );
         reader.refuse("ui_config.content_path", &text);
     }
     let trimmed = path.trim_matches('/');
@@ -224,7 +250,8 @@ fn ui_metrics(reader: &mut Reader<'_>) -> Option<UiMetrics> {
     if base_url.is_empty() {
         return None;
     }
-    let is_url = ["http://", "https://"].iter().any(|scheme| base_url.starts_with(scheme)) && !base_url.contains('@');
+    let is_url = ["http://", "https://"].iter().any(|scheme| base_url.starts_with(scheme))
+        && !base_url.contains('@');
     if !is_url {
         let text = "ui_config.metrics_proxy.base_url must begin with http:// or https:// and hold no password; \
                     put that into add_headers";
@@ -239,7 +266,10 @@ fn ui_metrics(reader: &mut Reader<'_>) -> Option<UiMetrics> {
     let metrics = UiMetrics {
         base_url,
         paths,
-        headers: headers.iter().map(|header| (text(header, "name"), text(header, "value"))).collect(),
+        headers: headers
+            .iter()
+            .map(|header| (text(header, "name"), text(header, "value")))
+            .collect(),
     };
     Some(metrics).filter(|_| provider == PROMETHEUS)
 }
@@ -249,7 +279,10 @@ fn acl(reader: &mut Reader<'_>) -> Acl {
         "allow" => true,
         "deny" => false,
         other => {
-            reader.refuse("acl.default_policy", &format!("Unexpected default policy: {other:?}: use allow or deny"));
+            reader.refuse(
+                "acl.default_policy",
+                &format!("Unexpected default policy: {other:?}: use allow or deny"),
+            );
             false
         }
     };
@@ -265,7 +298,8 @@ fn acl(reader: &mut Reader<'_>) -> Acl {
         }
     };
     let token = |key: &str| Token::new(reader.text(key));
-    let either = |new: &str, old: &str| reader.some_text(new).map_or_else(|| token(old), Token::new);
+    let either =
+        |new: &str, old: &str| reader.some_text(new).map_or_else(|| token(old), Token::new);
     let tokens = AclTokens {
         default: token("acl.tokens.default"),
         agent: token("acl.tokens.agent"),
@@ -276,7 +310,8 @@ fn acl(reader: &mut Reader<'_>) -> Acl {
         replication: token("acl.tokens.replication"),
     };
     // The old key enables ACLs by itself.
-    let is_enabled_by_old_key = reader.some_text("acl_datacenter").is_some() && !reader.is_given("acl.enabled");
+    let is_enabled_by_old_key =
+        reader.some_text("acl_datacenter").is_some() && !reader.is_given("acl.enabled");
     Acl {
         enabled: reader.flag("acl.enabled") || is_enabled_by_old_key,
         default_allow,
@@ -332,7 +367,8 @@ fn recursor_strategy(reader: &mut Reader<'_>) -> bool {
     const KEY: &str = "dns_config.recursor_strategy";
     let strategy = reader.text(KEY);
     if !["", "sequential", "random"].contains(&strategy.as_str()) {
-        reader.refuse(KEY, &format!("{KEY}: {strategy:?} is neither \"sequential\" nor \"random\""));
+        reader
+            .refuse(KEY, &format!("{KEY}: {strategy:?} is neither \"sequential\" nor \"random\""));
     }
     strategy == "random"
 }
@@ -365,12 +401,18 @@ fn telemetry(reader: &mut Reader<'_>) -> Telemetry {
 fn traces(reader: &mut Reader<'_>) -> Option<Traces> {
     let sample_ratio = reader.float("telemetry.otlp_sample_ratio");
     if !(0.0..=1.0).contains(&sample_ratio) {
-        let text = format!("telemetry.otlp_sample_ratio cannot be {sample_ratio}. Must be between 0 and 1");
+        let text = format!(
+            "telemetry.otlp_sample_ratio cannot be {sample_ratio}. Must be between 0 and 1"
+        );
         reader.refuse("telemetry.otlp_sample_ratio", &text);
     }
     let endpoint = reader.some_text("telemetry.otlp_endpoint")?;
-    if !["http://", "https://"].iter().any(|scheme| endpoint.len() > scheme.len() && endpoint.starts_with(scheme)) {
-        let text = format!("telemetry.otlp_endpoint: {endpoint:?} is not of the form http://host:4318");
+    if !["http://", "https://"]
+        .iter()
+        .any(|scheme| endpoint.len() > scheme.len() && endpoint.starts_with(scheme))
+    {
+        let text =
+            format!("telemetry.otlp_endpoint: {endpoint:?} is not of the form http://host:4318");
         reader.refuse("telemetry.otlp_endpoint", &text);
     }
     Some(Traces { endpoint, headers: reader.text_map("telemetry.otlp_headers"), sample_ratio })
@@ -397,8 +439,9 @@ fn log_level(reader: &mut Reader<'_>) -> LogLevel {
 fn performance(reader: &mut Reader<'_>) -> Performance {
     let factor = reader.int("performance.raft_multiplier");
     if !(1..=RAFT_MULTIPLIER_MAX).contains(&factor) {
-        let text =
-            format!("performance.raft_multiplier cannot be {factor}. Must be between 1 and {RAFT_MULTIPLIER_MAX}");
+        let text = format!(
+            "performance.raft_multiplier cannot be {factor}. Must be between 1 and {RAFT_MULTIPLIER_MAX}"
+        );
         reader.refuse("performance.raft_multiplier", &text);
     }
     Performance {
@@ -410,7 +453,8 @@ fn performance(reader: &mut Reader<'_>) -> Performance {
 
 fn autopilot(reader: &mut Reader<'_>) -> AutopilotConfig {
     if reader.int("autopilot.max_trailing_logs") < 0 {
-        let text = "autopilot.max_trailing_logs cannot be -1. Must be greater than or equal to zero";
+        let text =
+            "autopilot.max_trailing_logs cannot be -1. Must be greater than or equal to zero";
         reader.refuse("autopilot.max_trailing_logs", text);
     }
     AutopilotConfig {
@@ -446,9 +490,14 @@ fn recover_raft(reader: &mut Reader<'_>) -> Option<RaftRecovery> {
     let id = reader.some_text("recover_raft.id")?;
     let mut peers = Vec::new();
     for text in reader.text_list(PEERS) {
-        match text.split_once('@').and_then(|(id, address)| Some((id.to_owned(), address.parse().ok()?))) {
+        match text
+            .split_once('@')
+            .and_then(|(id, address)| Some((id.to_owned(), address.parse().ok()?)))
+        {
             Some(peer) => peers.push(peer),
-            None => reader.refuse(PEERS, &format!("{PEERS}: {text:?} is not of the form id@ip:port")),
+            None => {
+                reader.refuse(PEERS, &format!("{PEERS}: {text:?} is not of the form id@ip:port"))
+            }
         }
     }
     if peers.is_empty() {
@@ -460,11 +509,15 @@ fn recover_raft(reader: &mut Reader<'_>) -> Option<RaftRecovery> {
 fn gossip_encryption(reader: &mut Reader<'_>) -> GossipEncryption {
     let (main, others) = (reader.some_text("encrypt"), reader.text_list("encrypt_also"));
     let mut key_of = |setting: &'static str, text: &str| {
-        let key = model::decode_base64(text).map_err(|error| error.to_string()).and_then(|key| match key.len() {
-            16 | 24 | 32 => Ok(key),
-            _ => Err("key size must be 16, 24 or 32 bytes".to_owned()),
-        });
-        key.map_err(|cause| reader.refuse(setting, &format!("{setting} has invalid key: {cause}"))).ok()
+        let key =
+            model::decode_base64(text).map_err(|error| error.to_string()).and_then(|key| match key
+                .len()
+            {
+                16 | 24 | 32 => Ok(key),
+                _ => Err("key size must be 16, 24 or 32 bytes".to_owned()),
+            });
+        key.map_err(|cause| reader.refuse(setting, &format!("{setting} has invalid key: {cause}")))
+            .ok()
     };
     let key = main.and_then(|text| key_of("encrypt", &text));
     let also = others.iter().filter_map(|text| key_of("encrypt_also", text)).collect();
@@ -491,17 +544,24 @@ fn gossip(reader: &mut Reader<'_>, keys: &[&'static str; 6]) -> GossipTiming {
 
 /// Returns the time for which a token is cached with its roles and policies.
 fn token_ttl(reader: &mut Reader<'_>) -> std::time::Duration {
-    let others: Vec<_> = ["acl.policy_ttl", "acl.role_ttl"].into_iter().filter(|key| reader.is_set(key)).collect();
+    let others: Vec<_> =
+        ["acl.policy_ttl", "acl.role_ttl"].into_iter().filter(|key| reader.is_set(key)).collect();
     let own = reader.duration("acl.token_ttl");
     others.into_iter().map(|key| reader.duration(key)).fold(own, Ord::min)
 }
 
 fn http_limits(reader: &mut Reader<'_>) -> crate::config::HttpLimits {
     let mut size = |key| Some(reader.size(key, 0)).filter(|size| *size > 0);
-    let (head_bytes, body_bytes) = (size("http_config.max_header_bytes"), size("limits.http_max_request_body_size"));
+    let (head_bytes, body_bytes) =
+        (size("http_config.max_header_bytes"), size("limits.http_max_request_body_size"));
     let mut timeout = |key| Some(reader.duration(key)).filter(|timeout| !timeout.is_zero());
-    let (read_timeout, write_timeout) = (timeout("http_config.read_timeout"), timeout("http_config.write_timeout"));
-    let of_head = [timeout("http_config.read_header_timeout"), timeout("http_config.idle_timeout"), read_timeout];
+    let (read_timeout, write_timeout) =
+        (timeout("http_config.read_timeout"), timeout("http_config.write_timeout"));
+    let of_head = [
+        timeout("http_config.read_header_timeout"),
+        timeout("http_config.idle_timeout"),
+        read_timeout,
+    ];
     let head_timeout = of_head.into_iter().flatten().min();
     crate::config::HttpLimits { head_bytes, body_bytes, head_timeout, read_timeout, write_timeout }
 }
@@ -560,23 +620,35 @@ fn kv_replication(reader: &mut Reader<'_>, datacenter: &str) -> KvReplication {
     let source_datacenter = reader.text(SOURCE).to_ascii_lowercase();
     let prefixes = reader.text_list("kv_replication.prefixes");
     if !prefixes.is_empty() && source_datacenter.is_empty() {
-        reader.refuse(SOURCE, "kv_replication.source_datacenter must name the datacenter to copy the prefixes from");
+        reader.refuse(
+            SOURCE,
+            "kv_replication.source_datacenter must name the datacenter to copy the prefixes from",
+        );
     }
     if source_datacenter == datacenter {
-        reader.refuse(SOURCE, "kv_replication.source_datacenter must be another datacenter than this agent's");
+        reader.refuse(
+            SOURCE,
+            "kv_replication.source_datacenter must be another datacenter than this agent's",
+        );
     }
-    let is_within =
-        |prefix: &String| prefixes.iter().any(|other| other != prefix && prefix.starts_with(other.as_str()));
+    let is_within = |prefix: &String| {
+        prefixes.iter().any(|other| other != prefix && prefix.starts_with(other.as_str()))
+    };
     if let Some(prefix) = prefixes.iter().find(|prefix| is_within(prefix)) {
-        let text = format!("kv_replication.prefixes: {prefix:?} is copied already by a shorter prefix; remove it");
+        let text = format!(
+            "kv_replication.prefixes: {prefix:?} is copied already by a shorter prefix; remove it"
+        );
         reader.refuse("kv_replication.prefixes", &text);
     }
     KvReplication { source_datacenter, prefixes }
 }
 
 fn check_identity(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
-    for (key, dc) in [("datacenter", &config.datacenter), ("primary_datacenter", &config.primary_datacenter)] {
-        let valid = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    for (key, dc) in
+        [("datacenter", &config.datacenter), ("primary_datacenter", &config.primary_datacenter)]
+    {
+        let valid =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
         if key == "primary_datacenter" && reader.some_text(key).is_none() {
             continue;
         }
@@ -603,7 +675,10 @@ fn check_identity(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<S
     if let Some(id) = &config.node_id
         && !is_uuid(id)
     {
-        reader.refuse("node_id", &format!("node_id {id:?} is not a UUID (8-4-4-4-12 hexadecimal digits)"));
+        reader.refuse(
+            "node_id",
+            &format!("node_id {id:?} is not a UUID (8-4-4-4-12 hexadecimal digits)"),
+        );
     }
     if let Err(text) = model::validate_meta(&config.node_meta) {
         reader.refuse("node_meta", &format!("node_meta invalid: {text}"));
@@ -626,7 +701,10 @@ fn check_roles(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Stri
     if expect > 1 && config.dev_mode {
         reader.refuse("bootstrap_expect", "'bootstrap_expect > 0' not allowed in dev mode");
     } else if expect > 1 && config.bootstrap {
-        reader.refuse("bootstrap_expect", "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive");
+        reader.refuse(
+            "bootstrap_expect",
+            "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive",
+        );
     }
     if config.dev_mode && !config.server {
         reader.refuse("server", "dev mode runs a server; remove 'server = false' or '-dev'");
@@ -647,14 +725,18 @@ fn check_roles(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Stri
     if config.bootstrap && !config.dev_mode {
         warnings.push("bootstrap = true: do not enable unless necessary".to_owned());
     }
-    for (key, joins) in [("retry_join", &config.retry_join), ("retry_join_wan", &config.retry_join_wan)] {
+    for (key, joins) in
+        [("retry_join", &config.retry_join), ("retry_join_wan", &config.retry_join_wan)]
+    {
         let problems = joins.iter().filter_map(|join| Provider::parse(join)?.problem());
         warnings.extend(problems.map(|problem| format!("{key}: {problem}")));
     }
 }
 
 fn check_definitions(reader: &mut Reader<'_>, config: &Config) {
-    let named = |value: &Value, key: &str| value.get(key).and_then(Value::as_str).is_some_and(|name| !name.is_empty());
+    let named = |value: &Value, key: &str| {
+        value.get(key).and_then(Value::as_str).is_some_and(|name| !name.is_empty())
+    };
     for (index, service) in config.services.iter().enumerate() {
         if !named(service, "Name") {
             reader.refuse("services", &format!("services[{index}]: a service needs a name"));
@@ -668,16 +750,18 @@ fn check_definitions(reader: &mut Reader<'_>, config: &Config) {
 }
 
 fn check_limits(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
-    for (key, timeout) in
-        [("reconnect_timeout", config.reconnect_timeout), ("reconnect_timeout_wan", config.reconnect_timeout_wan)]
-    {
+    for (key, timeout) in [
+        ("reconnect_timeout", config.reconnect_timeout),
+        ("reconnect_timeout_wan", config.reconnect_timeout_wan),
+    ] {
         if timeout < RECONNECT_TIMEOUT_MIN && !reader.has_refused(key) {
             let rendered = model::format_duration(timeout);
             reader.refuse(key, &format!("{key} cannot be {rendered}. Must be at least 8h0m0s"));
         }
     }
     if config.max_query_time > QUERY_TIME_MAX {
-        warnings.push("max_query_time is above 10m0s, the longest wait of a blocking query".to_owned());
+        warnings
+            .push("max_query_time is above 10m0s, the longest wait of a blocking query".to_owned());
     }
     if config.limits.kv_max_value_size > KV_VALUE_SUGGESTED_MAX {
         warnings.push(format!(

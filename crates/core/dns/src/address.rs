@@ -17,7 +17,8 @@ pub(crate) enum Address {
 }
 
 impl Address {
-    /// Parses a catalog address. Returns `None` if it is empty or neither an IP address nor a hostname.
+    /// Parses a catalog address. Returns `None` if it is empty or neither an IP address nor a
+    /// hostname.
     pub(crate) fn read(text: &str) -> Option<Self> {
         if text.is_empty() {
             return None;
@@ -29,8 +30,8 @@ impl Address {
     }
 }
 
-/// Returns the choice among tagged addresses for a record type. `is_wan` selects the WAN addresses of rows in another
-/// datacenter.
+/// Returns the choice among tagged addresses for a record type. `is_wan` selects the WAN addresses
+/// of rows in another datacenter.
 pub(crate) fn preference(record_type: RecordType, is_wan: bool) -> AddressChoice {
     let family = match record_type {
         RecordType::A => Family::Ipv4,

@@ -30,10 +30,15 @@ pub fn at_port(rows: Vec<CheckServiceNode>, name: &str) -> Vec<CheckServiceNode>
     rows.into_iter().filter_map(at_port).collect()
 }
 
-/// Creates the response to a prepared query, in the order of its results. `ttl` is the TTL of the query in seconds;
-/// `None` uses the TTL of the service.
+/// Creates the response to a prepared query, in the order of its results. `ttl` is the TTL of the
+/// query in seconds; `None` uses the TTL of the service.
 #[must_use]
-pub fn query(context: Context<'_>, datacenter: &str, found: &QueryExecution, ttl: Option<u32>) -> Draft {
+pub fn query(
+    context: Context<'_>,
+    datacenter: &str,
+    found: &QueryExecution,
+    ttl: Option<u32>,
+) -> Draft {
     let ttl = ttl.unwrap_or_else(|| context.settings.service_ttls.get(&found.service));
     Choices::new(context, datacenter, found.nodes.iter(), ttl).first(context)
 }
@@ -44,7 +49,8 @@ pub fn node(context: Context<'_>, datacenter: &str, node: Option<&Node>) -> Draf
     let Some(node) = node else { return Draft::no_such_name(context) };
     let record_type = context.question.record_type;
     let mut draft = Draft::empty(context, Rcode::NoError);
-    let is_address_query = matches!(record_type, RecordType::A | RecordType::Aaaa | RecordType::Any);
+    let is_address_query =
+        matches!(record_type, RecordType::A | RecordType::Aaaa | RecordType::Any);
     if !is_address_query && record_type != RecordType::Txt {
         return draft.with_soa(context);
     }
@@ -52,8 +58,12 @@ pub fn node(context: Context<'_>, datacenter: &str, node: Option<&Node>) -> Draf
     let zone = Zone::new(context, datacenter);
     if is_address_query {
         let address = Address::read(zone.preference.of_node(node));
-        let data = address.and_then(|address| address_data(&address, record_type).or_else(|| host_data(&address)));
-        draft.groups.extend(data.map(|data| Group { answer: zone.own(ttl, data), extras: Vec::new() }));
+        let data = address.and_then(|address| {
+            address_data(&address, record_type).or_else(|| host_data(&address))
+        });
+        draft
+            .groups
+            .extend(data.map(|data| Group { answer: zone.own(ttl, data), extras: Vec::new() }));
     }
     let meta = node_meta(node).map(|text| zone.own(ttl, Data::Txt(text)));
     if matches!(record_type, RecordType::Txt | RecordType::Any) {
@@ -64,11 +74,14 @@ pub fn node(context: Context<'_>, datacenter: &str, node: Option<&Node>) -> Draf
     draft.with_soa(context)
 }
 
-/// Creates the response with the virtual address of a service, which is stored in each of its mesh instances.
+/// Creates the response with the virtual address of a service, which is stored in each of its mesh
+/// instances.
 #[must_use]
 pub fn virtual_address(context: Context<'_>, rows: &[CheckServiceNode]) -> Draft {
     let tagged = rows.iter().find_map(|row| row.service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG));
-    let Some(ip) = tagged.and_then(|tagged| tagged.address.parse().ok()) else { return Draft::no_such_name(context) };
+    let Some(ip) = tagged.and_then(|tagged| tagged.address.parse().ok()) else {
+        return Draft::no_such_name(context);
+    };
     let mut draft = Draft::empty(context, Rcode::NoError);
     if let Some(data) = address_data(&Address::Ip(ip), context.question.record_type) {
         draft.push(Owner::Question, context.settings.node_ttl, data);
@@ -76,19 +89,25 @@ pub fn virtual_address(context: Context<'_>, rows: &[CheckServiceNode]) -> Draft
     draft.with_soa(context)
 }
 
-/// Creates the response about name servers (`NS`, `SOA`) from the instances of the service `consul`.
+/// Creates the response about name servers (`NS`, `SOA`) from the instances of the service
+/// `consul`.
 #[must_use]
 pub fn servers(context: Context<'_>, rows: &[CheckServiceNode], rng: &mut impl Rng) -> Draft {
     let zone = Zone::new(context, "");
     let ttl = context.settings.node_ttl;
     let order = index::sample(rng, rows.len(), rows.len());
-    let groups = order.iter().map(|at| &rows[at]).filter(|row| is_usable(row, false)).filter_map(|row| {
-        let name = zone.node_name(&row.node)?;
-        let data = Address::read(zone.preference.of_node(&row.node)).and_then(|a| address_data(&a, RecordType::Any));
-        let owner = Owner::Name(context.settings.domain.clone());
-        let glue = data.map(|data| Record { owner: Owner::Name(name.clone()), ttl, data });
-        Some(Group { answer: Record { owner, ttl, data: Data::Ns(name) }, extras: glue.into_iter().collect() })
-    });
+    let groups =
+        order.iter().map(|at| &rows[at]).filter(|row| is_usable(row, false)).filter_map(|row| {
+            let name = zone.node_name(&row.node)?;
+            let data = Address::read(zone.preference.of_node(&row.node))
+                .and_then(|a| address_data(&a, RecordType::Any));
+            let owner = Owner::Name(context.settings.domain.clone());
+            let glue = data.map(|data| Record { owner: Owner::Name(name.clone()), ttl, data });
+            Some(Group {
+                answer: Record { owner, ttl, data: Data::Ns(name) },
+                extras: glue.into_iter().collect(),
+            })
+        });
     let groups: Vec<Group> = groups.take(NAME_SERVERS_MAX).collect();
     let mut draft = Draft::empty(context, Rcode::NoError);
     if context.question.record_type == RecordType::Soa {
@@ -103,15 +122,14 @@ pub fn servers(context: Context<'_>, rows: &[CheckServiceNode], rng: &mut impl R
     draft
 }
 
-/// Creates the response to a reverse lookup: the first node with the address, otherwise the first instance with it.
-/// Returns `None` if there is neither, so that recursors can be used.
+/// Creates the response to a reverse lookup: the first node with the address, otherwise the first
+/// instance with it. Returns `None` if there is neither, so that recursors can be used.
 #[must_use]
 pub fn reverse(context: Context<'_>, nodes: &[&Node], services: &[&NodeService]) -> Option<Draft> {
     let zone = Zone::new(context, "");
-    let name = nodes
-        .iter()
-        .find_map(|node| zone.node_name(node))
-        .or_else(|| services.iter().find_map(|service| zone.name([service.service.as_str(), "service"])))?;
+    let name = nodes.iter().find_map(|node| zone.node_name(node)).or_else(|| {
+        services.iter().find_map(|service| zone.name([service.service.as_str(), "service"]))
+    })?;
     let mut draft = Draft::empty(context, Rcode::NoError);
     draft.push(Owner::Question, 0, Data::Ptr(name));
     Some(draft)
@@ -146,7 +164,8 @@ impl<'a> Zone<'a> {
         Record { owner: Owner::Question, ttl, data }
     }
 
-    /// Returns `<name>.<kind>.<datacenter>.<domain>`, or `None` if the parts do not form a valid name.
+    /// Returns `<name>.<kind>.<datacenter>.<domain>`, or `None` if the parts do not form a valid
+    /// name.
     fn name(&self, [name, kind]: [&str; 2]) -> Option<Name> {
         let labels = name.split('.').chain([kind, self.datacenter]).map(str::as_bytes);
         Name::from_labels(labels.chain(self.domain.labels())).ok()
@@ -175,7 +194,8 @@ fn hex_digits(ip: IpAddr) -> String {
     }
 }
 
-/// Returns the record of an IP address if it matches the requested type. `ANY` and `TXT` match both address families.
+/// Returns the record of an IP address if it matches the requested type. `ANY` and `TXT` match both
+/// address families.
 pub(crate) fn address_data(address: &Address, record_type: RecordType) -> Option<Data> {
     let takes = |family| [family, RecordType::Any, RecordType::Txt].contains(&record_type);
     match address {
@@ -192,7 +212,8 @@ pub(crate) fn host_data(address: &Address) -> Option<Data> {
     }
 }
 
-/// Returns the TXT records of a node's metadata: `key=value`, or only the value for keys that start with `rfc1035-`.
+/// Returns the TXT records of a node's metadata: `key=value`, or only the value for keys that start
+/// with `rfc1035-`.
 pub(crate) fn node_meta(node: &Node) -> impl Iterator<Item = String> {
     node.meta.iter().flatten().map(|(key, value)| {
         let is_bare = key.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("rfc1035-"));

@@ -1,4 +1,5 @@
-//! Records of a service. They are created once for unchanged rows, and each response selects from them.
+//! Records of a service. They are created once for unchanged rows, and each response selects from
+//! them.
 
 use std::collections::HashSet;
 
@@ -27,8 +28,8 @@ pub struct Choices {
 }
 
 impl Choices {
-    /// Creates the records from the healthy instances of a service. `datacenter` is the datacenter of the lookup, or
-    /// empty for the agent's own.
+    /// Creates the records from the healthy instances of a service. `datacenter` is the datacenter
+    /// of the lookup, or empty for the agent's own.
     #[must_use]
     pub fn of_service(context: Context<'_>, datacenter: &str, rows: &[CheckServiceNode]) -> Self {
         let settings = context.settings;
@@ -47,7 +48,12 @@ impl Choices {
         let mut rows = rows.peekable();
         let exists = rows.peek().is_some();
         if zone.record_type == RecordType::Srv {
-            return Self { exists, groups: instances(&zone, rows, ttl), hosts: Vec::new(), limit: usize::MAX };
+            return Self {
+                exists,
+                groups: instances(&zone, rows, ttl),
+                hosts: Vec::new(),
+                limit: usize::MAX,
+            };
         }
         let (groups, hosts) = addresses(&zone, rows, ttl);
         let limit = context.settings.a_record_limit;
@@ -90,14 +96,17 @@ impl Choices {
         if groups.is_empty() {
             groups.extend(host.cloned());
         }
-        Draft { is_limited: true, groups, ..Draft::empty(context, Rcode::NoError) }.with_soa(context)
+        Draft { is_limited: true, groups, ..Draft::empty(context, Rcode::NoError) }
+            .with_soa(context)
     }
 }
 
 /// Returns whether the checks of an instance let it appear in responses.
 #[must_use]
 pub fn is_usable(row: &CheckServiceNode, only_passing: bool) -> bool {
-    row.checks.iter().all(|check| if only_passing { check.is_passing() } else { !check.is_critical() })
+    row.checks
+        .iter()
+        .all(|check| if only_passing { check.is_passing() } else { !check.is_critical() })
 }
 
 /// Returns the distinct addresses and the hostnames.
@@ -118,8 +127,8 @@ fn addresses<'r>(
     (found, hosts)
 }
 
-/// Returns the address of an instance or of its node. If the address of the service equals the requested name, it would
-/// be an alias of itself, so the node's address is used.
+/// Returns the address of an instance or of its node. If the address of the service equals the
+/// requested name, it would be an alias of itself, so the node's address is used.
 fn instance_address(zone: &Zone<'_>, row: &CheckServiceNode) -> Option<Address> {
     let node = || Address::read(zone.preference.of_node(&row.node));
     match zone.preference.of_service(&row.service) {
@@ -132,7 +141,11 @@ fn instance_address(zone: &Zone<'_>, row: &CheckServiceNode) -> Option<Address> 
 }
 
 /// Returns the SRV records of distinct instances.
-fn instances<'r>(zone: &Zone<'_>, rows: impl Iterator<Item = &'r CheckServiceNode>, ttl: u32) -> Vec<Group> {
+fn instances<'r>(
+    zone: &Zone<'_>,
+    rows: impl Iterator<Item = &'r CheckServiceNode>,
+    ttl: u32,
+) -> Vec<Group> {
     let mut seen = HashSet::new();
     let distinct = rows.filter(|row| {
         let service = &*row.service;
@@ -141,7 +154,8 @@ fn instances<'r>(zone: &Zone<'_>, rows: impl Iterator<Item = &'r CheckServiceNod
     distinct.filter_map(|row| srv_group(zone, row, ttl)).collect()
 }
 
-/// Returns the SRV record of an instance, with the address of its target and the metadata of its node.
+/// Returns the SRV record of an instance, with the address of its target and the metadata of its
+/// node.
 fn srv_group(zone: &Zone<'_>, row: &CheckServiceNode, ttl: u32) -> Option<Group> {
     let own = zone.preference.of_service(&row.service);
     let node_address = zone.preference.of_node(&row.node);
@@ -153,7 +167,9 @@ fn srv_group(zone: &Zone<'_>, row: &CheckServiceNode, ttl: u32) -> Option<Group>
         Address::Host(name) => name.clone(),
         Address::Ip(ip) if is_imported => zone.peer_address_name(*ip)?,
         // If the node name is not a valid DNS name, use a name that encodes its address.
-        Address::Ip(ip) if is_plain_node => zone.node_name(&row.node).or_else(|| zone.address_name(*ip))?,
+        Address::Ip(ip) if is_plain_node => {
+            zone.node_name(&row.node).or_else(|| zone.address_name(*ip))?
+        }
         Address::Ip(ip) => zone.address_name(*ip)?,
     };
     let mut extras = Vec::new();
@@ -162,7 +178,11 @@ fn srv_group(zone: &Zone<'_>, row: &CheckServiceNode, ttl: u32) -> Option<Group>
     }
     if let (true, Some(owner)) = (zone.has_meta && !is_imported, zone.node_name(&row.node)) {
         let meta = node_meta(&row.node);
-        extras.extend(meta.map(|text| Record { owner: Owner::Name(owner.clone()), ttl, data: Data::Txt(text) }));
+        extras.extend(meta.map(|text| Record {
+            owner: Owner::Name(owner.clone()),
+            ttl,
+            data: Data::Txt(text),
+        }));
     }
     let port = u16::try_from(zone.preference.port(&row.service)).unwrap_or_default();
     let data = Data::Srv { priority: 1, weight: weight(row), port, target };

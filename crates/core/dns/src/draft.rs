@@ -166,7 +166,8 @@ impl Draft {
         Self { is_authoritative: false, recursion_available: true, ..draft }
     }
 
-    /// Adds the SOA record if there are no answers, so that resolvers can cache the negative response (RFC 2308).
+    /// Adds the SOA record if there are no answers, so that resolvers can cache the negative
+    /// response (RFC 2308).
     #[must_use]
     pub fn with_soa(mut self, context: Context<'_>) -> Self {
         if self.groups.is_empty() {

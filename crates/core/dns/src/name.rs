@@ -9,7 +9,8 @@ use crate::limits::{LABEL_BYTES_MAX, NAME_BYTES_MAX};
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Name(Arc<[u8]>);
 
-/// Error for invalid domain names: an empty label, a label above 63 bytes, or more than 254 bytes in total.
+/// Error for invalid domain names: an empty label, a label above 63 bytes, or more than 254 bytes
+/// in total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongName;
 
@@ -72,7 +73,8 @@ impl Name {
         })
     }
 
-    /// Returns the labels left of `domain`, ignoring case, or `None` if the name is not in that domain.
+    /// Returns the labels left of `domain`, ignoring case, or `None` if the name is not in that
+    /// domain.
     #[must_use]
     pub fn labels_before(&self, domain: &Self) -> Option<Vec<&[u8]>> {
         let mut labels: Vec<&[u8]> = self.labels().collect();

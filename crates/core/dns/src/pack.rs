@@ -1,8 +1,8 @@
 //! Encoding of responses within the size limit of the client.
 //!
-//! The response contains as many answers as fit, in order, each with its additional records. If not even one answer
-//! fits with its additional records, one answer is sent with those that fit. If no answer fits, the response has none
-//! and sets TC.
+//! The response contains as many answers as fit, in order, each with its additional records. If not
+//! even one answer fits with its additional records, one answer is sent with those that fit. If no
+//! answer fits, the response has none and sets TC.
 
 use crate::draft::{Draft, Group, Record};
 use crate::limits::{RECORD_BYTES_MIN, TCP_BYTES_MAX, UDP_BYTES_MAX, UDP_BYTES_PLAIN};
@@ -65,19 +65,22 @@ fn bytes_max(question: &Question, transport: Transport) -> usize {
     match (transport, &question.edns) {
         (Transport::Tcp, _) => TCP_BYTES_MAX,
         (Transport::Udp, None) => UDP_BYTES_PLAIN,
-        (Transport::Udp, Some(edns)) => usize::from(edns.payload_bytes).clamp(UDP_BYTES_PLAIN, UDP_BYTES_MAX),
+        (Transport::Udp, Some(edns)) => {
+            usize::from(edns.payload_bytes).clamp(UDP_BYTES_PLAIN, UDP_BYTES_MAX)
+        }
     }
 }
 
-/// Returns the configured limit of records in service responses. It applies to UDP clients without a larger buffer
-/// size.
+/// Returns the configured limit of records in service responses. It applies to UDP clients without
+/// a larger buffer size.
 fn plain_answers_max(context: Context<'_>) -> usize {
     let Context { question, settings, transport, .. } = context;
     let is_small = transport == Transport::Udp && bytes_max(question, transport) == UDP_BYTES_PLAIN;
     if is_small { settings.udp_answer_limit.max(1) } else { usize::MAX }
 }
 
-/// Returns one more than the maximum number of answers that may fit, so that omitted answers can be detected.
+/// Returns one more than the maximum number of answers that may fit, so that omitted answers can be
+/// detected.
 pub(crate) fn answers_wanted(context: Context<'_>) -> usize {
     let fitting = bytes_max(context.question, context.transport) / RECORD_BYTES_MIN;
     fitting.min(plain_answers_max(context)).saturating_add(1)
@@ -94,13 +97,14 @@ struct Packer<'a> {
 impl<'a> Packer<'a> {
     /// Starts a message and reserves space for the OPT record.
     fn begin(&self) -> Writer<'a> {
-        let mut writer = Writer::new(self.question, self.bytes_max, !self.settings.disable_compression);
+        let mut writer =
+            Writer::new(self.question, self.bytes_max, !self.settings.disable_compression);
         writer.reserve(self.opt.len());
         writer
     }
 
-    /// Encodes as many answers as fit, if there are no additional or authority records. Returns `None` if there are, or
-    /// if not even one answer fits.
+    /// Encodes as many answers as fit, if there are no additional or authority records. Returns
+    /// `None` if there are, or if not even one answer fits.
     fn plain(&self, groups: &[Group], is_cut: bool) -> Option<Vec<u8>> {
         let has_more = !self.draft.authority.is_empty() || !self.draft.additional.is_empty();
         if has_more || groups.iter().any(|group| !group.extras.is_empty()) {
@@ -112,19 +116,29 @@ impl<'a> Packer<'a> {
             return None;
         }
         let is_truncated = self.settings.enable_truncate && (is_cut || count < groups.len());
-        Some(writer.finish(self.flags(is_truncated), [count as u16, 0, u16::from(!self.opt.is_empty())], self.opt))
+        Some(writer.finish(
+            self.flags(is_truncated),
+            [count as u16, 0, u16::from(!self.opt.is_empty())],
+            self.opt,
+        ))
     }
 
-    /// Encodes a message with these answers. Additional records that do not fit are omitted, unless `needs_extras` is
-    /// set.
-    fn build(&self, groups: &[Group], needs_extras: bool, is_truncated: bool) -> Result<Vec<u8>, Full> {
+    /// Encodes a message with these answers. Additional records that do not fit are omitted, unless
+    /// `needs_extras` is set.
+    fn build(
+        &self,
+        groups: &[Group],
+        needs_extras: bool,
+        is_truncated: bool,
+    ) -> Result<Vec<u8>, Full> {
         let mut writer = self.begin();
         for group in groups {
             writer.record(&group.answer)?;
         }
         let authority = add_extras(&mut writer, self.draft.authority.iter(), needs_extras)?;
         let extras = groups.iter().flat_map(|group| &group.extras).chain(&self.draft.additional);
-        let additional = add_extras(&mut writer, extras, needs_extras)? + u16::from(!self.opt.is_empty());
+        let additional =
+            add_extras(&mut writer, extras, needs_extras)? + u16::from(!self.opt.is_empty());
         let counts = [groups.len() as u16, authority, additional];
         Ok(writer.finish(self.flags(is_truncated), counts, self.opt))
     }
@@ -155,8 +169,8 @@ fn add_extras<'r>(
     Ok(count)
 }
 
-/// Returns the OPT record of the response: the client's buffer size, and its subnet with scope 0, because no response
-/// depends on the subnet.
+/// Returns the OPT record of the response: the client's buffer size, and its subnet with scope 0,
+/// because no response depends on the subnet.
 fn opt_record(edns: &Edns) -> Vec<u8> {
     let mut opt = vec![0];
     opt.extend_from_slice(&41_u16.to_be_bytes());

@@ -103,7 +103,9 @@ pub fn plan(context: Context<'_>) -> Plan {
         return Plan::Recurse;
     }
     match reverse_address(name) {
-        Some(address) => Plan::Lookup(Lookup { datacenter: String::new(), target: Target::Reverse { address } }),
+        Some(address) => {
+            Plan::Lookup(Lookup { datacenter: String::new(), target: Target::Reverse { address } })
+        }
         None if context.settings.has_recursors => Plan::Recurse,
         None => Plan::Reply(Draft::not_resolved(context)),
     }
@@ -117,12 +119,15 @@ fn plan_inside(context: Context<'_>, labels: &[&[u8]]) -> Plan {
         RecordType::Axfr => return Plan::Reply(Draft::empty(context, Rcode::NotImplemented)),
         _ => {}
     }
-    let Some(labels) = labels.iter().map(|label| small_text(label)).collect::<Option<Vec<_>>>() else {
+    let Some(labels) = labels.iter().map(|label| small_text(label)).collect::<Option<Vec<_>>>()
+    else {
         return Plan::Reply(Draft::no_such_name(context));
     };
     let plan = match labels.as_slice() {
         // The name of a peering has no records, but names below it have.
-        [_, word] if word == "peer" => Some(Plan::Reply(Draft::empty(context, Rcode::NoError).with_soa(context))),
+        [_, word] if word == "peer" => {
+            Some(Plan::Reply(Draft::empty(context, Rcode::NoError).with_soa(context)))
+        }
         [labels @ .., peer, word] if word == "peer" => plan_of_peer(context, labels, peer),
         labels => plan_labels(context, labels),
     };
@@ -145,14 +150,18 @@ fn plan_of_peer(context: Context<'_>, labels: &[String], peer: &str) -> Option<P
 fn plan_labels(context: Context<'_>, labels: &[String]) -> Option<Plan> {
     let is_srv = context.question.record_type == RecordType::Srv;
     let found = labels.iter().enumerate().rev().find_map(|(i, label)| match label.as_str() {
-        kind @ ("service" | "node" | "addr" | "connect" | "ingress" | "query" | "virtual") => Some((kind, i)),
+        kind @ ("service" | "node" | "addr" | "connect" | "ingress" | "query" | "virtual") => {
+            Some((kind, i))
+        }
         // In RFC 2782 names the label `service` is optional.
         label if is_srv && label.starts_with('_') => Some(("service", i + 1)),
         _ => None,
     });
     let Some((kind, at)) = found else { return plan_without_kind(context, labels) };
     let parts = &labels[..at];
-    let after = labels.get(at + usize::from(labels.get(at).is_some_and(|label| label == kind))..).unwrap_or_default();
+    let after = labels
+        .get(at + usize::from(labels.get(at).is_some_and(|label| label == kind))..)
+        .unwrap_or_default();
     let datacenter = datacenter(context, after)?;
     if parts.is_empty() || (matches!(kind, "service" | "query") && is_protocol(parts)) {
         return Some(Plan::Reply(Draft::no_data(context)));
@@ -174,13 +183,16 @@ fn plan_labels(context: Context<'_>, labels: &[String]) -> Option<Plan> {
     Some(Plan::Lookup(Lookup { datacenter, target }))
 }
 
-/// Returns the plan for names without records that have names below them. A name error would prevent resolvers from
-/// finding those, if they implement RFC 8020 or query label by label (RFC 9156).
+/// Returns the plan for names without records that have names below them. A name error would
+/// prevent resolvers from finding those, if they implement RFC 8020 or query label by label (RFC
+/// 9156).
 fn plan_without_kind(context: Context<'_>, labels: &[String]) -> Option<Plan> {
     let words: Vec<&str> = labels.iter().map(String::as_str).collect();
     match words[..] {
         [] | ["dc" | "peer" | "ns" | "ap" | "sg"] => {}
-        [.., "default", "ns" | "ap" | "sg"] => return plan_without_kind(context, &labels[..labels.len() - 2]),
+        [.., "default", "ns" | "ap" | "sg"] => {
+            return plan_without_kind(context, &labels[..labels.len() - 2]);
+        }
         [protocol] | [protocol, _] | [protocol, _, "dc"] if protocol.starts_with('_') => {}
         [name] | [name, "dc"] if name.eq_ignore_ascii_case(&context.settings.datacenter) => {}
         [name] | [name, "dc"] => {
@@ -192,8 +204,8 @@ fn plan_without_kind(context: Context<'_>, labels: &[String]) -> Option<Plan> {
     Some(Plan::Reply(Draft::no_data(context)))
 }
 
-/// Parses the datacenter after the kind of a name: `DC`, or pairs such as `DC.dc`. The only valid name of a namespace,
-/// partition or sameness group is `default`.
+/// Parses the datacenter after the kind of a name: `DC`, or pairs such as `DC.dc`. The only valid
+/// name of a namespace, partition or sameness group is `default`.
 fn datacenter(context: Context<'_>, labels: &[String]) -> Option<String> {
     let mut found = "";
     match labels {
@@ -218,7 +230,8 @@ fn is_protocol(parts: &[String]) -> bool {
     matches!(parts, [label] if label.starts_with('_'))
 }
 
-/// Returns the name of the prepared query in `NAME.query` or `_NAME._tcp.query`; it may contain dots.
+/// Returns the name of the prepared query in `NAME.query` or `_NAME._tcp.query`; it may contain
+/// dots.
 fn query_name(parts: &[String]) -> String {
     let whole = parts.join(".");
     match parts {
@@ -236,7 +249,8 @@ fn mesh_service(parts: &[String]) -> Option<String> {
 
 fn service_target(parts: &[String]) -> Option<Target> {
     if let [service, protocol] = parts
-        && let (Some(service), Some(protocol)) = (service.strip_prefix('_'), protocol.strip_prefix('_'))
+        && let (Some(service), Some(protocol)) =
+            (service.strip_prefix('_'), protocol.strip_prefix('_'))
     {
         let tag = (protocol != "tcp").then(|| protocol.to_owned());
         return Some(Target::Service { service: service.to_owned(), tag, port: None });
@@ -251,13 +265,18 @@ fn service_target(parts: &[String]) -> Option<Target> {
     Some(Target::Service { service: service.clone(), tag, port })
 }
 
-/// Returns the response to `<hex digits>.addr`: the encoded address, regardless of the requested type.
+/// Returns the response to `<hex digits>.addr`: the encoded address, regardless of the requested
+/// type.
 fn address_reply(context: Context<'_>, hex: &str) -> Draft {
     let mut draft = Draft::empty(context, Rcode::NoError);
     let is_hex = hex.bytes().all(|digit| digit.is_ascii_hexdigit());
     let data = match hex.len() {
-        8 if is_hex => u32::from_str_radix(hex, 16).ok().map(|bits| Data::A(Ipv4Addr::from_bits(bits))),
-        32 if is_hex => u128::from_str_radix(hex, 16).ok().map(|bits| Data::Aaaa(Ipv6Addr::from_bits(bits))),
+        8 if is_hex => {
+            u32::from_str_radix(hex, 16).ok().map(|bits| Data::A(Ipv4Addr::from_bits(bits)))
+        }
+        32 if is_hex => {
+            u128::from_str_radix(hex, 16).ok().map(|bits| Data::Aaaa(Ipv6Addr::from_bits(bits)))
+        }
         _ => None,
     };
     if let Some(data) = data {
@@ -266,8 +285,8 @@ fn address_reply(context: Context<'_>, hex: &str) -> Draft {
     draft.with_soa(context)
 }
 
-/// Converts a label to lower-case text. Returns `None` if it is not UTF-8 or contains a dot, which would make it
-/// ambiguous.
+/// Converts a label to lower-case text. Returns `None` if it is not UTF-8 or contains a dot, which
+/// would make it ambiguous.
 fn small_text(label: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(label).ok()?;
     (!text.contains('.')).then(|| text.to_ascii_lowercase())

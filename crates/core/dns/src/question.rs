@@ -41,7 +41,8 @@ pub struct ClientSubnet {
 }
 
 impl ClientSubnet {
-    /// Returns the network address with the host bits set to 0, or `None` for unknown address families.
+    /// Returns the network address with the host bits set to 0, or `None` for unknown address
+    /// families.
     #[must_use]
     pub fn network(&self) -> Option<std::net::IpAddr> {
         let mut bytes = [0; 16];
@@ -129,8 +130,10 @@ impl Question {
     /// # Errors
     /// [`Rejected`] with the action to take for an invalid or unsupported request.
     pub fn read(packet: &[u8]) -> Result<Self, Rejected> {
-        let header: [u8; HEADER_BYTES] =
-            packet.get(..HEADER_BYTES).and_then(|bytes| bytes.try_into().ok()).ok_or(Rejected::Silence)?;
+        let header: [u8; HEADER_BYTES] = packet
+            .get(..HEADER_BYTES)
+            .and_then(|bytes| bytes.try_into().ok())
+            .ok_or(Rejected::Silence)?;
         if header[2] & 0x80 != 0 {
             return Err(Rejected::Silence);
         }
@@ -138,7 +141,8 @@ impl Question {
             return Err(reply(header, Rcode::NotImplemented));
         }
         let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-        let (questions, answers, authorities, additionals) = (count(4), count(6), count(8), count(10));
+        let (questions, answers, authorities, additionals) =
+            (count(4), count(6), count(8), count(10));
         if questions != 1 || answers > 1 || authorities > 1 || additionals > REQUEST_RECORDS_MAX {
             return Err(reply(header, Rcode::FormatError));
         }
@@ -158,7 +162,8 @@ impl Question {
     }
 }
 
-/// Returns the header of an error response: ID, opcode and recursion flag of the request, without sections.
+/// Returns the header of an error response: ID, opcode and recursion flag of the request, without
+/// sections.
 fn reply(mut header: [u8; HEADER_BYTES], rcode: Rcode) -> Rejected {
     header[2] = 0x80 | (header[2] & 0x79);
     header[3] = rcode.number();
@@ -237,7 +242,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns the client subnet in the options of an OPT record, or `None` if the options are malformed.
+/// Returns the client subnet in the options of an OPT record, or `None` if the options are
+/// malformed.
 fn client_subnet(options: &[u8]) -> Option<Option<ClientSubnet>> {
     let mut reader = Reader { packet: options, at: 0 };
     let mut found = None;
@@ -257,8 +263,8 @@ fn client_subnet(options: &[u8]) -> Option<Option<ClientSubnet>> {
             if address.len() > bytes_max || usize::from(source_prefix) > bytes_max * 8 {
                 return None;
             }
-            // The address must have the length required by the prefix, otherwise the response that repeats it would be
-            // malformed.
+            // The address must have the length required by the prefix, otherwise the response that
+            // repeats it would be malformed.
             let mut address = address.to_vec();
             address.resize(usize::from(source_prefix).div_ceil(8), 0);
             found = Some(ClientSubnet { family, source_prefix, address });

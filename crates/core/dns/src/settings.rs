@@ -75,7 +75,8 @@ impl Default for Soa {
     }
 }
 
-/// TTLs by service name. Keys are exact names or prefixes with a trailing `*`; the longest match applies.
+/// TTLs by service name. Keys are exact names or prefixes with a trailing `*`; the longest match
+/// applies.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceTtls {
     exact: Vec<(String, u32)>,
@@ -91,7 +92,8 @@ impl ServiceTtls {
         }
         let service = service.to_ascii_lowercase();
         let exact = self.exact.iter().find(|(name, _)| *name == service);
-        let found = exact.or_else(|| self.prefixes.iter().find(|(prefix, _)| service.starts_with(prefix)));
+        let found =
+            exact.or_else(|| self.prefixes.iter().find(|(prefix, _)| service.starts_with(prefix)));
         found.map_or(0, |(_, ttl)| *ttl)
     }
 }

@@ -93,14 +93,17 @@ impl<'a> Writer<'a> {
             Data::Soa { server, mailbox, serial, numbers } => {
                 self.name(server, true);
                 self.name(mailbox, true);
-                for number in [*serial, numbers.refresh, numbers.retry, numbers.expire, numbers.min_ttl] {
+                for number in
+                    [*serial, numbers.refresh, numbers.retry, numbers.expire, numbers.min_ttl]
+                {
                     self.bytes.extend_from_slice(&number.to_be_bytes());
                 }
             }
         }
     }
 
-    /// Writes a text. Long texts are split into strings of the maximum length; an empty text is one empty string.
+    /// Writes a text. Long texts are split into strings of the maximum length; an empty text is one
+    /// empty string.
     fn text(&mut self, text: &str) {
         if text.is_empty() {
             self.bytes.push(0);
@@ -115,7 +118,8 @@ impl<'a> Writer<'a> {
         self.bytes.extend_from_slice(&number.to_be_bytes());
     }
 
-    /// Writes a name. If `may_point` is set, its longest suffix that was written before is replaced with a pointer.
+    /// Writes a name. If `may_point` is set, its longest suffix that was written before is replaced
+    /// with a pointer.
     fn name(&mut self, name: &Name, may_point: bool) {
         let wire = name.wire();
         let Some(names) = &mut self.names else {
@@ -142,8 +146,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Hash table (open addressing) with the offsets of the name suffixes written so far. Stale entries from records that
-/// did not fit are harmless, because each match is compared with the message.
+/// Hash table (open addressing) with the offsets of the name suffixes written so far. Stale entries
+/// from records that did not fit are harmless, because each match is compared with the message.
 #[derive(Default)]
 struct Suffixes {
     slots: Vec<(u32, u16)>,
@@ -171,7 +175,9 @@ impl Suffixes {
         if self.used * 2 >= self.slots.len() {
             let grown = vec![(0, 0); (self.slots.len() * 2).max(SLOTS_MIN)];
             let old = std::mem::replace(&mut self.slots, grown);
-            old.into_iter().filter(|slot| slot.1 != 0).for_each(|(hash, offset)| self.put(hash, offset));
+            old.into_iter()
+                .filter(|slot| slot.1 != 0)
+                .for_each(|(hash, offset)| self.put(hash, offset));
         }
         self.put(hash, offset as u16);
         self.used += 1;
@@ -187,8 +193,8 @@ impl Suffixes {
     }
 }
 
-/// Returns whether the message contains exactly these labels at an offset, following pointers. Pointers written by this
-/// encoder only point backwards.
+/// Returns whether the message contains exactly these labels at an offset, following pointers.
+/// Pointers written by this encoder only point backwards.
 fn is_written_at(message: &[u8], mut at: usize, mut suffix: &[u8]) -> bool {
     loop {
         let Some(&first) = message.get(at) else { return false };

@@ -1,12 +1,14 @@
 //! Small alphabet for regular expressions with large Unicode classes.
 //!
-//! An automaton over UTF-8 needs about 40 KB for each repetition of `\pL`, where Go needs one instruction. But an
-//! expression distinguishes only a few groups of characters. So each character outside of ASCII is replaced with the
-//! first one of its group, in the expression and in the text.
+//! An automaton over UTF-8 needs about 40 KB for each repetition of `\pL`, where Go needs one
+//! instruction. But an expression distinguishes only a few groups of characters. So each character
+//! outside of ASCII is replaced with the first one of its group, in the expression and in the text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Repetition};
+use regex_syntax::hir::{
+    Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Repetition,
+};
 
 use crate::limits::{REGEX_ALPHABET_WORK_MAX, REGEX_SMALL_CLASS_RANGES_MAX};
 
@@ -24,15 +26,20 @@ pub(crate) struct Alphabet {
 }
 
 impl Alphabet {
-    /// Returns the alphabet of an expression, or `None` if it has no large class or too many different ones.
+    /// Returns the alphabet of an expression, or `None` if it has no large class or too many
+    /// different ones.
     pub(crate) fn of(regex: &Hir) -> Option<Self> {
         let mut sets = BTreeSet::new();
         collect(regex, &mut sets);
         if sets.iter().all(|set| set.len() <= REGEX_SMALL_CLASS_RANGES_MAX) {
             return None;
         }
-        let bounds = sets.iter().flatten().flat_map(|(first, last)| [Some(*first), (*last..=char::MAX).nth(1)]);
-        let starts: BTreeSet<char> = bounds.flatten().chain([FIRST_NOT_ASCII]).filter(|it| !it.is_ascii()).collect();
+        let bounds = sets
+            .iter()
+            .flatten()
+            .flat_map(|(first, last)| [Some(*first), (*last..=char::MAX).nth(1)]);
+        let starts: BTreeSet<char> =
+            bounds.flatten().chain([FIRST_NOT_ASCII]).filter(|it| !it.is_ascii()).collect();
         if sets.len() * starts.len() > REGEX_ALPHABET_WORK_MAX {
             return None;
         }
@@ -49,19 +56,27 @@ impl Alphabet {
     pub(crate) fn reduce(&self, regex: &Hir) -> Hir {
         let all = |parts: &[Hir]| parts.iter().map(|part| self.reduce(part)).collect();
         match regex.kind() {
-            HirKind::Empty | HirKind::Literal(_) | HirKind::Look(_) | HirKind::Class(Class::Bytes(_)) => regex.clone(),
+            HirKind::Empty
+            | HirKind::Literal(_)
+            | HirKind::Look(_)
+            | HirKind::Class(Class::Bytes(_)) => regex.clone(),
             HirKind::Class(Class::Unicode(class)) => {
                 let set = ranges(class);
                 let ascii = set.iter().take_while(|(first, _)| first.is_ascii());
-                let ascii = ascii.map(|(first, last)| ClassUnicodeRange::new(*first, (*last).min('\x7f')));
+                let ascii =
+                    ascii.map(|(first, last)| ClassUnicodeRange::new(*first, (*last).min('\x7f')));
                 let others = self.representatives.iter().filter(|it| contains(&set, **it));
                 let members = ascii.chain(others.map(|it| ClassUnicodeRange::new(*it, *it)));
                 Hir::class(Class::Unicode(ClassUnicode::new(members)))
             }
-            HirKind::Repetition(it) => Hir::repetition(Repetition { sub: Box::new(self.reduce(&it.sub)), ..*it }),
-            HirKind::Capture(it) => {
-                Hir::capture(Capture { index: it.index, name: None, sub: Box::new(self.reduce(&it.sub)) })
+            HirKind::Repetition(it) => {
+                Hir::repetition(Repetition { sub: Box::new(self.reduce(&it.sub)), ..*it })
             }
+            HirKind::Capture(it) => Hir::capture(Capture {
+                index: it.index,
+                name: None,
+                sub: Box::new(self.reduce(&it.sub)),
+            }),
             HirKind::Concat(parts) => Hir::concat(all(parts)),
             HirKind::Alternation(parts) => Hir::alternation(all(parts)),
         }
@@ -94,5 +109,6 @@ fn ranges(class: &ClassUnicode) -> Ranges {
 }
 
 fn contains(set: &Ranges, character: char) -> bool {
-    set.get(set.partition_point(|(_, last)| *last < character)).is_some_and(|(first, _)| *first <= character)
+    set.get(set.partition_point(|(_, last)| *last < character))
+        .is_some_and(|(first, _)| *first <= character)
 }

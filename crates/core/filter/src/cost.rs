@@ -33,21 +33,26 @@ impl CompileCost {
     pub(crate) fn add(&mut self, pattern: &str) -> Result<(), String> {
         self.text_bytes += pattern.len();
         if self.text_bytes > REGEX_TEXT_BYTES_MAX {
-            return Err(format!("expression is too large: the limit is {REGEX_TEXT_BYTES_MAX} bytes"));
+            return Err(format!(
+                "expression is too large: the limit is {REGEX_TEXT_BYTES_MAX} bytes"
+            ));
         }
         if let Ok(syntax) = ast::parse::Parser::new().parse(pattern) {
             let Ok(work) = ast::visit(&syntax, ClassWork::default());
             self.class_work += work;
         }
         if self.class_work > REGEX_CLASS_WORK_MAX {
-            return Err("expression is too large: use fewer Unicode classes, or do not ignore case".to_owned());
+            return Err(
+                "expression is too large: use fewer Unicode classes, or do not ignore case"
+                    .to_owned(),
+            );
         }
         Ok(())
     }
 }
 
-/// Upper bound of the work for character classes. If case is ignored, the compiler visits each character of a class,
-/// and again for each bracket and set operation around it.
+/// Upper bound of the work for character classes. If case is ignored, the compiler visits each
+/// character of a class, and again for each bracket and set operation around it.
 #[derive(Default)]
 struct ClassWork {
     /// True from the first flag `i` on, even if its scope ends.
@@ -58,7 +63,8 @@ struct ClassWork {
 
 impl ClassWork {
     fn note(&mut self, flags: Option<&Flags>) {
-        self.ignores_case |= flags.is_some_and(|flags| flags.flag_state(Flag::CaseInsensitive) == Some(true));
+        self.ignores_case |=
+            flags.is_some_and(|flags| flags.flag_state(Flag::CaseInsensitive) == Some(true));
     }
 
     fn fold(&mut self, characters: u64, times: u64) {
@@ -102,9 +108,14 @@ impl Visitor for ClassWork {
     fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
         match item {
             ClassSetItem::Range(range) => {
-                self.fold(u64::from(range.end.c).saturating_sub(u64::from(range.start.c)), self.depth);
+                self.fold(
+                    u64::from(range.end.c).saturating_sub(u64::from(range.start.c)),
+                    self.depth,
+                );
             }
-            ClassSetItem::Ascii(class) => self.fold(if class.negated { UNICODE } else { 128 }, self.depth),
+            ClassSetItem::Ascii(class) => {
+                self.fold(if class.negated { UNICODE } else { 128 }, self.depth)
+            }
             ClassSetItem::Unicode(_) => self.named(true, self.depth + 1),
             ClassSetItem::Perl(class) => self.named(class.negated, self.depth),
             ClassSetItem::Bracketed(class) => {
@@ -132,7 +143,8 @@ impl Visitor for ClassWork {
     }
 }
 
-/// Returns the number of positions in a regular expression. In the worst case, each is visited for each byte of a text.
+/// Returns the number of positions in a regular expression. In the worst case, each is visited for
+/// each byte of a text.
 pub(crate) fn positions(regex: &Hir) -> u64 {
     match regex.kind() {
         HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => 1,

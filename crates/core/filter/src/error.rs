@@ -1,7 +1,7 @@
 //! Errors in filter expressions.
 
-/// Error in a filter expression. `Display` returns the message of the HTTP API without its prefix `Failed to create
-/// boolean expression evaluator: `, which one endpoint omits.
+/// Error in a filter expression. `Display` returns the message of the HTTP API without its prefix
+/// `Failed to create boolean expression evaluator: `, which one endpoint omits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     /// Syntax error, with its position and the expected tokens.

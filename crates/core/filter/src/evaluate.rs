@@ -33,9 +33,10 @@ pub enum Leaf<'a> {
 
 /// Row that can be filtered.
 pub trait Row {
-    /// Calls `test` with the value at `path` and returns the result. If the path leads through a list of structures,
-    /// returns whether `test` succeeds for any element. `path` was validated against the schema of the row. If it has
-    /// no value nevertheless, `test` gets [`Leaf::Missing`].
+    /// Calls `test` with the value at `path` and returns the result. If the path leads through a
+    /// list of structures, returns whether `test` succeeds for any element. `path` was validated
+    /// against the schema of the row. If it has no value nevertheless, `test` gets
+    /// [`Leaf::Missing`].
     fn any(&self, path: &[String], test: &mut dyn FnMut(Leaf<'_>) -> bool) -> bool;
 }
 
@@ -70,7 +71,8 @@ enum Test {
 }
 
 impl Filter {
-    /// Parses an expression for rows with the given schema. An empty text is an error; callers treat it as "no filter".
+    /// Parses an expression for rows with the given schema. An empty text is an error; callers
+    /// treat it as "no filter".
     ///
     /// # Errors
     /// Returns the error message of the HTTP API.
@@ -79,8 +81,8 @@ impl Filter {
         Ok(Self { root: build(syntax, schema, &mut Compiler::default())?, steps: None })
     }
 
-    /// Limits the steps of all evaluations together. A step takes about 10 ns at most. The caller must discard the
-    /// results if [`Filter::is_exhausted`] returns true afterwards.
+    /// Limits the steps of all evaluations together. A step takes about 10 ns at most. The caller
+    /// must discard the results if [`Filter::is_exhausted`] returns true afterwards.
     #[must_use]
     pub fn with_steps_max(self, steps: u64) -> Self {
         Self { steps: Some(AtomicU64::new(steps)), ..self }
@@ -113,18 +115,21 @@ impl Filter {
     fn spend(&self, test: &Test, leaf: Leaf<'_>) -> bool {
         let Some(steps) = &self.steps else { return true };
         let needed = match (test, leaf) {
-            (Test::Matches(matcher), Leaf::Text(text)) => matcher.positions.saturating_mul(text.len() as u64 + 1),
+            (Test::Matches(matcher), Leaf::Text(text)) => {
+                matcher.positions.saturating_mul(text.len() as u64 + 1)
+            }
             (Test::Contains(_), Leaf::Text(text)) => text.len() as u64,
             (Test::Has(_), Leaf::Texts(list)) => list.len() as u64,
             _ => 0,
         };
-        let left = steps.load(Ordering::Relaxed).saturating_sub(needed).saturating_sub(LOOKUP_STEPS);
+        let left =
+            steps.load(Ordering::Relaxed).saturating_sub(needed).saturating_sub(LOOKUP_STEPS);
         steps.store(left, Ordering::Relaxed);
         left > 0
     }
 
-    /// Returns whether the row matches the expression whatever the values of its missing map keys would be. A comparison
-    /// with a missing key is neither true nor false.
+    /// Returns whether the row matches the expression whatever the values of its missing map keys
+    /// would be. A comparison with a missing key is neither true nor false.
     #[must_use]
     pub fn matches_certainly(&self, row: &dyn Row) -> bool {
         self.is_certainly(&self.root, true, row) && !self.is_exhausted()
@@ -137,15 +142,17 @@ impl Filter {
             (Node::Or(terms), false) | (Node::And(terms), true) => terms.iter().all(of_term),
             (Node::Not(inner), _) => self.is_certainly(inner, !wanted, row),
             (Node::Match { path, .. }, _) => {
-                !row.any(path, &mut |leaf| matches!(leaf, Leaf::Missing)) && self.holds(node, row) == wanted
+                !row.any(path, &mut |leaf| matches!(leaf, Leaf::Missing))
+                    && self.holds(node, row) == wanted
             }
         }
     }
 }
 
 fn build(syntax: Syntax, schema: &Schema, regexes: &mut Compiler) -> Result<Node, FilterError> {
-    let mut all =
-        |terms: Vec<Syntax>| terms.into_iter().map(|term| build(term, schema, regexes)).collect::<Result<Vec<_>, _>>();
+    let mut all = |terms: Vec<Syntax>| {
+        terms.into_iter().map(|term| build(term, schema, regexes)).collect::<Result<Vec<_>, _>>()
+    };
     match syntax {
         Syntax::Or(terms) => Ok(Node::Or(all(terms)?)),
         Syntax::And(terms) => Ok(Node::And(all(terms)?)),
@@ -154,30 +161,54 @@ fn build(syntax: Syntax, schema: &Schema, regexes: &mut Compiler) -> Result<Node
     }
 }
 
-fn build_match(comparison: Comparison, schema: &Schema, regexes: &mut Compiler) -> Result<Node, FilterError> {
+fn build_match(
+    comparison: Comparison,
+    schema: &Schema,
+    regexes: &mut Compiler,
+) -> Result<Node, FilterError> {
     let Comparison { path, operator, value } = comparison;
     let kind = schema.resolve(&path)?;
-    let coerce = |reason| FilterError::Value { value: value.clone(), selector: path.join("."), reason };
+    let coerce =
+        |reason| FilterError::Value { value: value.clone(), selector: path.join("."), reason };
     let test = match (operator, kind) {
         (Operator::Equal | Operator::NotEqual, Kind::Text) => Test::EqualsText(value),
-        (Operator::Equal | Operator::NotEqual, Kind::Int) => Test::EqualsInt(integer(&value).map_err(coerce)?),
-        (Operator::Equal | Operator::NotEqual, Kind::Bool) => Test::EqualsBool(boolean(&value).map_err(coerce)?),
+        (Operator::Equal | Operator::NotEqual, Kind::Int) => {
+            Test::EqualsInt(integer(&value).map_err(coerce)?)
+        }
+        (Operator::Equal | Operator::NotEqual, Kind::Bool) => {
+            Test::EqualsBool(boolean(&value).map_err(coerce)?)
+        }
         (Operator::In | Operator::NotIn, Kind::Text) => Test::Contains(value),
         (Operator::In | Operator::NotIn, Kind::Texts | Kind::Map(_)) => Test::Has(value),
-        (Operator::IsEmpty | Operator::IsNotEmpty, Kind::Texts | Kind::Map(_) | Kind::List(_)) => Test::Empty,
-        (Operator::Matches | Operator::NotMatches, Kind::Text) => Test::Matches(build_regex(&value, regexes)?),
-        _ => return Err(FilterError::Operator { operator: operator.name(), selector: path.join(".") }),
+        (Operator::IsEmpty | Operator::IsNotEmpty, Kind::Texts | Kind::Map(_) | Kind::List(_)) => {
+            Test::Empty
+        }
+        (Operator::Matches | Operator::NotMatches, Kind::Text) => {
+            Test::Matches(build_regex(&value, regexes)?)
+        }
+        _ => {
+            return Err(FilterError::Operator {
+                operator: operator.name(),
+                selector: path.join("."),
+            });
+        }
     };
-    let negated =
-        matches!(operator, Operator::NotEqual | Operator::NotIn | Operator::IsNotEmpty | Operator::NotMatches);
+    let negated = matches!(
+        operator,
+        Operator::NotEqual | Operator::NotIn | Operator::IsNotEmpty | Operator::NotMatches
+    );
     Ok(Node::Match { path, negated, test })
 }
 
 fn build_regex(pattern: &str, regexes: &mut Compiler) -> Result<Pattern, FilterError> {
     if regexes.count >= REGEX_COUNT_MAX {
-        return Err(FilterError::TooBig(format!("the expression has more than {REGEX_COUNT_MAX} regular expressions")));
+        return Err(FilterError::TooBig(format!(
+            "the expression has more than {REGEX_COUNT_MAX} regular expressions"
+        )));
     }
-    regexes.compile(pattern).map_err(|reason| FilterError::Regex { pattern: pattern.to_owned(), reason })
+    regexes
+        .compile(pattern)
+        .map_err(|reason| FilterError::Regex { pattern: pattern.to_owned(), reason })
 }
 
 impl Operator {
@@ -196,8 +227,8 @@ impl Operator {
 }
 
 impl Test {
-    /// Evaluates the operator for one value. A missing map key never equals, contains or matches anything. (In Consul
-    /// 1.8.7, `matches` succeeds for a missing key.)
+    /// Evaluates the operator for one value. A missing map key never equals, contains or matches
+    /// anything. (In Consul 1.8.7, `matches` succeeds for a missing key.)
     fn holds(&self, leaf: Leaf<'_>) -> bool {
         match (self, leaf) {
             (Self::EqualsText(value), Leaf::Text(text)) => text == value,

@@ -19,8 +19,10 @@ pub(crate) fn translate(pattern: &str) -> String {
 
 /// Returns whether the text after a brace is a repetition count. Otherwise the brace is a literal.
 fn is_count(text: &str) -> bool {
-    let is_number = |it: &str| !it.is_empty() && (it == "0" || !it.starts_with('0')) && !it.contains(',');
-    let (count, after) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != ',').unwrap_or(text.len()));
+    let is_number =
+        |it: &str| !it.is_empty() && (it == "0" || !it.starts_with('0')) && !it.contains(',');
+    let (count, after) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != ',').unwrap_or(text.len()));
     let (least, most) = count.split_once(',').unwrap_or((count, ""));
     after.starts_with('}') && is_number(least) && (most.is_empty() || is_number(most))
 }
@@ -59,7 +61,11 @@ impl<'a> Translator<'a> {
     fn escape(&mut self) {
         if self.eat("Q") {
             let quoted = self.through(r"\E");
-            quoted.strip_suffix(r"\E").unwrap_or(quoted).chars().for_each(|character| self.literal(character));
+            quoted
+                .strip_suffix(r"\E")
+                .unwrap_or(quoted)
+                .chars()
+                .for_each(|character| self.literal(character));
         } else if self.eat("b") {
             self.out.push_str(r"(?-u:\b)");
         } else if self.eat("B") {
@@ -69,9 +75,11 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Translates the text after a backslash. Returns whether it is a single character, which can start a range.
+    /// Translates the text after a backslash. Returns whether it is a single character, which can
+    /// start a range.
     fn escaped_item(&mut self) -> bool {
-        let digits = self.rest.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
+        let digits =
+            self.rest.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
         if digits > 1 || self.rest.starts_with('0') {
             let code = u32::from_str_radix(self.take(digits), 8).unwrap_or_default();
             self.out.push_str(&format!("\\x{{{code:x}}}"));
@@ -88,30 +96,46 @@ impl<'a> Translator<'a> {
                 return false;
             }
             Some(name @ ('p' | 'P')) => {
-                let (is_inverted, is_braced) = (self.rest.starts_with("{^"), self.eat("{^") || self.eat("{"));
+                let (is_inverted, is_braced) =
+                    (self.rest.starts_with("{^"), self.eat("{^") || self.eat("{"));
                 let one = self.rest.chars().next().map_or(0, char::len_utf8);
-                let (open, class) = if is_braced { ("{", self.through("}")) } else { ("", self.take(one)) };
-                self.out.extend([if (name == 'P') == is_inverted { r"\p" } else { r"\P" }, open, class]);
+                let (open, class) =
+                    if is_braced { ("{", self.through("}")) } else { ("", self.take(one)) };
+                self.out.extend([
+                    if (name == 'P') == is_inverted { r"\p" } else { r"\P" },
+                    open,
+                    class,
+                ]);
                 return false;
             }
             Some('x') => {
                 let two = self.rest.bytes().take(2).take_while(u8::is_ascii_hexdigit).count();
-                let code = if self.rest.starts_with('{') { self.through("}") } else { self.take(two) };
+                let code =
+                    if self.rest.starts_with('{') { self.through("}") } else { self.take(two) };
                 self.out.extend([r"\x", code]);
             }
-            Some(symbol) if symbol.is_ascii() && !symbol.is_ascii_alphanumeric() => self.literal(symbol),
+            Some(symbol) if symbol.is_ascii() && !symbol.is_ascii_alphanumeric() => {
+                self.literal(symbol)
+            }
             other => self.out.extend(std::iter::once('\\').chain(other)),
         }
         true
     }
 
-    /// Translates the text after an opening bracket. Go has neither nested classes nor set operations.
+    /// Translates the text after an opening bracket. Go has neither nested classes nor set
+    /// operations.
     fn class(&mut self) {
         let open = if self.eat("^") { "[^" } else { "[" };
         self.out.push_str(open);
         loop {
-            let letters = |it: &str| it.bytes().take_while(|byte| byte.is_ascii_lowercase() || *byte == b'^').count();
-            if self.rest.strip_prefix("[:").is_some_and(|name| name[letters(name)..].starts_with(":]")) {
+            let letters = |it: &str| {
+                it.bytes().take_while(|byte| byte.is_ascii_lowercase() || *byte == b'^').count()
+            };
+            if self
+                .rest
+                .strip_prefix("[:")
+                .is_some_and(|name| name[letters(name)..].starts_with(":]"))
+            {
                 let named = self.through(":]");
                 self.out.push_str(named);
             } else if self.class_item() && !self.rest.starts_with("-]") && self.eat("-") {
@@ -139,17 +163,20 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Translates the text after an opening parenthesis. Names of groups are dropped, because nothing refers to them and
-    /// Go accepts more of them. Flags may be repeated or missing.
+    /// Translates the text after an opening parenthesis. Names of groups are dropped, because
+    /// nothing refers to them and Go accepts more of them. Flags may be repeated or missing.
     fn group(&mut self) {
-        let word = |text: &str| text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count();
+        let word = |text: &str| {
+            text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count()
+        };
         let name = self.rest.strip_prefix("?P<").or_else(|| self.rest.strip_prefix("?<"));
         if name.is_some_and(|name| word(name) > 0 && name[word(name)..].starts_with('>')) {
             self.through(">");
             return self.out.push('(');
         }
         let text = self.rest.strip_prefix('?').unwrap_or_default();
-        let (flags, after) = text.split_at(text.find(|c| !"imsU-".contains(c)).unwrap_or(text.len()));
+        let (flags, after) =
+            text.split_at(text.find(|c| !"imsU-".contains(c)).unwrap_or(text.len()));
         let (set, cleared) = flags.split_once('-').unwrap_or((flags, ""));
         if !after.starts_with([':', ')']) || flags.ends_with('-') || cleared.contains('-') {
             return self.out.push('(');
@@ -159,7 +186,8 @@ impl<'a> Translator<'a> {
             return;
         }
         self.out.push_str("(?");
-        self.out.extend("imsU".chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag)));
+        self.out
+            .extend("imsU".chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag)));
         self.out.extend((!cleared.is_empty()).then_some('-'));
         self.out.extend("imsU".chars().filter(|flag| cleared.contains(*flag)));
     }

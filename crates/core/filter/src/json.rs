@@ -20,9 +20,14 @@ impl Row for JsonRow<'_> {
     }
 }
 
-/// Implements [`Row::any`] for JSON inside a row. JSON omits zero values, so an absent field of a structure has the
-/// zero value of its type. Only an absent map key is missing.
-pub fn any_json(value: Option<&Value>, kind: &Kind, path: &[String], test: &mut dyn FnMut(Leaf<'_>) -> bool) -> bool {
+/// Implements [`Row::any`] for JSON inside a row. JSON omits zero values, so an absent field of a
+/// structure has the zero value of its type. Only an absent map key is missing.
+pub fn any_json(
+    value: Option<&Value>,
+    kind: &Kind,
+    path: &[String],
+    test: &mut dyn FnMut(Leaf<'_>) -> bool,
+) -> bool {
     match (kind, path.split_first()) {
         (_, None) => test_leaf(value, kind, test),
         (Kind::Struct(schema), Some((step, rest))) => match schema.field(step) {
@@ -33,9 +38,9 @@ pub fn any_json(value: Option<&Value>, kind: &Kind, path: &[String], test: &mut 
             Some(value) => any_json(Some(value), kind, rest, test),
             None => test(Leaf::Missing),
         },
-        (Kind::List(schema), Some(_)) => value
-            .and_then(Value::as_array)
-            .is_some_and(|items| items.iter().any(|item| any_json(Some(item), &Kind::Struct(schema), path, test))),
+        (Kind::List(schema), Some(_)) => value.and_then(Value::as_array).is_some_and(|items| {
+            items.iter().any(|item| any_json(Some(item), &Kind::Struct(schema), path, test))
+        }),
         (Kind::Text | Kind::Int | Kind::Bool | Kind::Texts, Some(_)) => test(Leaf::Missing),
     }
 }
@@ -52,7 +57,9 @@ fn test_leaf(value: Option<&Value>, kind: &Kind, test: &mut dyn FnMut(Leaf<'_>) 
         }
         Kind::Texts | Kind::List(_) => {
             let items = value.and_then(Value::as_array);
-            let has = |key: &str| items.is_some_and(|items| items.iter().any(|item| item.as_str() == Some(key)));
+            let has = |key: &str| {
+                items.is_some_and(|items| items.iter().any(|item| item.as_str() == Some(key)))
+            };
             test(Leaf::Collection { length: items.map_or(0, Vec::len), has: &has })
         }
     }

@@ -15,8 +15,8 @@ pub const REGEX_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum total length of the regular expressions of one expression, in bytes.
 pub const REGEX_TEXT_BYTES_MAX: usize = 16 * 1024;
 
-/// Maximum number of characters that are visited to build the classes of these regular expressions. A class that
-/// ignores case can need all of Unicode, which takes milliseconds.
+/// Maximum number of characters that are visited to build the classes of these regular expressions.
+/// A class that ignores case can need all of Unicode, which takes milliseconds.
 pub const REGEX_CLASS_WORK_MAX: u64 = 16 * 0x11_0000;
 
 /// Maximum size of the states that one regular expression caches while it is evaluated, in bytes.
@@ -25,8 +25,10 @@ pub const REGEX_CACHE_BYTES_MAX: usize = 256 * 1024;
 /// Maximum length of an expression that is cheap if it has no regular expression, in bytes.
 pub const CHEAP_TEXT_BYTES_MAX: usize = 512;
 
-/// Maximum number of ranges in a class that is compiled as it is. Larger classes get a smaller alphabet.
+/// Maximum number of ranges in a class that is compiled as it is. Larger classes get a smaller
+/// alphabet.
 pub const REGEX_SMALL_CLASS_RANGES_MAX: usize = 16;
 
-/// Maximum product of the numbers of classes and of their bounds for which such an alphabet is computed.
+/// Maximum product of the numbers of classes and of their bounds for which such an alphabet is
+/// computed.
 pub const REGEX_ALPHABET_WORK_MAX: usize = 64 * 1024;

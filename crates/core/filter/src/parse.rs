@@ -1,7 +1,7 @@
 //! Recursive descent parser for filter expressions.
 //!
-//! The grammar uses ordered choice. Errors report the rightmost failure and everything that was expected there. Each
-//! alternative is tried only once, so parsing takes linear time.
+//! The grammar uses ordered choice. Errors report the rightmost failure and everything that was
+//! expected there. Each alternative is tried only once, so parsing takes linear time.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ const LETTER: &str = "[a-zA-Z]";
 const WORD: &str = "[a-zA-Z0-9_]";
 const DIGIT: &str = "[0-9]";
 const DIGIT_NOT_ZERO: &str = "[1-9]";
-/// Marker for the end of the input, shown as `EOF`. It sorts after everything that starts with a quote or a bracket.
+/// Marker for the end of the input, shown as `EOF`. It sorts after everything that starts with a
+/// quote or a bracket.
 const END: &str = "~EOF";
 
 /// Syntax tree of an expression.
@@ -261,7 +262,8 @@ impl Parser<'_> {
         if !rest.starts_with(|c: char| c.is_ascii_alphabetic()) {
             return self.miss(LETTER);
         }
-        let end = rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(rest.len());
+        let end =
+            rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(rest.len());
         let name = rest[..end].to_owned();
         self.at += end;
         self.note(WORD);
@@ -315,7 +317,8 @@ impl Parser<'_> {
                 self.at = whole;
             }
         }
-        let ends = self.at == self.text.len() || self.next_is(|c| matches!(c, b' ' | b'\t' | b'\r' | b'\n' | b')'));
+        let ends = self.at == self.text.len()
+            || self.next_is(|c| matches!(c, b' ' | b'\t' | b'\r' | b'\n' | b')'));
         if !ends {
             return self.fatal("number", "Invalid number literal");
         }
@@ -338,7 +341,8 @@ impl Parser<'_> {
         } else {
             return Err(Fail::NoMatch);
         };
-        // Quotes cannot be escaped. A string that contains double quotes must be written in backquotes.
+        // Quotes cannot be escaped. A string that contains double quotes must be written in
+        // backquotes.
         let Some(length) = self.text[self.at..].find(quote) else {
             self.at = self.text.len();
             return self.fatal("string", "Unterminated string literal");
@@ -386,7 +390,8 @@ impl Parser<'_> {
         Err(Fail::NoMatch)
     }
 
-    /// Records an expected token for the error message, unless parsing already failed further to the right.
+    /// Records an expected token for the error message, unless parsing already failed further to
+    /// the right.
     fn note(&mut self, expected: &'static str) {
         if self.at > self.furthest {
             self.furthest = self.at;
@@ -406,17 +411,21 @@ impl Parser<'_> {
     }
 
     fn no_match(&self) -> FilterError {
-        let names: Vec<&str> = self.expected.iter().map(|name| name.trim_start_matches('~')).collect();
+        let names: Vec<&str> =
+            self.expected.iter().map(|name| name.trim_start_matches('~')).collect();
         let list = match names.split_last() {
             Some((last, [])) => (*last).to_owned(),
             Some((last, others)) => format!("{} or {last}", others.join(", ")),
             None => "nothing".to_owned(),
         };
-        FilterError::Syntax(format!("{}: no match found, expected: {list}", self.position(self.furthest)))
+        FilterError::Syntax(format!(
+            "{}: no match found, expected: {list}",
+            self.position(self.furthest)
+        ))
     }
 
-    /// Formats a position as `line:column (offset)`. Lines and columns (in characters) start at 1, the byte offset at
-    /// 0.
+    /// Formats a position as `line:column (offset)`. Lines and columns (in characters) start at 1,
+    /// the byte offset at 0.
     fn position(&self, at: usize) -> String {
         let before = &self.text[..at];
         let line = before.matches('\n').count() + 1;

@@ -15,7 +15,9 @@ use crate::limits::{REGEX_BYTES_MAX, REGEX_CACHE_BYTES_MAX};
 /// # Errors
 /// Returns a message in Go's format, such as `error parsing regexp: missing closing ]: ...`.
 pub fn compile(pattern: &str) -> Result<Pattern, String> {
-    Compiler::default().build(pattern, WhichCaptures::All).map_err(|reason| format!("error parsing regexp: {reason}"))
+    Compiler::default()
+        .build(pattern, WhichCaptures::All)
+        .map_err(|reason| format!("error parsing regexp: {reason}"))
 }
 
 /// Compiled regular expression.
@@ -46,7 +48,10 @@ impl Pattern {
             let mut starts = searched.char_indices().zip(text.char_indices());
             starts.find(|((at, _), _)| *at >= offset).map_or(text.len(), |(_, (at, _))| at)
         };
-        captures.iter().map(|span| span.and_then(|span| text.get(original(span.start)..original(span.end)))).collect()
+        captures
+            .iter()
+            .map(|span| span.and_then(|span| text.get(original(span.start)..original(span.end))))
+            .collect()
     }
 
     fn spell(&self, text: &str) -> Option<String> {
@@ -75,7 +80,8 @@ impl Compiler {
         self.count += 1;
         let translated = translate(pattern);
         self.cost.add(&translated)?;
-        let syntax = regex_syntax::parse(&translated).map_err(|error| refusal(pattern, &translated, &error))?;
+        let syntax = regex_syntax::parse(&translated)
+            .map_err(|error| refusal(pattern, &translated, &error))?;
         let positions = positions(&syntax);
         let alphabet = Alphabet::of(&syntax);
         let syntax = alphabet.as_ref().map(|alphabet| alphabet.reduce(&syntax)).unwrap_or(syntax);
@@ -85,7 +91,10 @@ impl Compiler {
             .which_captures(captures)
             .onepass(false)
             .backtrack(false);
-        let regex = meta::Builder::new().configure(config).build_from_hir(&syntax).map_err(|_| too_large(pattern))?;
+        let regex = meta::Builder::new()
+            .configure(config)
+            .build_from_hir(&syntax)
+            .map_err(|_| too_large(pattern))?;
         self.bytes += regex.memory_usage();
         Ok(Pattern { regex, alphabet, positions })
     }
@@ -94,7 +103,9 @@ impl Compiler {
 /// Returns why an expression is invalid, in the spelling of its author if that has the same fault.
 fn refusal(pattern: &str, translated: &str, error: &Error) -> String {
     match (regex_syntax::ast::parse::Parser::new().parse(pattern), error) {
-        (Err(own), Error::Parse(found)) if own.kind() == found.kind() => reason(pattern, &Error::Parse(own)),
+        (Err(own), Error::Parse(found)) if own.kind() == found.kind() => {
+            reason(pattern, &Error::Parse(own))
+        }
         _ => reason(translated, error),
     }
 }
@@ -114,7 +125,9 @@ fn reason(pattern: &str, error: &Error) -> String {
         ErrorKind::ClassRangeInvalid => format!("invalid character class range: `{part}`"),
         ErrorKind::GroupUnclosed => format!("missing closing ): `{pattern}`"),
         ErrorKind::GroupUnopened => format!("unexpected ): `{pattern}`"),
-        ErrorKind::RepetitionMissing => format!("missing argument to repetition operator: `{}`", operator(rest)),
+        ErrorKind::RepetitionMissing => {
+            format!("missing argument to repetition operator: `{}`", operator(rest))
+        }
         ErrorKind::RepetitionCountInvalid => format!("invalid repeat count: `{part}`"),
         ErrorKind::EscapeUnrecognized => format!("invalid escape sequence: `{part}`"),
         ErrorKind::EscapeUnexpectedEof => "trailing backslash at end of expression: ``".to_owned(),

@@ -37,7 +37,9 @@ impl Schema {
         for (i, step) in rest.iter().enumerate() {
             kind = match kind {
                 Kind::Map(values) => values,
-                Kind::Struct(schema) | Kind::List(schema) => schema.field(step).ok_or_else(|| wrong(i + 2))?,
+                Kind::Struct(schema) | Kind::List(schema) => {
+                    schema.field(step).ok_or_else(|| wrong(i + 2))?
+                }
                 Kind::Text | Kind::Int | Kind::Bool | Kind::Texts => return Err(wrong(i + 2)),
             };
         }

@@ -57,10 +57,14 @@ pub static SERVICE_INSTANCE: Schema = Schema(&[
 ]);
 
 /// Rows of `/v1/health/service/:service`.
-pub static HEALTH: Schema =
-    Schema(&[("Node", Struct(&NODE)), ("Service", Struct(&NODE_SERVICE)), ("Checks", List(&CHECK))]);
+pub static HEALTH: Schema = Schema(&[
+    ("Node", Struct(&NODE)),
+    ("Service", Struct(&NODE_SERVICE)),
+    ("Checks", List(&CHECK)),
+]);
 
-/// Rows of `/v1/health/node/:node`, `/v1/health/checks/:service`, `/v1/health/state/:state` and `/v1/agent/checks`.
+/// Rows of `/v1/health/node/:node`, `/v1/health/checks/:service`, `/v1/health/state/:state` and
+/// `/v1/agent/checks`.
 pub static CHECK: Schema = Schema(&[
     ("Node", Text),
     ("CheckID", Text),
@@ -138,10 +142,12 @@ pub static CONFIG_ENTRY: Schema = Schema(&[
     ("BalanceInboundConnections", Text),
 ]);
 
-static TRANSPARENT_PROXY: Schema = Schema(&[("OutboundListenerPort", Int), ("DialedDirectly", Bool)]);
+static TRANSPARENT_PROXY: Schema =
+    Schema(&[("OutboundListenerPort", Int), ("DialedDirectly", Bool)]);
 
 /// Rows of `/v1/exported-services`.
-pub static EXPORTED_SERVICE: Schema = Schema(&[("Service", Text), ("Consumers", Struct(&CONSUMERS))]);
+pub static EXPORTED_SERVICE: Schema =
+    Schema(&[("Service", Text), ("Consumers", Struct(&CONSUMERS))]);
 
 static CONSUMERS: Schema = Schema(&[("Peers", Texts)]);
 

@@ -1,7 +1,7 @@
 //! Parsing of values: quoted strings with escapes, integers and booleans.
 
-/// Resolves the escapes in a double-quoted string. Returns `None` if an escape is invalid or the string contains a line
-/// break.
+/// Resolves the escapes in a double-quoted string. Returns `None` if an escape is invalid or the
+/// string contains a line break.
 pub(crate) fn unquote(inner: &str) -> Option<String> {
     let mut out = Vec::with_capacity(inner.len());
     let mut chars = inner.chars();
@@ -12,9 +12,12 @@ pub(crate) fn unquote(inner: &str) -> Option<String> {
             _ => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    // Byte escapes can produce invalid UTF-8, which never equals a stored string. The replacement character has the
-    // same effect.
-    Some(String::from_utf8(out).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
+    // Byte escapes can produce invalid UTF-8, which never equals a stored string. The replacement
+    // character has the same effect.
+    Some(
+        String::from_utf8(out)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
+    )
 }
 
 fn escape(chars: &mut std::str::Chars<'_>, out: &mut Vec<u8>) -> Option<()> {
@@ -50,7 +53,8 @@ fn digits(chars: &mut std::str::Chars<'_>, count: usize, radix: u32, first: u32)
     Some(value)
 }
 
-/// Parses an integer: decimal, `0x`, `0o`, `0b`, or octal with a leading zero. Digits may be separated by `_`.
+/// Parses an integer: decimal, `0x`, `0o`, `0b`, or octal with a leading zero. Digits may be
+/// separated by `_`.
 ///
 /// # Errors
 /// Returns the error message of the HTTP API.
@@ -69,13 +73,16 @@ pub(crate) fn integer(text: &str) -> Result<i64, String> {
         _ if lower.len() > 1 && lower.starts_with('0') => (8, &lower[1..]),
         _ => (10, &lower[..]),
     };
-    let underscores_fit = !digits.contains("__") && !digits.ends_with('_') && (radix != 10 || !digits.starts_with('_'));
+    let underscores_fit = !digits.contains("__")
+        && !digits.ends_with('_')
+        && (radix != 10 || !digits.starts_with('_'));
     let plain = digits.replace('_', "");
     if plain.is_empty() || !underscores_fit || !plain.chars().all(|c| c.is_digit(radix)) {
         return Err(wrong());
     }
     let signed = if negative { format!("-{plain}") } else { plain };
-    i64::from_str_radix(&signed, radix).map_err(|_| format!("strconv.ParseInt: parsing {text:?}: value out of range"))
+    i64::from_str_radix(&signed, radix)
+        .map_err(|_| format!("strconv.ParseInt: parsing {text:?}: value out of range"))
 }
 
 /// Parses a boolean in one of the spellings that the API accepts.

@@ -1,4 +1,5 @@
-//! Lifeguard's local health awareness: a node that misses expected acks waits longer before it suspects other nodes.
+//! Lifeguard's local health awareness: a node that misses expected acks waits longer before it
+//! suspects other nodes.
 
 use std::time::Duration;
 

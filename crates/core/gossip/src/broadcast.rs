@@ -1,5 +1,5 @@
-//! Queue of broadcasts. Each message is sent a limited number of times; messages sent least often go first. The queue
-//! is an ordered tree, so filling a packet does not require sorting.
+//! Queue of broadcasts. Each message is sent a limited number of times; messages sent least often
+//! go first. The queue is an ordered tree, so filling a packet does not require sorting.
 
 use crate::limits::QUEUE_MESSAGES_MAX;
 use std::cmp::Reverse;
@@ -63,9 +63,15 @@ impl BroadcastQueue {
         self.positions.contains_key(&id.0)
     }
 
-    /// Takes messages that fit into `free` bytes, with `overhead` bytes added for each, and increments their
-    /// transmission count. Messages sent `limit` times leave the queue.
-    pub(crate) fn take(&mut self, overhead: usize, free: &mut usize, limit: u32, out: &mut Vec<Arc<[u8]>>) {
+    /// Takes messages that fit into `free` bytes, with `overhead` bytes added for each, and
+    /// increments their transmission count. Messages sent `limit` times leave the queue.
+    pub(crate) fn take(
+        &mut self,
+        overhead: usize,
+        free: &mut usize,
+        limit: u32,
+        out: &mut Vec<Arc<[u8]>>,
+    ) {
         let mut from: Order = (0, Reverse(usize::MAX), Reverse(u64::MAX));
         let mut sent = Vec::new();
         while *free > overhead {
@@ -103,7 +109,8 @@ impl BroadcastQueue {
     }
 
     fn remove(&mut self, id: u64) {
-        let Some(item) = self.positions.remove(&id).and_then(|order| self.items.remove(&order)) else {
+        let Some(item) = self.positions.remove(&id).and_then(|order| self.items.remove(&order))
+        else {
             return;
         };
         if let Some(subject) = item.subject

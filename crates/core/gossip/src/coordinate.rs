@@ -1,6 +1,6 @@
-//! Network coordinates (Vivaldi). Each node computes its position from the round-trip times of its probes, which allows
-//! estimating the round-trip time between any two nodes. The constants must equal those of other Serf agents, or the
-//! coordinates would not be comparable.
+//! Network coordinates (Vivaldi). Each node computes its position from the round-trip times of its
+//! probes, which allows estimating the round-trip time between any two nodes. The constants must
+//! equal those of other Serf agents, or the coordinates would not be comparable.
 
 use crate::wire::WireError;
 use crate::wire::msgpack::{Reader, Writer};
@@ -62,7 +62,8 @@ impl Coordinate {
     fn push_away(&mut self, force: f64, other: &Coordinate, rng: &mut impl Rng) {
         let apart = difference(&self.vec, &other.vec);
         let distance = magnitude(&apart);
-        let direction = if distance > ZERO { apart.map(|d| d / distance) } else { random_unit(rng) };
+        let direction =
+            if distance > ZERO { apart.map(|d| d / distance) } else { random_unit(rng) };
         for (position, unit) in self.vec.iter_mut().zip(direction) {
             *position += unit * force;
         }
@@ -83,7 +84,8 @@ impl Coordinate {
         w.finish()
     }
 
-    /// Decodes the payload of an ack. Returns `None` if it contains no coordinate in a supported format.
+    /// Decodes the payload of an ack. Returns `None` if it contains no coordinate in a supported
+    /// format.
     pub(crate) fn decode_payload(payload: &[u8]) -> Option<Coordinate> {
         let (&PAYLOAD_VERSION, body) = payload.split_first()? else { return None };
         decode(&mut Reader::new(body)).ok().flatten().filter(Coordinate::is_valid)
@@ -131,7 +133,13 @@ pub(crate) struct Position {
 
 impl Position {
     /// Updates the coordinate after a peer at `other` responded within `rtt`.
-    pub(crate) fn observe(&mut self, peer: &mut LatencySamples, other: Coordinate, rtt: Duration, rng: &mut impl Rng) {
+    pub(crate) fn observe(
+        &mut self,
+        peer: &mut LatencySamples,
+        other: Coordinate,
+        rtt: Duration,
+        rng: &mut impl Rng,
+    ) {
         if rtt > RTT_MAX {
             return;
         }
@@ -163,10 +171,12 @@ impl Position {
     fn adjust(&mut self, other: &Coordinate, rtt: f64) {
         self.samples[self.next_sample] = rtt - self.coordinate.raw_distance(other);
         self.next_sample = (self.next_sample + 1) % ADJUSTMENT_WINDOW;
-        self.coordinate.adjustment = self.samples.iter().sum::<f64>() / (2.0 * ADJUSTMENT_WINDOW as f64);
+        self.coordinate.adjustment =
+            self.samples.iter().sum::<f64>() / (2.0 * ADJUSTMENT_WINDOW as f64);
     }
 
-    /// Applies a weak pull towards the origin, which prevents all nodes from drifting away together.
+    /// Applies a weak pull towards the origin, which prevents all nodes from drifting away
+    /// together.
     fn fall_to_origin(&mut self, rng: &mut impl Rng) {
         let origin = Coordinate::default();
         let force = -(origin.distance(&self.coordinate) / GRAVITY_RHO).powi(2);
@@ -213,7 +223,8 @@ mod tests {
             }
         }
         for (a, b) in [(0, 5), (1, 2), (3, 5)] {
-            let (guess, real) = (nodes[a].coordinate.distance(&nodes[b].coordinate), 0.01 * (b - a) as f64);
+            let (guess, real) =
+                (nodes[a].coordinate.distance(&nodes[b].coordinate), 0.01 * (b - a) as f64);
             assert!((guess - real).abs() < 0.25 * real, "{a}-{b}: {guess} instead of {real}");
         }
         assert!(nodes.iter().all(|node| node.resets == 0));

@@ -13,7 +13,8 @@ pub(crate) struct EventBuffer {
 }
 
 impl EventBuffer {
-    /// Records an event. Returns whether it is new. `clock` is the event clock after it has witnessed the event.
+    /// Records an event. Returns whether it is new. `clock` is the event clock after it has
+    /// witnessed the event.
     pub(crate) fn note(&mut self, event: &UserEvent, clock: LTime) -> bool {
         let oldest = clock.saturating_sub(EVENT_SLOTS as u64);
         if event.ltime < self.not_before || event.ltime < oldest {
@@ -49,7 +50,8 @@ fn size(event: &UserEvent) -> usize {
 pub(crate) struct QueryBuffer(BTreeMap<LTime, Vec<u32>>);
 
 impl QueryBuffer {
-    /// Records a query. Returns whether it is new. `clock` is the query clock after it has witnessed the query.
+    /// Records a query. Returns whether it is new. `clock` is the query clock after it has
+    /// witnessed the query.
     pub(crate) fn note(&mut self, ltime: LTime, id: u32, clock: LTime) -> bool {
         let oldest = clock.saturating_sub(EVENT_SLOTS as u64);
         if ltime < oldest {

@@ -1,5 +1,5 @@
-//! Join and leave intents that arrived before their node was known. Gossip does not preserve the order; the intent is
-//! applied when the node joins.
+//! Join and leave intents that arrived before their node was known. Gossip does not preserve the
+//! order; the intent is applied when the node joins.
 
 use crate::limits::INTENTS_MAX;
 use crate::time::Time;

@@ -1,6 +1,7 @@
-//! Keys of an encrypted pool. The first key encrypts; each of them decrypts, so that keys can be rotated while the pool
-//! runs. An encrypted message consists of the version, the nonce, and the ciphertext with its authentication tag. In
-//! streams a header with the length is authenticated as well.
+//! Keys of an encrypted pool. The first key encrypts; each of them decrypts, so that keys can be
+//! rotated while the pool runs. An encrypted message consists of the version, the nonce, and the
+//! ciphertext with its authentication tag. In streams a header with the length is authenticated as
+//! well.
 
 use crate::limits::KEYS_MAX;
 use crate::wire::WireError;
@@ -23,7 +24,8 @@ const VERSION_PADDED: u8 = 0;
 /// Version without padding, written by all other agents.
 const VERSION: u8 = 1;
 
-/// Reason for rejecting a key change, in the wording of HashiCorp's agents. The keyring has not changed.
+/// Reason for rejecting a key change, in the wording of HashiCorp's agents. The keyring has not
+/// changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The key does not have one of the three AES key sizes.
@@ -55,7 +57,8 @@ pub struct FrameVerifier(Vec<Key>);
 impl FrameVerifier {
     /// Checks that one of the keys has encrypted a frame.
     pub fn verify(&self, frame: &[u8]) -> Result<(), WireError> {
-        let (head, body) = frame.split_at_checked(crate::wire::stream::SEAL_HEAD).ok_or(WireError::Truncated)?;
+        let (head, body) =
+            frame.split_at_checked(crate::wire::stream::SEAL_HEAD).ok_or(WireError::Truncated)?;
         Keyring::open_with(&self.0, head, body).map(drop)
     }
 }
@@ -92,7 +95,8 @@ impl Key {
         Ok(Key { bytes: bytes.to_vec(), cipher })
     }
 
-    /// Encrypts in place and returns the tag. Returns `None` only if the message exceeds the limit of the cipher.
+    /// Encrypts in place and returns the tag. Returns `None` only if the message exceeds the limit
+    /// of the cipher.
     fn seal(&self, nonce: &[u8; NONCE], head: &[u8], plain: &mut [u8]) -> Option<[u8; TAG]> {
         let nonce = nonce.into();
         let tag = match &self.cipher {
@@ -115,8 +119,8 @@ impl Key {
 }
 
 impl Keyring {
-    /// Creates a keyring with these keys, primary key first. `seed` must come from the system's random number generator
-    /// and be used only once.
+    /// Creates a keyring with these keys, primary key first. `seed` must come from the system's
+    /// random number generator and be used only once.
     pub fn new(keys: &[Vec<u8>], seed: [u8; 32]) -> Result<Keyring, KeyError> {
         let mut ring = Keyring { keys: Vec::new(), nonces: StdRng::from_seed(seed) };
         for key in keys {
@@ -145,7 +149,8 @@ impl Keyring {
 
     /// Makes this key the primary key, which encrypts messages.
     pub fn make_primary(&mut self, key: &[u8]) -> Result<(), KeyError> {
-        let position = self.keys.iter().position(|known| known.bytes == key).ok_or(KeyError::Unknown)?;
+        let position =
+            self.keys.iter().position(|known| known.bytes == key).ok_or(KeyError::Unknown)?;
         let key = self.keys.remove(position);
         self.keys.insert(0, key);
         Ok(())
@@ -181,8 +186,12 @@ impl Keyring {
         sealed.push(VERSION);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
-        let key = self.keys.first().expect("a ring has a key: new() wants one and remove() keeps the first");
-        let tag = key.seal(&nonce, head, &mut sealed[1 + NONCE..]).expect("messages are far below 64 GB");
+        let key = self
+            .keys
+            .first()
+            .expect("a ring has a key: new() wants one and remove() keeps the first");
+        let tag =
+            key.seal(&nonce, head, &mut sealed[1 + NONCE..]).expect("messages are far below 64 GB");
         sealed.extend_from_slice(&tag);
         sealed
     }

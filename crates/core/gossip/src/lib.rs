@@ -1,8 +1,9 @@
 //! SWIM, Lifeguard and Serf in HashiCorp's wire format, without sockets or clocks.
 //!
-//! [`GossipCore`] is the state machine of one node in one pool. Its inputs are datagrams, stream frames, commands and
-//! the time; its outputs are [`Output`]s. The same inputs and seed produce the same outputs, so that a whole cluster
-//! can be simulated in virtual time in one thread. The agent adds the sockets.
+//! [`GossipCore`] is the state machine of one node in one pool. Its inputs are datagrams, stream
+//! frames, commands and the time; its outputs are [`Output`]s. The same inputs and seed produce the
+//! same outputs, so that a whole cluster can be simulated in virtual time in one thread. The agent
+//! adds the sockets.
 
 mod awareness;
 mod broadcast;
@@ -22,8 +23,8 @@ pub mod wire;
 
 pub use crate::coordinate::Coordinate;
 pub use crate::core::{
-    Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, QueryId, QueryRequest,
-    QueryResponses, StreamId, is_concord,
+    Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, QueryId,
+    QueryRequest, QueryResponses, StreamId, is_concord,
 };
 pub use keyring::{FrameVerifier, KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};

@@ -1,5 +1,5 @@
-//! Limits of this crate. Peers control the bytes that this node reads, so each limit bounds memory or time and is not
-//! meant for tuning.
+//! Limits of this crate. Peers control the bytes that this node reads, so each limit bounds memory
+//! or time and is not meant for tuning.
 
 /// Maximum size of a datagram in bytes: fits into one Ethernet frame, as in all HashiCorp agents.
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
@@ -17,12 +17,13 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const META_BYTES_MAX: usize = 512;
 /// Maximum number of known members, in any state. Further ones are rejected until some are reaped.
 pub const MEMBERS_MAX: usize = PUSH_PULL_NODES_MAX;
-/// Maximum distance of a new incarnation from the known one. A larger one is forged: if it were accepted, a single
-/// packet could prevent a node from refuting.
+/// Maximum distance of a new incarnation from the known one. A larger one is forged: if it were
+/// accepted, a single packet could prevent a node from refuting.
 pub const INCARNATION_JUMP_MAX: u32 = 1 << 20;
 /// Maximum number of nodes in a push/pull.
 pub const PUSH_PULL_NODES_MAX: usize = 20_000;
-/// Maximum number of messages in one broadcast queue. When it is full, the messages sent most often are dropped first.
+/// Maximum number of messages in one broadcast queue. When it is full, the messages sent most often
+/// are dropped first.
 pub const QUEUE_MESSAGES_MAX: usize = 4096;
 /// Maximum number of stored join and leave intents for unknown nodes.
 pub const INTENTS_MAX: usize = 4096;
@@ -56,7 +57,9 @@ pub const RELAYS_MAX: usize = 1024;
 pub const STREAMS_MAX: usize = 256;
 /// Maximum number of direct notifications sent when a node returns at a new address.
 pub const REJOIN_NOTICES_MAX: usize = 128;
-/// Size of a pool above which a new node does not gossip the members that it has learned by joining.
+/// Size of a pool above which a new node does not gossip the members that it has learned by
+/// joining.
 pub const QUIET_JOIN_MEMBERS: usize = 32;
-/// Delay of a timer from which this node considers itself stalled, and does not blame others for missing responses.
+/// Delay of a timer from which this node considers itself stalled, and does not blame others for
+/// missing responses.
 pub const STALL_MIN: std::time::Duration = std::time::Duration::from_millis(500);

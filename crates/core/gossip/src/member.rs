@@ -68,7 +68,8 @@ pub enum PoolEvent {
         /// Address of the other node.
         claimed: SocketAddr,
     },
-    /// Another node has this node's name, and most members confirm the other one: this node should leave.
+    /// Another node has this node's name, and most members confirm the other one: this node should
+    /// leave.
     NameLost {
         /// Address of the other node.
         rival: SocketAddr,

@@ -16,12 +16,18 @@ pub(crate) struct Suspicion {
 }
 
 impl Suspicion {
-    pub(crate) fn new(now: Time, from: &str, wanted: usize, min: Duration, max: Duration) -> Suspicion {
+    pub(crate) fn new(
+        now: Time,
+        from: &str,
+        wanted: usize,
+        min: Duration,
+        max: Duration,
+    ) -> Suspicion {
         Suspicion { started: now, min, max, wanted, reporters: BTreeSet::from([from.to_owned()]) }
     }
 
-    /// Adds a confirmation. Returns whether `from` is new, in which case the timeout may be shorter and the message
-    /// should be forwarded.
+    /// Adds a confirmation. Returns whether `from` is new, in which case the timeout may be shorter
+    /// and the message should be forwarded.
     pub(crate) fn confirm(&mut self, from: &str) -> bool {
         self.reporters.len() <= self.wanted && self.reporters.insert(from.to_owned())
     }

@@ -1,5 +1,5 @@
-//! Clock of this crate. The caller passes the time: the agent uses the time since its start, simulations use virtual
-//! time.
+//! Clock of this crate. The caller passes the time: the agent uses the time since its start,
+//! simulations use virtual time.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;

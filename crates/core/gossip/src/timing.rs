@@ -1,5 +1,5 @@
-//! Timing of a pool. The presets equal those of HashiCorp's agents, so that mixed clusters agree on when a member has
-//! failed.
+//! Timing of a pool. The presets equal those of HashiCorp's agents, so that mixed clusters agree on
+//! when a member has failed.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ pub struct Timing {
     pub gossip_nodes: usize,
     /// Duration for which dead members still receive gossip, so that they can refute.
     pub gossip_to_dead: Duration,
-    /// Interval between full state exchanges with a random member; longer in clusters above 32 members.
+    /// Interval between full state exchanges with a random member; longer in clusters above 32
+    /// members.
     pub push_pull_interval: Duration,
     /// Multiplier for broadcasts: each is sent `retransmit_mult * ceil(log10(n + 1))` times.
     pub retransmit_mult: u32,
@@ -104,8 +105,8 @@ impl Timing {
         }
     }
 
-    /// Returns the timing with all durations multiplied by `factor` (0.1 makes everything ten times faster). Counts do
-    /// not change.
+    /// Returns the timing with all durations multiplied by `factor` (0.1 makes everything ten times
+    /// faster). Counts do not change.
     #[must_use]
     pub fn scaled(&self, factor: f64) -> Timing {
         let by = |d: Duration| d.mul_f64(factor.clamp(0.001, 1000.0));
@@ -140,7 +141,8 @@ impl Timing {
         self.probe_interval.mul_f64(f64::from(self.suspicion_mult) * scale)
     }
 
-    /// Returns the push/pull interval in a cluster of `members`: one more base interval per doubling above 32.
+    /// Returns the push/pull interval in a cluster of `members`: one more base interval per
+    /// doubling above 32.
     pub fn push_pull_scaled(&self, members: usize) -> Duration {
         if members <= 32 {
             return self.push_pull_interval;

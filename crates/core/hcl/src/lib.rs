@@ -1,8 +1,9 @@
 //! Parser for HCL 1, the language of Consul's configuration files and ACL rules, and for JSON.
 //!
-//! It exists because HCL 2 parsers reject common files (several settings in one line, quoted keys, `"{{ GetPrivateIP
-//! }}"` and `${...}` as plain text) and do not report line numbers of keys. Templates are not evaluated. Repeated
-//! blocks and lists are merged; for other repeated keys the last value counts.
+//! It exists because HCL 2 parsers reject common files (several settings in one line, quoted keys,
+//! `"{{ GetPrivateIP }}"` and `${...}` as plain text) and do not report line numbers of keys.
+//! Templates are not evaluated. Repeated blocks and lists are merged; for other repeated keys the
+//! last value counts.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ use serde_json::{Map, Value};
 /// Maximum nesting of blocks and lists.
 const DEPTH_MAX: usize = 64;
 
-/// Parsed file: its values, and the line number of each key by its path (`ports.http`, `services[0].name`).
+/// Parsed file: its values, and the line number of each key by its path (`ports.http`,
+/// `services[0].name`).
 #[derive(Debug, Default)]
 pub struct Document {
     /// Values in the order of the file.
@@ -75,7 +77,14 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Self {
-        Self { text, at: 0, is_json: false, lines: BTreeMap::new(), replaced: None, counted: Cell::new((0, 1)) }
+        Self {
+            text,
+            at: 0,
+            is_json: false,
+            lines: BTreeMap::new(),
+            replaced: None,
+            counted: Cell::new((0, 1)),
+        }
     }
 
     fn peek(&self) -> Option<char> {
@@ -97,7 +106,8 @@ impl<'a> Parser<'a> {
     }
 
     fn line(&self) -> usize {
-        let (at, line) = Some(self.counted.get()).filter(|(at, _)| *at <= self.at).unwrap_or((0, 1));
+        let (at, line) =
+            Some(self.counted.get()).filter(|(at, _)| *at <= self.at).unwrap_or((0, 1));
         let more = self.text.as_bytes()[at..self.at].iter().filter(|byte| **byte == b'\n').count();
         self.counted.set((self.at, line + more));
         line + more
@@ -134,8 +144,14 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses keys and values up to the closing brace, or up to the end of the file at the top level.
-    fn items(&mut self, path: &str, braced: bool, depth: usize) -> Result<Map<String, Value>, SyntaxError> {
+    /// Parses keys and values up to the closing brace, or up to the end of the file at the top
+    /// level.
+    fn items(
+        &mut self,
+        path: &str,
+        braced: bool,
+        depth: usize,
+    ) -> Result<Map<String, Value>, SyntaxError> {
         let mut object = Map::new();
         loop {
             self.skip_space()?;
@@ -172,7 +188,8 @@ impl<'a> Parser<'a> {
             return self.text_value();
         }
         let rest = &self.text[self.at..];
-        let end = rest.find(|c: char| !(c.is_alphanumeric() || "_-.".contains(c))).unwrap_or(rest.len());
+        let end =
+            rest.find(|c: char| !(c.is_alphanumeric() || "_-.".contains(c))).unwrap_or(rest.len());
         if end == 0 {
             return Err(self.unexpected("key"));
         }
@@ -180,7 +197,8 @@ impl<'a> Parser<'a> {
         Ok(rest[..end].to_owned())
     }
 
-    /// Parses a block after its key: labels, then an object. Each label becomes a key of a nested object.
+    /// Parses a block after its key: labels, then an object. Each label becomes a key of a nested
+    /// object.
     fn block(&mut self, path: &str, depth: usize) -> Result<Value, SyntaxError> {
         if depth > DEPTH_MAX {
             return Err(self.error(format!("nested deeper than {DEPTH_MAX}")));
@@ -231,16 +249,23 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self) -> Result<Value, SyntaxError> {
         let rest = &self.text[self.at..];
-        let end = rest.find(|c: char| !(c.is_ascii_alphanumeric() || "_-+.".contains(c))).unwrap_or(rest.len());
+        let end = rest
+            .find(|c: char| !(c.is_ascii_alphanumeric() || "_-+.".contains(c)))
+            .unwrap_or(rest.len());
         let word = &rest[..end];
         // A long word can be a token, and errors are logged.
-        let shown = if word.len() > 12 { format!("{}...", &word[..4]).into() } else { std::borrow::Cow::from(word) };
+        let shown = if word.len() > 12 {
+            format!("{}...", &word[..4]).into()
+        } else {
+            std::borrow::Cow::from(word)
+        };
         let value = match word {
             "" => return Err(self.unexpected("value")),
             "true" => Value::Bool(true),
             "false" => Value::Bool(false),
             "null" => Value::Null,
-            _ => number(word).ok_or_else(|| self.error(format!("{shown:?} is no value; text needs quotes")))?,
+            _ => number(word)
+                .ok_or_else(|| self.error(format!("{shown:?} is no value; text needs quotes")))?,
         };
         self.at += end;
         Ok(value)
@@ -280,7 +305,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses the escapes `\xc3` and `\303` from the last backslash on. They are bytes, which together form UTF-8.
+    /// Parses the escapes `\xc3` and `\303` from the last backslash on. They are bytes, which
+    /// together form UTF-8.
     fn escaped_bytes(&mut self) -> String {
         let byte = |escape: &str| match escape.strip_prefix('\\')? {
             digits if digits.contains('+') => None,
@@ -288,10 +314,13 @@ impl<'a> Parser<'a> {
             digits => u8::from_str_radix(digits, 8).ok(),
         };
         let start = self.at - 1;
-        let bytes: Vec<u8> = (start..).step_by(4).map_while(|at| self.text.get(at..at + 4).and_then(byte)).collect();
+        let bytes: Vec<u8> =
+            (start..).step_by(4).map_while(|at| self.text.get(at..at + 4).and_then(byte)).collect();
         self.at = self.at.max(start + 4 * bytes.len());
-        // Stored ACL rules may contain bytes that are not UTF-8. Each of those is the character with its number.
-        String::from_utf8(bytes).unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
+        // Stored ACL rules may contain bytes that are not UTF-8. Each of those is the character
+        // with its number.
+        String::from_utf8(bytes)
+            .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
     }
 
     fn escape(&mut self) -> Result<char, SyntaxError> {
@@ -323,13 +352,19 @@ impl<'a> Parser<'a> {
     }
 
     fn hex(&mut self, digits: usize) -> Result<u32, SyntaxError> {
-        let number = self.text.get(self.at..self.at + digits).and_then(|text| u32::from_str_radix(text, 16).ok());
-        let Some(number) = number else { return Err(self.error(format!("expected {digits} hexadecimal digits"))) };
+        let number = self
+            .text
+            .get(self.at..self.at + digits)
+            .and_then(|text| u32::from_str_radix(text, 16).ok());
+        let Some(number) = number else {
+            return Err(self.error(format!("expected {digits} hexadecimal digits")));
+        };
         self.at += digits;
         Ok(number)
     }
 
-    /// Parses a heredoc: `<<EOF` up to a line that contains only `EOF`. `<<-EOF` removes the common indentation.
+    /// Parses a heredoc: `<<EOF` up to a line that contains only `EOF`. `<<-EOF` removes the common
+    /// indentation.
     fn heredoc(&mut self) -> Result<String, SyntaxError> {
         let start = self.at;
         let rest = &self.text[self.at..];
@@ -354,14 +389,18 @@ impl<'a> Parser<'a> {
             self.eat('\n');
             lines.push(line);
         }
-        let indent =
-            lines.iter().map(|line| line.len() - line.trim_start_matches([' ', '\t']).len()).min().unwrap_or(0);
+        let indent = lines
+            .iter()
+            .map(|line| line.len() - line.trim_start_matches([' ', '\t']).len())
+            .min()
+            .unwrap_or(0);
         let cut = if indented { indent } else { 0 };
         Ok(lines.iter().flat_map(|line| [&line[cut..], "\n"]).collect())
     }
 }
 
-/// Adds a value. Lists and blocks with the same key are joined. Returns whether it has replaced a different value.
+/// Adds a value. Lists and blocks with the same key are joined. Returns whether it has replaced a
+/// different value.
 fn insert(object: &mut Map<String, Value>, key: &str, value: Value) -> bool {
     let Some(old) = object.get_mut(key) else {
         object.insert(key.to_owned(), value);
@@ -370,7 +409,9 @@ fn insert(object: &mut Map<String, Value>, key: &str, value: Value) -> bool {
     match (old, value) {
         (Value::Array(items), Value::Array(more)) => items.extend(more),
         (Value::Array(items), more @ Value::Object(_)) => items.push(more),
-        (old @ Value::Object(_), more @ Value::Object(_)) => *old = Value::Array(vec![old.take(), more]),
+        (old @ Value::Object(_), more @ Value::Object(_)) => {
+            *old = Value::Array(vec![old.take(), more])
+        }
         (old, last) => return std::mem::replace(old, last) != *old,
     }
     false
@@ -430,14 +471,20 @@ mod tests {
 
     #[test]
     fn reads_the_rare_forms_of_hcl_1() {
-        assert_eq!(root("key web { a = 0640 b = 0 c = 0.5 }"), json!({"key": {"web": {"a": 416, "b": 0, "c": 0.5}}}));
+        assert_eq!(
+            root("key web { a = 0640 b = 0 c = 0.5 }"),
+            json!({"key": {"web": {"a": 416, "b": 0, "c": 0.5}}})
+        );
         assert_eq!(root(r#"a = "\101\xc3\xa9\303\251\n""#), json!({"a": "Aéé\n"}));
         assert_eq!(root(r#"{"a": "${x", "b": "${\"y\"}"}"#), json!({"a": "${x", "b": "${\"y\"}"}));
     }
 
     #[test]
     fn collects_repeated_blocks() {
-        assert_eq!(root("s { a = 1 } s { a = 2 } x = 1 x = 2"), json!({"s": [{"a": 1}, {"a": 2}], "x": 2}));
+        assert_eq!(
+            root("s { a = 1 } s { a = 2 } x = 1 x = 2"),
+            json!({"s": [{"a": 1}, {"a": 2}], "x": 2})
+        );
     }
 
     #[test]

@@ -9,12 +9,14 @@ const LEEWAY_DEFAULT: i64 = 150;
 /// Default of the clock skew leeway, in seconds.
 const SKEW_DEFAULT: i64 = 60;
 
-/// Expected claims. For the three leeways, in seconds, 0 selects the default and a negative value disables the leeway.
+/// Expected claims. For the three leeways, in seconds, 0 selects the default and a negative value
+/// disables the leeway.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expectations {
     /// Expected `iss`; empty accepts any issuer.
     pub issuer: String,
-    /// Accepted audiences, one of which must be in `aud`. If the list is empty, tokens with an audience are rejected.
+    /// Accepted audiences, one of which must be in `aud`. If the list is empty, tokens with an
+    /// audience are rejected.
     pub audiences: Vec<String>,
     /// Lifetime of a token without `exp`.
     pub expiration_leeway: i64,
@@ -57,7 +59,8 @@ pub fn check_claims(all: &Value, expected: &Expectations, now: i64) -> Result<()
         return Err(JwtError::NoTimes);
     }
     if ends == 0 {
-        ends = issued.max(begins).saturating_add(leeway(expected.expiration_leeway, LEEWAY_DEFAULT));
+        ends =
+            issued.max(begins).saturating_add(leeway(expected.expiration_leeway, LEEWAY_DEFAULT));
     }
     if begins == 0 {
         let before = ends.saturating_sub(leeway(expected.not_before_leeway, LEEWAY_DEFAULT));
@@ -83,7 +86,9 @@ fn check_audience(all: &Value, wanted: &[String]) -> Result<(), JwtError> {
     let has: Vec<&str> = match &all["aud"] {
         Value::Null => Vec::new(),
         Value::String(one) => vec![one],
-        Value::Array(many) if many.iter().all(Value::is_string) => many.iter().filter_map(Value::as_str).collect(),
+        Value::Array(many) if many.iter().all(Value::is_string) => {
+            many.iter().filter_map(Value::as_str).collect()
+        }
         _ => return Err(claims("aud is neither a text nor a list of texts")),
     };
     if wanted.is_empty() {

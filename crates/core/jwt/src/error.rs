@@ -1,6 +1,7 @@
 //! Errors of tokens and keys.
 
-/// Error of a token or key. The messages are meant for the token's sender and for the operator who configures the keys.
+/// Error of a token or key. The messages are meant for the token's sender and for the operator who
+/// configures the keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
     /// The request has no token.

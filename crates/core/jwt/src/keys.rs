@@ -2,7 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
+use ring::signature::{
+    self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
+};
 use serde_json::Value;
 
 use crate::algorithm::Algorithm;
@@ -31,7 +33,8 @@ pub enum PublicKey {
 }
 
 impl PublicKey {
-    /// Returns whether this key created the signature of a message. An algorithm for another key type never matches.
+    /// Returns whether this key created the signature of a message. An algorithm for another key
+    /// type never matches.
     #[must_use]
     pub fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         use Algorithm::{EdDsa, Es256, Es384, Ps256, Ps384, Ps512, Rs256, Rs384, Rs512};
@@ -79,16 +82,21 @@ impl PublicKey {
         let (algorithm, key) = match self {
             Self::Rsa(n, e) => {
                 let numbers = [der::integer(n), der::integer(e)].concat();
-                ([object(RSA_ID), der::element(der::NULL, &[])].concat(), der::element(der::SEQUENCE, &numbers))
+                (
+                    [object(RSA_ID), der::element(der::NULL, &[])].concat(),
+                    der::element(der::SEQUENCE, &numbers),
+                )
             }
             Self::P256(point) => ([object(EC_ID), object(P256_ID)].concat(), point.clone()),
             Self::P384(point) => ([object(EC_ID), object(P384_ID)].concat(), point.clone()),
             Self::Ed25519(key) => (object(ED25519_ID), key.clone()),
         };
         let key = der::element(der::BIT_STRING, &[&[0], &key[..]].concat());
-        let info = der::element(der::SEQUENCE, &[der::element(der::SEQUENCE, &algorithm), key].concat());
+        let info =
+            der::element(der::SEQUENCE, &[der::element(der::SEQUENCE, &algorithm), key].concat());
         let text = STANDARD.encode(info);
-        let lines: Vec<&str> = (0..text.len()).step_by(64).map(|at| &text[at..text.len().min(at + 64)]).collect();
+        let lines: Vec<&str> =
+            (0..text.len()).step_by(64).map(|at| &text[at..text.len().min(at + 64)]).collect();
         format!("-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n", lines.join("\n"))
     }
 
@@ -102,7 +110,8 @@ impl PublicKey {
         }
     }
 
-    /// Parses an entry of a key set. Returns `None` for unsupported keys and for keys that are not for signatures.
+    /// Parses an entry of a key set. Returns `None` for unsupported keys and for keys that are not
+    /// for signatures.
     fn from_jwk(entry: &Value) -> Option<Self> {
         let text = |name: &str| entry[name].as_str().unwrap_or_default();
         let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)).ok();
@@ -114,7 +123,10 @@ impl PublicKey {
             (x.len() == size && y.len() == size).then(|| [&[4], &x[..], &y[..]].concat())
         };
         let key = match (text("kty"), text("crv")) {
-            ("RSA", _) => Self::Rsa(without_zeros(&bytes("n")?).to_vec(), without_zeros(&bytes("e")?).to_vec()),
+            ("RSA", _) => Self::Rsa(
+                without_zeros(&bytes("n")?).to_vec(),
+                without_zeros(&bytes("e")?).to_vec(),
+            ),
             ("EC", "P-256") => Self::P256(point(32)?),
             ("EC", "P-384") => Self::P384(point(48)?),
             ("OKP", "Ed25519") => Self::Ed25519(bytes("x").filter(|x| x.len() == 32)?),
@@ -133,8 +145,8 @@ fn pem(text: &str) -> Option<(&str, Vec<u8>)> {
     Some((label, STANDARD.decode(body).ok()?))
 }
 
-/// Returns the `SubjectPublicKeyInfo` of a certificate (RFC 5280). It follows the version, serial number, algorithm,
-/// issuer, validity and subject.
+/// Returns the `SubjectPublicKeyInfo` of a certificate (RFC 5280). It follows the version, serial
+/// number, algorithm, issuer, validity and subject.
 fn info_of_certificate(bytes: &[u8]) -> Option<&[u8]> {
     const EXPLICIT_VERSION: u8 = 0xa0;
     let mut signed = Reader(Reader(Reader(bytes).take(der::SEQUENCE)?).take(der::SEQUENCE)?);
@@ -191,12 +203,14 @@ impl Keys {
     pub fn from_jwks(bytes: &[u8]) -> Result<Self, JwtError> {
         let wrong = |reason: String| JwtError::Key(format!("invalid key set: {reason}"));
         let set: Value = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
-        let entries = set["keys"].as_array().ok_or_else(|| wrong("it has no \"keys\" list".to_owned()))?;
+        let entries =
+            set["keys"].as_array().ok_or_else(|| wrong("it has no \"keys\" list".to_owned()))?;
         if entries.len() > KEYS_MAX {
             return Err(wrong(format!("it has more than {KEYS_MAX} keys")));
         }
-        let named =
-            |entry: &Value| PublicKey::from_jwk(entry).map(|key| (entry["kid"].as_str().map(str::to_owned), key));
+        let named = |entry: &Value| {
+            PublicKey::from_jwk(entry).map(|key| (entry["kid"].as_str().map(str::to_owned), key))
+        };
         let keys: Vec<_> = entries.iter().filter_map(named).collect();
         if keys.is_empty() {
             return Err(wrong("it has no supported signature key".to_owned()));
@@ -210,20 +224,26 @@ impl Keys {
         self.0.iter().map(|(_, key)| key.to_pem()).collect()
     }
 
-    /// Verifies a token and returns its claims. If the token has a key ID, only the key with this ID and keys without
-    /// an ID are tried.
+    /// Verifies a token and returns its claims. If the token has a key ID, only the key with this
+    /// ID and keys without an ID are tried.
     ///
     /// # Errors
-    /// Returns [`JwtError::Signature`] if no key matches, and [`JwtError::Algorithm`] if the algorithm is not in
-    /// `allowed`. An empty `allowed` permits all algorithms.
-    pub fn verify<'t>(&self, token: &'t Unverified, allowed: &[Algorithm]) -> Result<&'t Value, JwtError> {
+    /// Returns [`JwtError::Signature`] if no key matches, and [`JwtError::Algorithm`] if the
+    /// algorithm is not in `allowed`. An empty `allowed` permits all algorithms.
+    pub fn verify<'t>(
+        &self,
+        token: &'t Unverified,
+        allowed: &[Algorithm],
+    ) -> Result<&'t Value, JwtError> {
         let algorithm = token.algorithm().ok_or(JwtError::Signature)?;
         let may_fit = |(name, _): &&(Option<String>, PublicKey)| match (name, token.key_name()) {
             (Some(name), Some(wanted)) => name == wanted,
             _ => true,
         };
         let mut candidates = self.0.iter().filter(may_fit);
-        if !candidates.any(|(_, key)| key.verifies(algorithm, token.signed_bytes(), token.signature())) {
+        if !candidates
+            .any(|(_, key)| key.verifies(algorithm, token.signed_bytes(), token.signature()))
+        {
             return Err(JwtError::Signature);
         }
         if !allowed.is_empty() && !allowed.contains(&algorithm) {

@@ -1,7 +1,9 @@
-//! Verification of signed JSON Web Tokens (RFC 7515, 7517, 7519), and validation and mapping of their claims.
+//! Verification of signed JSON Web Tokens (RFC 7515, 7517, 7519), and validation and mapping of
+//! their claims.
 //!
-//! Each key has a fixed type, and its signatures are only verified with algorithms of that type. Shared secrets and
-//! unsigned tokens are not supported. This crate does no I/O: the caller fetches the keys and passes the current time.
+//! Each key has a fixed type, and its signatures are only verified with algorithms of that type.
+//! Shared secrets and unsigned tokens are not supported. This crate does no I/O: the caller fetches
+//! the keys and passes the current time.
 
 mod algorithm;
 mod claims;

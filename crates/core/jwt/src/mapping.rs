@@ -7,7 +7,8 @@ use serde_json::Value;
 use crate::error::JwtError;
 use crate::limits::LIST_MAX;
 
-/// Claim mappings. A claim is selected by its name, or by a JSON pointer if the selector starts with `/`.
+/// Claim mappings. A claim is selected by its name, or by a JSON pointer if the selector starts
+/// with `/`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mappings {
     /// Claims that are mapped to a single value.
@@ -31,7 +32,9 @@ impl Mappings {
     /// # Errors
     /// Returns a message that names the duplicate variable.
     pub fn check(&self) -> Result<(), String> {
-        for (what, mappings) in [("ClaimMappings", &self.values), ("ListClaimMappings", &self.lists)] {
+        for (what, mappings) in
+            [("ClaimMappings", &self.values), ("ListClaimMappings", &self.lists)]
+        {
             let mut seen = BTreeSet::new();
             if let Some(twice) = mappings.values().find(|name| !seen.insert(*name)) {
                 return Err(format!("{what} contains multiple mappings for key {twice:?}"));
@@ -55,9 +58,13 @@ impl Mappings {
                 None => continue,
                 // A selector may exclude tokens by an element, so none must be lost.
                 Some(Value::Array(items)) if items.len() > LIST_MAX => {
-                    return Err(JwtError::Mapping(format!("claim '{claim}' has more than {LIST_MAX} elements")));
+                    return Err(JwtError::Mapping(format!(
+                        "claim '{claim}' has more than {LIST_MAX} elements"
+                    )));
                 }
-                Some(Value::Array(items)) => items.iter().map(|item| text(claim, item)).collect::<Result<_, _>>()?,
+                Some(Value::Array(items)) => {
+                    items.iter().map(|item| text(claim, item)).collect::<Result<_, _>>()?
+                }
                 Some(one) => vec![text(claim, one)?],
             };
             mapped.lists.insert(name.clone(), items);
@@ -77,9 +84,11 @@ fn text(claim: &str, value: &Value) -> Result<String, JwtError> {
         Value::Bool(truth) => Ok(truth.to_string()),
         Value::Number(number) => Ok(number.to_string()),
         Value::Null => Ok(String::new()),
-        Value::Array(_) => Err(JwtError::Mapping(format!("error converting claim '{claim}' to string: it is a list"))),
-        Value::Object(_) => {
-            Err(JwtError::Mapping(format!("error converting claim '{claim}' to string: it is an object")))
-        }
+        Value::Array(_) => Err(JwtError::Mapping(format!(
+            "error converting claim '{claim}' to string: it is a list"
+        ))),
+        Value::Object(_) => Err(JwtError::Mapping(format!(
+            "error converting claim '{claim}' to string: it is an object"
+        ))),
     }
 }

@@ -34,10 +34,16 @@ impl Unverified {
         let [header, payload, signature] = parts.as_slice() else {
             return Err(malformed("compact JWS format must have three parts"));
         };
-        let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|error| malformed(error.to_string()));
+        let decode =
+            |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|error| malformed(error.to_string()));
         let object = |part: &str| {
-            let value: Value = serde_json::from_slice(&decode(part)?).map_err(|error| malformed(error.to_string()))?;
-            if value.is_object() { Ok(value) } else { Err(malformed("the header and claims must be JSON objects")) }
+            let value: Value = serde_json::from_slice(&decode(part)?)
+                .map_err(|error| malformed(error.to_string()))?;
+            if value.is_object() {
+                Ok(value)
+            } else {
+                Err(malformed("the header and claims must be JSON objects"))
+            }
         };
         let header = object(header)?;
         // Critical header parameters must be understood, and no extension is supported.

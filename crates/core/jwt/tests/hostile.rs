@@ -2,11 +2,18 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jwt::{Algorithm, Expectations, JwtError, Keys, Mappings, PublicKey, TOKEN_BYTES_MAX, Unverified, check_claims};
+use jwt::{
+    Algorithm, Expectations, JwtError, Keys, Mappings, PublicKey, TOKEN_BYTES_MAX, Unverified,
+    check_claims,
+};
 use proptest::prelude::*;
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData as _};
+use rcgen::{
+    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData as _,
+};
 use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _,
+};
 use serde_json::{Value, json};
 
 const NOW: i64 = 1_800_000_000;
@@ -19,7 +26,9 @@ fn p256() -> (EcdsaKeyPair, Keys) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let key = PublicKey::from_pem(&pair.public_key_pem()).expect("its public half");
     let rng = SystemRandom::new();
-    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der(), &rng).expect("a key");
+    let pair =
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der(), &rng)
+            .expect("a key");
     (pair, Keys::unnamed(vec![key]))
 }
 
@@ -57,14 +66,26 @@ fn only_valid_signatures_are_accepted() {
 #[test]
 fn a_token_cannot_choose_how_it_is_verified() {
     let (pair, keys) = p256();
-    let PublicKey::P256(point) = PublicKey::from_pem(&public_pem(&pair)).expect("a key") else { panic!("not P-256") };
+    let PublicKey::P256(point) = PublicKey::from_pem(&public_pem(&pair)).expect("a key") else {
+        panic!("not P-256")
+    };
     let hmac = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &point);
-    for algorithm in ["none", "None", "", "HS256", "RS256", "PS256", "ES384", "EdDSA", "ES256K", "es256"] {
+    for algorithm in
+        ["none", "None", "", "HS256", "RS256", "PS256", "ES384", "EdDSA", "ES256K", "es256"]
+    {
         let header = json!({"alg": algorithm});
         let right = signed_by(&pair, &header, &claims());
-        assert_eq!(verified(&keys, &right), Err(JwtError::Signature), "{algorithm} with a good signature");
+        assert_eq!(
+            verified(&keys, &right),
+            Err(JwtError::Signature),
+            "{algorithm} with a good signature"
+        );
         let body = format!("{}.{}", encode(header.to_string()), encode(claims().to_string()));
-        assert_eq!(verified(&keys, &format!("{body}.")), Err(JwtError::Signature), "{algorithm} without a signature");
+        assert_eq!(
+            verified(&keys, &format!("{body}.")),
+            Err(JwtError::Signature),
+            "{algorithm} without a signature"
+        );
         let tag = ring::hmac::sign(&hmac, body.as_bytes());
         assert_eq!(
             verified(&keys, &format!("{body}.{}", encode(tag))),
@@ -85,8 +106,13 @@ fn a_token_cannot_choose_how_it_is_verified() {
     // A key embedded in the token must not be trusted.
     let (own, _) = p256();
     let point = own.public_key().as_ref();
-    let jwk = json!({"kty": "EC", "crv": "P-256", "x": encode(&point[1..33]), "y": encode(&point[33..])});
-    let token = signed_by(&own, &json!({"alg": "ES256", "jwk": jwk, "jku": "https://127.0.0.1/keys"}), &claims());
+    let jwk =
+        json!({"kty": "EC", "crv": "P-256", "x": encode(&point[1..33]), "y": encode(&point[33..])});
+    let token = signed_by(
+        &own,
+        &json!({"alg": "ES256", "jwk": jwk, "jku": "https://127.0.0.1/keys"}),
+        &claims(),
+    );
     assert_eq!(verified(&keys, &token), Err(JwtError::Signature));
 }
 
@@ -109,12 +135,15 @@ fn keys_are_selected_by_id() {
     let shared = json!({"kty": "oct", "k": "c2VjcmV0"});
     let set = json!({"keys": [entry(&one, "1"), entry(&two, "2"), shared, {"kty": "EC", "crv": "P-256", "x": "AA", "y": ""}]});
     let keys = Keys::from_jwks(set.to_string().as_bytes()).expect("two of them can be used");
-    let token = |pair, name: &str| signed_by(pair, &json!({"alg": "ES256", "kid": name}), &claims());
+    let token =
+        |pair, name: &str| signed_by(pair, &json!({"alg": "ES256", "kid": name}), &claims());
     assert!(verified(&keys, &token(&one, "1")).is_ok());
     assert!(verified(&keys, &token(&two, "2")).is_ok());
     assert_eq!(verified(&keys, &token(&two, "1")), Err(JwtError::Signature));
     assert_eq!(verified(&keys, &token(&two, "3")), Err(JwtError::Signature));
-    for bad in ["", "{}", "[]", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#] {
+    for bad in
+        ["", "{}", "[]", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#]
+    {
         assert!(Keys::from_jwks(bad.as_bytes()).is_err(), "{bad}");
     }
     let many = json!({"keys": vec![entry(&one, "1"); jwt::KEYS_MAX + 1]});
@@ -125,8 +154,12 @@ fn keys_are_selected_by_id() {
 fn ed25519_keys_and_certificates_are_read() {
     let pair = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
     let key = PublicKey::from_pem(&pair.public_key_pem()).expect("its public half");
-    let certificate = rcgen::CertificateParams::new(["a.example".to_owned()]).expect("a name").self_signed(&pair);
-    assert_eq!(PublicKey::from_pem(&certificate.expect("a certificate").pem()).expect("its key"), key);
+    let certificate =
+        rcgen::CertificateParams::new(["a.example".to_owned()]).expect("a name").self_signed(&pair);
+    assert_eq!(
+        PublicKey::from_pem(&certificate.expect("a certificate").pem()).expect("its key"),
+        key
+    );
     let ring = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pair.serialize_der()).expect("a key");
     assert_eq!(ring.public_key().as_ref(), pair.der_bytes());
     let signed = format!("{}.{}", encode(r#"{"alg":"EdDSA"}"#), encode(claims().to_string()));
@@ -135,7 +168,12 @@ fn ed25519_keys_and_certificates_are_read() {
     assert!(verified(&keys, &token).is_ok());
     let parsed = Unverified::parse(&token).expect("a token");
     assert_eq!(keys.verify(&parsed, &[Algorithm::Es256]), Err(JwtError::Algorithm("EdDSA")));
-    for bad in ["", "foo", "-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----", &pair.serialize_pem()] {
+    for bad in [
+        "",
+        "foo",
+        "-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----",
+        &pair.serialize_pem(),
+    ] {
         assert!(PublicKey::from_pem(bad).is_err());
     }
 }
@@ -161,14 +199,20 @@ fn keys_are_written_as_openssl_writes_them() {
         assert_eq!(PublicKey::from_pem(pem).expect("a key").to_pem(), pem);
     }
     let entry = json!({"kty": "EC", "crv": "P-256", "kid": "1", "x": encode([1; 32]), "y": encode([2; 32])});
-    let keys = Keys::from_jwks(json!({"keys": [entry]}).to_string().as_bytes()).expect("a key set").to_pem();
+    let keys = Keys::from_jwks(json!({"keys": [entry]}).to_string().as_bytes())
+        .expect("a key set")
+        .to_pem();
     let point = [&[4][..], &[1; 32], &[2; 32]].concat();
     assert_eq!(PublicKey::from_pem(&keys[0]), Ok(PublicKey::P256(point)));
 }
 
 #[test]
 fn issuer_time_and_audience_are_validated() {
-    let expected = Expectations { issuer: "i".to_owned(), audiences: vec!["a".to_owned()], ..Expectations::default() };
+    let expected = Expectations {
+        issuer: "i".to_owned(),
+        audiences: vec!["a".to_owned()],
+        ..Expectations::default()
+    };
     let with = |name: &str, value: Value| {
         let mut all = claims();
         all[name] = value;
@@ -194,7 +238,10 @@ fn issuer_time_and_audience_are_validated() {
     let nobody = Expectations::default();
     assert!(check_claims(&claims(), &nobody, NOW).is_err(), "an audience that nobody asked for");
     assert_eq!(check_claims(&json!({}), &nobody, NOW), Err(JwtError::NoTimes));
-    assert!(check_claims(&json!({"iat": NOW - 200}), &nobody, NOW).is_ok(), "it lives a little while");
+    assert!(
+        check_claims(&json!({"iat": NOW - 200}), &nobody, NOW).is_ok(),
+        "it lives a little while"
+    );
     assert!(check_claims(&json!({"iat": NOW - 211}), &nobody, NOW).is_err());
     let strict = Expectations { expiration_leeway: -1, clock_skew: -1, ..Expectations::default() };
     assert!(check_claims(&json!({"iat": NOW - 1}), &strict, NOW).is_err());
@@ -205,9 +252,16 @@ fn issuer_time_and_audience_are_validated() {
 
 #[test]
 fn claims_are_mapped_to_variables() {
-    let map = |pairs: &[(&str, &str)]| pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
+    let map = |pairs: &[(&str, &str)]| {
+        pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect()
+    };
     let mappings = Mappings {
-        values: map(&[("name", "name"), ("/deep/er", "deeper"), ("absent", "absent"), ("exp", "exp")]),
+        values: map(&[
+            ("name", "name"),
+            ("/deep/er", "deeper"),
+            ("absent", "absent"),
+            ("exp", "exp"),
+        ]),
         lists: map(&[("groups", "groups"), ("name", "names"), ("absent", "none")]),
     };
     mappings.check().expect("each name once");
@@ -216,7 +270,10 @@ fn claims_are_mapped_to_variables() {
     assert_eq!(mapped.lists["groups"], ["x", "1"]);
     assert_eq!((mapped.lists["names"].len(), mapped.lists.get("none")), (1, None));
     let twice = Mappings { values: map(&[("a", "x"), ("b", "x")]), ..Mappings::default() };
-    assert_eq!(twice.check(), Err("ClaimMappings contains multiple mappings for key \"x\"".to_owned()));
+    assert_eq!(
+        twice.check(),
+        Err("ClaimMappings contains multiple mappings for key \"x\"".to_owned())
+    );
     for claim in ["groups", "deep"] {
         let wrong = Mappings { values: map(&[(claim, "x")]), ..Mappings::default() };
         assert!(wrong.apply(&claims()).is_err());
@@ -228,7 +285,8 @@ fn size_and_depth_are_limited() {
     let huge = format!("{}.{}.", encode(r#"{"alg":"ES256"}"#), "A".repeat(TOKEN_BYTES_MAX));
     assert!(matches!(Unverified::parse(&huge), Err(JwtError::Malformed(_))));
     let deep = format!("{}{}", "[".repeat(20_000), "]".repeat(20_000));
-    let deep = format!("{}.{}.", encode(r#"{"alg":"ES256"}"#), encode(format!(r#"{{"a":{deep}}}"#)));
+    let deep =
+        format!("{}.{}.", encode(r#"{"alg":"ES256"}"#), encode(format!(r#"{{"a":{deep}}}"#)));
     assert!(matches!(Unverified::parse(&deep), Err(JwtError::Malformed(_))));
 }
 

@@ -40,9 +40,11 @@ impl<'a> Decoder<'a> {
 
     /// Adds the conversions with which Consul reads config entries and free-form configuration:
     ///
-    /// - Numbers and booleans stand for strings, and numbers for booleans. A fraction is cut off, but never to zero.
+    /// - Numbers and booleans stand for strings, and numbers for booleans. A fraction is cut off,
+    ///   but never to zero.
     /// - An empty string is zero, `false` or absent.
-    /// - A list of one stands for its value, and a list of objects for one object, which is how HCL writes blocks.
+    /// - A list of one stands for its value, and a list of objects for one object, which is how HCL
+    ///   writes blocks.
     /// - Variants of enums match like names of fields.
     /// - Of several spellings of a field, the first one that is set counts.
     #[must_use]
@@ -50,7 +52,8 @@ impl<'a> Decoder<'a> {
         Self { is_weak: true, ..self }
     }
 
-    /// Adds other names of fields, each with the name that it stands for in objects that have no such field.
+    /// Adds other names of fields, each with the name that it stands for in objects that have no
+    /// such field.
     #[must_use]
     pub fn with_aliases(self, aliases: &'a [(&'a str, &'a str)]) -> Self {
         Self { aliases, ..self }
@@ -127,21 +130,31 @@ impl<'a> Decoder<'a> {
     pub fn entries(&self) -> Result<impl Iterator<Item = Decoder<'_>>, Error> {
         let objects = match self.node {
             Node::Null => &[],
-            Node::List(items) if self.is_weak || (items.len() == 1 && self.parent.is_some()) => items.as_slice(),
+            Node::List(items) if self.is_weak || (items.len() == 1 && self.parent.is_some()) => {
+                items.as_slice()
+            }
             single => std::slice::from_ref(single),
         };
         if !objects.iter().all(|object| matches!(object, Node::Map(_))) {
             return Err(self.mismatch("an object"));
         }
-        Ok(objects.iter().flat_map(Node::pairs).map(|(name, value)| self.child(Step::Name(name), value)))
+        Ok(objects
+            .iter()
+            .flat_map(Node::pairs)
+            .map(|(name, value)| self.child(Step::Name(name), value)))
     }
 
     /// Returns the fields of an object that are not `null`, each with its name in `known`.
-    pub(crate) fn fields(&self, known: &[&'static str]) -> Result<Vec<(&'static str, Decoder<'_>)>, Error> {
+    pub(crate) fn fields(
+        &self,
+        known: &[&'static str],
+    ) -> Result<Vec<(&'static str, Decoder<'_>)>, Error> {
         let mut fields: Vec<(&str, Decoder<'_>)> = Vec::new();
         for field in self.entries()? {
             let alias = || self.aliases.iter().find(|(alias, _)| same_name(alias, field.name()));
-            let Some(name) = find_name(known, field.name()).or_else(|| find_name(known, alias()?.1)) else {
+            let Some(name) =
+                find_name(known, field.name()).or_else(|| find_name(known, alias()?.1))
+            else {
                 (self.on_ignored)(&field)?;
                 continue;
             };
@@ -209,14 +222,20 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns a whole number, which must be within the `bounds` of its type.
-    pub(crate) fn integer<T: TryFrom<i128> + std::fmt::Display>(&self, bounds: &(T, T)) -> Result<T, Error> {
-        let exact = |float: f64| (float.fract() == 0.0 && float.abs() <= EXACT_FLOAT_MAX).then_some(float as i128);
+    pub(crate) fn integer<T: TryFrom<i128> + std::fmt::Display>(
+        &self,
+        bounds: &(T, T),
+    ) -> Result<T, Error> {
+        let exact = |float: f64| {
+            (float.fract() == 0.0 && float.abs() <= EXACT_FLOAT_MAX).then_some(float as i128)
+        };
         let number = self.number().ok_or_else(|| self.mismatch("a whole number"))?;
         // A limit below one must not become zero, which is no limit.
         let cut = |float: f64| if float > 0.0 { float.trunc().max(1.0) } else { float.trunc() };
         let float = || number.as_f64().map(|float| if self.is_weak { cut(float) } else { float });
         let whole = number.as_i128().or_else(|| float().and_then(exact));
-        let outside = || self.error(format!("expected a whole number from {} to {}", bounds.0, bounds.1));
+        let outside =
+            || self.error(format!("expected a whole number from {} to {}", bounds.0, bounds.1));
         whole.and_then(|whole| T::try_from(whole).ok()).ok_or_else(outside)
     }
 

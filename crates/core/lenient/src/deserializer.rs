@@ -58,7 +58,11 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
         if self.is_absent() { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -67,7 +71,10 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(Entries { rest: self.entries()?.map(|entry| (entry.name(), entry)), value: None })
+        visitor.visit_map(Entries {
+            rest: self.entries()?.map(|entry| (entry.name(), entry)),
+            value: None,
+        })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -103,8 +110,14 @@ struct Items<I>(I);
 impl<'de, 'a, I: Iterator<Item = Decoder<'a>>> SeqAccess<'de> for Items<I> {
     type Error = Error;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        self.0.next().map(|item| seed.deserialize(item).map_err(|error| item.locate(error))).transpose()
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
+        self.0
+            .next()
+            .map(|item| seed.deserialize(item).map_err(|error| item.locate(error)))
+            .transpose()
     }
 }
 
@@ -116,14 +129,20 @@ struct Entries<'a, I> {
 impl<'de, 'a, 'n, I: Iterator<Item = (&'n str, Decoder<'a>)>> MapAccess<'de> for Entries<'a, I> {
     type Error = Error;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
         let Some((name, value)) = self.rest.next() else { return Ok(None) };
         self.value = Some(value);
         seed.deserialize(StrDeserializer::new(name)).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        let value = self.value.take().ok_or_else(|| Error::custom("a value was requested before its name"))?;
+        let value = self
+            .value
+            .take()
+            .ok_or_else(|| Error::custom("a value was requested before its name"))?;
         seed.deserialize(value).map_err(|error| value.locate(error))
     }
 }

@@ -7,10 +7,11 @@
 //!
 //! [`Decoder::weak`] adds the conversions of config entries.
 //!
-//! No field is dropped silently: the caller gets each unknown or repeated one with its path. Errors name the path and
-//! never contain a string of the input, which may be a secret.
+//! No field is dropped silently: the caller gets each unknown or repeated one with its path. Errors
+//! name the path and never contain a string of the input, which may be a secret.
 //!
-//! `serde` buffers the input for `flatten`, `untagged` and `tag`, so these rules do not apply below such attributes.
+//! `serde` buffers the input for `flatten`, `untagged` and `tag`, so these rules do not apply below
+//! such attributes.
 
 mod decoder;
 mod deserializer;
@@ -51,11 +52,15 @@ impl serde::de::Error for Error {
 ///
 /// # Errors
 /// Returns the first value that does not fit its field, or the error of `on_ignored`.
-pub fn decode<T: DeserializeOwned>(node: &Node<'_>, on_ignored: &OnIgnored<'_>) -> Result<T, Error> {
+pub fn decode<T: DeserializeOwned>(
+    node: &Node<'_>,
+    on_ignored: &OnIgnored<'_>,
+) -> Result<T, Error> {
     Decoder::new(node, on_ignored).decode()
 }
 
-/// Refuses an unknown or repeated field. Use it with [`decode`] wherever a lost field could grant access.
+/// Refuses an unknown or repeated field. Use it with [`decode`] wherever a lost field could grant
+/// access.
 ///
 /// # Errors
 /// Always returns [`Error::Ignored`].
@@ -63,7 +68,8 @@ pub fn refuse(field: &Decoder<'_>) -> Result<(), Error> {
     Err(Error::Ignored(field.path()))
 }
 
-/// Skips an unknown or repeated field. Use it with [`decode`] for documents that Concord or Consul wrote.
+/// Skips an unknown or repeated field. Use it with [`decode`] for documents that Concord or Consul
+/// wrote.
 ///
 /// # Errors
 /// Never fails.
@@ -71,8 +77,8 @@ pub fn ignore(_: &Decoder<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether two names are spellings of the same field. Like Consul, it takes the long s and the Kelvin sign for
-/// the letters that they fold to.
+/// Returns whether two names are spellings of the same field. Like Consul, it takes the long s and
+/// the Kelvin sign for the letters that they fold to.
 #[must_use]
 pub fn same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = char> {

@@ -8,7 +8,8 @@ use serde_json::{Number, Value};
 
 use crate::Error;
 
-/// JSON value that borrows from its text. It needs less than half the memory of a [`Value`], and keeps repeated names.
+/// JSON value that borrows from its text. It needs less than half the memory of a [`Value`], and
+/// keeps repeated names.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Node<'a> {
     /// `null`
@@ -26,8 +27,8 @@ pub enum Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Parses the first value of a text and ignores the rest. As in Go, invalid UTF-8 and lone surrogates become the
-    /// replacement character; the output of health checks can contain them.
+    /// Parses the first value of a text and ignores the rest. As in Go, invalid UTF-8 and lone
+    /// surrogates become the replacement character; the output of health checks can contain them.
     ///
     /// # Errors
     /// Returns the position of a syntax error.
@@ -70,7 +71,9 @@ impl<'a> Node<'a> {
             Self::Number(number) => Node::Number(number),
             Self::Text(text) => Node::Text(own(text)),
             Self::List(items) => Node::List(items.into_iter().map(Self::into_owned).collect()),
-            Self::Map(pairs) => Node::Map(pairs.into_iter().map(|(name, it)| (own(name), it.into_owned())).collect()),
+            Self::Map(pairs) => Node::Map(
+                pairs.into_iter().map(|(name, it)| (own(name), it.into_owned())).collect(),
+            ),
         }
     }
 }
@@ -83,7 +86,9 @@ impl<'a> From<&'a Value> for Node<'a> {
             Value::Number(number) => Self::Number(number.clone()),
             Value::String(text) => Self::Text(text.into()),
             Value::Array(items) => Self::List(items.iter().map(Self::from).collect()),
-            Value::Object(pairs) => Self::Map(pairs.iter().map(|(name, it)| (name.into(), it.into())).collect()),
+            Value::Object(pairs) => {
+                Self::Map(pairs.iter().map(|(name, it)| (name.into(), it.into())).collect())
+            }
         }
     }
 }
@@ -93,7 +98,9 @@ fn first(text: &[u8]) -> serde_json::Result<Node<'_>> {
 }
 
 fn without_lone_surrogates(mut rest: &str) -> String {
-    let unit = |text: &str, at: usize| u16::from_str_radix(text.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
+    let unit = |text: &str, at: usize| {
+        u16::from_str_radix(text.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok()
+    };
     let mut out = String::with_capacity(rest.len());
     while let Some(at) = rest.find('\\') {
         let (kept, replacement, next) = match (unit(rest, at), unit(rest, at + 6)) {
@@ -162,7 +169,9 @@ impl<'de> Visitor<'de> for NodeVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Self::Value, A::Error> {
         let mut pairs = Vec::new();
         while let Some((name, value)) = access.next_entry()? {
-            let Node::Text(name) = name else { return Err(serde::de::Error::custom("a name must be a string")) };
+            let Node::Text(name) = name else {
+                return Err(serde::de::Error::custom("a name must be a string"));
+            };
             pairs.push((name, value));
         }
         Ok(Node::Map(pairs))

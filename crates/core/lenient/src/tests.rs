@@ -49,7 +49,10 @@ fn weak_decoding_converts_values_and_merges_blocks() {
         Ok(())
     };
     let service: Service = Decoder::new(&Node::from(&input), &note).weak().decode().unwrap();
-    assert_eq!(service, Service { id: "7".to_owned(), port: 1, is_native: true, ..Service::default() });
+    assert_eq!(
+        service,
+        Service { id: "7".to_owned(), port: 1, is_native: true, ..Service::default() }
+    );
     assert_eq!(*repeated.borrow(), ["port", "Port"]);
 }
 
@@ -62,7 +65,10 @@ fn free_form_values_stay_as_they_are() {
 
 #[test]
 fn ignored_fields_are_reported_with_their_paths() {
-    let node = Node::parse(br#"{"Port":1,"Peers":[{},{"Sidecar":{"Prot":2}}],"port":3,"PORT":null,"x":null}"#).unwrap();
+    let node = Node::parse(
+        br#"{"Port":1,"Peers":[{},{"Sidecar":{"Prot":2}}],"port":3,"PORT":null,"x":null}"#,
+    )
+    .unwrap();
     let paths = RefCell::new(Vec::new());
     let note = |field: &Decoder<'_>| {
         paths.borrow_mut().push(field.path());
@@ -78,7 +84,10 @@ fn errors_name_the_path_but_not_the_value() {
         (" ", "invalid JSON: the text is empty"),
         ("{\"a\" 1}", "invalid JSON: expected `:` at line 1 column 6"),
         ("[{}]", "expected an object, found a list"),
-        (r#"{"Peers":[{"Port":"secret"}]}"#, "Peers[0].Port: expected a whole number, found a string"),
+        (
+            r#"{"Peers":[{"Port":"secret"}]}"#,
+            "Peers[0].Port: expected a whole number, found a string",
+        ),
         (r#"{"Port":65536}"#, "Port: expected a whole number from 0 to 65535"),
         (r#"{"Port":1.5}"#, "Port: expected a whole number from 0 to 65535"),
         (r#"{"Port":""}"#, "Port: expected a whole number, found a string"),

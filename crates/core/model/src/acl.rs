@@ -1,6 +1,7 @@
 //! Tokens, policies, roles, binding rules and auth methods, in the format of `/v1/acl`.
 //!
-//! Stored tokens and roles refer to policies and roles by ID only; the names are added when they are returned.
+//! Stored tokens and roles refer to policies and roles by ID only; the names are added when they
+//! are returned.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,9 @@ pub const MANAGEMENT_POLICY_ID: &str = "00000000-0000-0000-0000-000000000001";
 pub const MANAGEMENT_POLICY_NAME: &str = "global-management";
 
 /// Reference to a policy or role.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclLink {
     /// ID of the policy or role.
@@ -32,7 +35,9 @@ pub struct AclLink {
 }
 
 /// Service identity, which grants the permissions that a service needs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceIdentity {
     /// Name of the service.
@@ -43,7 +48,9 @@ pub struct ServiceIdentity {
 }
 
 /// Node identity, which grants the permissions that an agent needs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeIdentity {
     /// Name of the node.
@@ -53,7 +60,9 @@ pub struct NodeIdentity {
 }
 
 /// Templated policy: built-in rules for a given name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TemplatedPolicy {
     /// Name of the template, such as `builtin/service`.
@@ -75,7 +84,9 @@ impl TemplatedPolicy {
 }
 
 /// Variables of a templated policy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TemplateVariables {
     /// Name of the service or node.

@@ -42,19 +42,23 @@ impl AddressChoice {
     /// Returns the address of a node.
     #[must_use]
     pub fn of_node(self, node: &Node) -> &str {
-        self.tagged(|tag| Some(node.tagged_addresses.as_ref()?.get(tag)?.as_str())).unwrap_or(&node.address)
+        self.tagged(|tag| Some(node.tagged_addresses.as_ref()?.get(tag)?.as_str()))
+            .unwrap_or(&node.address)
     }
 
-    /// Returns the address of a service instance, or an empty string if it uses the address of its node.
+    /// Returns the address of a service instance, or an empty string if it uses the address of its
+    /// node.
     #[must_use]
     pub fn of_service(self, service: &NodeService) -> &str {
-        self.tagged(|tag| Some(service.tagged_addresses.get(tag)?.address.as_str())).unwrap_or(&service.address)
+        self.tagged(|tag| Some(service.tagged_addresses.get(tag)?.address.as_str()))
+            .unwrap_or(&service.address)
     }
 
     /// Returns the port of a service instance.
     #[must_use]
     pub fn port(self, service: &NodeService) -> i64 {
-        let outside = service.tagged_addresses.get(WAN_ADDRESS_TAG).filter(|it| self.is_wan && it.port != 0);
+        let outside =
+            service.tagged_addresses.get(WAN_ADDRESS_TAG).filter(|it| self.is_wan && it.port != 0);
         outside.map_or(service.port, |outside| outside.port)
     }
 }

@@ -27,7 +27,8 @@ pub struct AutopilotConfig {
     #[serde(serialize_with = "as_text", deserialize_with = "from_nanos_or_text")]
     #[schemars(with = "crate::Nanos")]
     pub server_stabilization_time: Duration,
-    /// Name of the node metadata with a server's redundancy zone. One server per zone is a voter. Empty disables zones.
+    /// Name of the node metadata with a server's redundancy zone. One server per zone is a voter.
+    /// Empty disables zones.
     pub redundancy_zone_tag: String,
     /// Accepted for compatibility; upgrade migrations are not supported.
     pub disable_upgrade_migration: bool,
@@ -40,7 +41,8 @@ pub struct AutopilotConfig {
 }
 
 impl Default for AutopilotConfig {
-    /// Returns the values of missing fields when the settings are replaced. They differ from those of a new cluster.
+    /// Returns the values of missing fields when the settings are replaced. They differ from those
+    /// of a new cluster.
     fn default() -> Self {
         Self {
             cleanup_dead_servers: false,
@@ -100,7 +102,8 @@ pub struct ServerHealth {
     pub version: String,
     /// True if the server is the leader.
     pub leader: bool,
-    /// Time since the last contact with the leader in Go's duration format; empty if there was none.
+    /// Time since the last contact with the leader in Go's duration format; empty if there was
+    /// none.
     pub last_contact: String,
     /// Term of the last log entry known to be stored on the server.
     pub last_term: u64,

@@ -3,7 +3,10 @@
 use serde::Serialize;
 use serde_json::Map;
 
-use crate::entry::{InstanceLimits, MutualTlsMode, ProxyDefaults, ServiceDefaults, UpstreamDefaults, UpstreamOverride};
+use crate::entry::{
+    InstanceLimits, MutualTlsMode, ProxyDefaults, ServiceDefaults, UpstreamDefaults,
+    UpstreamOverride,
+};
 use crate::field::is_default;
 use crate::opaque::setting;
 use crate::{EnvoyExtension, FreeForm, Json, ProxySettings, Upstream, same_name};
@@ -19,10 +22,14 @@ pub struct MergedProxy {
     pub mutual_tls_mode: Option<MutualTlsMode>,
 }
 
-/// Returns proxy settings with the additions of the `service-defaults` entry of the service, and then those of
-/// `proxy-defaults`. Settings of the instance itself take precedence.
+/// Returns proxy settings with the additions of the `service-defaults` entry of the service, and
+/// then those of `proxy-defaults`. Settings of the instance itself take precedence.
 #[must_use]
-pub fn merge_central_config(own: &ProxySettings, service: &ServiceDefaults, global: &ProxyDefaults) -> MergedProxy {
+pub fn merge_central_config(
+    own: &ProxySettings,
+    service: &ServiceDefaults,
+    global: &ProxyDefaults,
+) -> MergedProxy {
     let ServiceDefaults {
         protocol,
         mode,
@@ -60,12 +67,14 @@ pub fn merge_central_config(own: &ProxySettings, service: &ServiceDefaults, glob
     }
     proxy.mesh_gateway = first_set([&own.mesh_gateway, mesh_gateway, &global.mesh_gateway]);
     proxy.expose = first_set([&own.expose, expose, &global.expose]);
-    proxy.transparent_proxy = first_set([&own.transparent_proxy, transparent_proxy, &global.transparent_proxy]);
+    proxy.transparent_proxy =
+        first_set([&own.transparent_proxy, transparent_proxy, &global.transparent_proxy]);
     proxy.access_logs = first_set([&own.access_logs, &global.access_logs]);
     // Extensions add up, so that a service cannot remove those of the whole mesh.
     let mut extensions: Vec<EnvoyExtension> = Vec::new();
     for level in [&global.envoy_extensions, envoy_extensions, &own.envoy_extensions] {
-        let new: Vec<_> = level.iter().filter(|extension| !extensions.contains(extension)).cloned().collect();
+        let new: Vec<_> =
+            level.iter().filter(|extension| !extensions.contains(extension)).cloned().collect();
         extensions.extend(new);
     }
     proxy.envoy_extensions = extensions;
@@ -74,7 +83,10 @@ pub fn merge_central_config(own: &ProxySettings, service: &ServiceDefaults, glob
     }
     MergedProxy {
         proxy,
-        rate_limits: rate_limits.as_ref().map(|limits| limits.instance_level.clone()).unwrap_or_default(),
+        rate_limits: rate_limits
+            .as_ref()
+            .map(|limits| limits.instance_level.clone())
+            .unwrap_or_default(),
         mutual_tls_mode: mutual_tls_mode.or(global.mutual_tls_mode),
     }
 }
@@ -84,16 +96,21 @@ pub fn merge_central_config(own: &ProxySettings, service: &ServiceDefaults, glob
 pub fn upstream_config(proxy: &ProxySettings, service: &ServiceDefaults, name: &str) -> FreeForm {
     let own = proxy.upstreams.iter().find(|upstream| same_name(&upstream.destination_name, name));
     let config = own.map(|upstream| upstream.config.clone()).unwrap_or_default();
-    let mut upstream = Upstream { destination_name: name.to_owned(), config, ..Upstream::default() };
+    let mut upstream =
+        Upstream { destination_name: name.to_owned(), config, ..Upstream::default() };
     if let Some(defaults) = &service.upstream_config {
         merge_upstream(&mut upstream, defaults);
     }
     upstream.config
 }
 
-fn merge_upstream(upstream: &mut Upstream, UpstreamDefaults { overrides, defaults }: &UpstreamDefaults) {
+fn merge_upstream(
+    upstream: &mut Upstream,
+    UpstreamDefaults { overrides, defaults }: &UpstreamDefaults,
+) {
     let applies = |it: &&UpstreamOverride| {
-        same_name(&it.name, &upstream.destination_name) && (it.peer.is_empty() || it.peer == upstream.destination_peer)
+        same_name(&it.name, &upstream.destination_name)
+            && (it.peer.is_empty() || it.peer == upstream.destination_peer)
     };
     let mut config = Map::new();
     for settings in defaults.iter().chain(overrides.iter().filter(applies)) {
@@ -157,10 +174,15 @@ mod tests {
                 "Overrides": [{"Name": "api", "ConnectTimeoutMs": 6}, {"Name": "api", "Peer": "east", "ConnectTimeoutMs": 8}],
             },
         });
-        let global = json!({"Config": {"protocol": "tcp", "x": 1}, "MeshGateway": {"Mode": "remote"}});
-        let merged =
-            merge_central_config(&decode(&proxy).unwrap(), &decode(&service).unwrap(), &decode(&global).unwrap());
-        let limits = json!({"MaxConnections": 3, "MaxPendingRequests": null, "MaxConcurrentRequests": null});
+        let global =
+            json!({"Config": {"protocol": "tcp", "x": 1}, "MeshGateway": {"Mode": "remote"}});
+        let merged = merge_central_config(
+            &decode(&proxy).unwrap(),
+            &decode(&service).unwrap(),
+            &decode(&global).unwrap(),
+        );
+        let limits =
+            json!({"MaxConnections": 3, "MaxPendingRequests": null, "MaxConcurrentRequests": null});
         let expected = json!({
             "Config": {"bind_port": 1, "max_inbound_connections": 9, "protocol": "http", "x": 1},
             "Upstreams": [

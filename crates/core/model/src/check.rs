@@ -35,7 +35,11 @@ pub struct UnknownStatus(pub String);
 impl FromStr for Status {
     type Err = UnknownStatus;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL.iter().copied().find(|status| status.as_str() == text).ok_or_else(|| UnknownStatus(text.to_owned()))
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|status| status.as_str() == text)
+            .ok_or_else(|| UnknownStatus(text.to_owned()))
     }
 }
 
@@ -158,7 +162,8 @@ pub struct HealthCheck {
     pub check_id: CheckId,
     /// Human-readable name.
     pub name: String,
-    /// `passing`, `warning` or `critical`. Any other text is stored, and counts as neither passing nor critical.
+    /// `passing`, `warning` or `critical`. Any other text is stored, and counts as neither passing
+    /// nor critical.
     pub status: Open<Status>,
     /// Human-readable description from the definition.
     pub notes: String,
@@ -188,7 +193,8 @@ pub struct HealthCheck {
 }
 
 impl Serialize for HealthCheck {
-    /// JSON always contains the exposed port. The binary format omits 0 for compatibility with older servers.
+    /// JSON always contains the exposed port. The binary format omits 0 for compatibility with
+    /// older servers.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let shows_port = serializer.is_human_readable() || self.exposed_port != 0;
         let fields = 13 + usize::from(shows_port) + usize::from(!self.peer_name.is_empty());
@@ -240,7 +246,11 @@ impl HealthCheck {
     /// Returns whether both are equal except for their indexes.
     #[must_use]
     pub fn is_same_definition(&self, other: &Self) -> bool {
-        let with_indexes = Self { create_index: other.create_index, modify_index: other.modify_index, ..self.clone() };
+        let with_indexes = Self {
+            create_index: other.create_index,
+            modify_index: other.modify_index,
+            ..self.clone()
+        };
         with_indexes == *other
     }
 }

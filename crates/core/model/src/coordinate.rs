@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::NodeName;
 
-/// Network coordinate. The distance between two coordinates is the estimated round-trip time in seconds.
+/// Network coordinate. The distance between two coordinates is the estimated round-trip time in
+/// seconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Coordinate {
@@ -52,7 +53,8 @@ impl Coordinate {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let rest = [self.error, self.adjustment, self.height];
-        self.vec.len() == Self::DIMENSIONS && self.vec.iter().chain(&rest).all(|number| number.is_finite())
+        self.vec.len() == Self::DIMENSIONS
+            && self.vec.iter().chain(&rest).all(|number| number.is_finite())
     }
 
     /// Returns the estimated round-trip time between two coordinates, in seconds.

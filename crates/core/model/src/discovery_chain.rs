@@ -1,12 +1,14 @@
-//! A compiled discovery chain, as `/v1/discovery-chain` returns it: from the name of a service to the instances that are
-//! called for it.
+//! A compiled discovery chain, as `/v1/discovery-chain` returns it: from the name of a service to
+//! the instances that are called for it.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{FailoverPolicy, LoadBalancer, LocalityPreference, Route, Subset, TrafficChanges};
+use crate::entry::{
+    FailoverPolicy, LoadBalancer, LocalityPreference, Route, Subset, TrafficChanges,
+};
 use crate::field::is_default;
 use crate::{Decimal, MeshGatewayConfig, TextMap};
 

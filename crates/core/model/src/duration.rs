@@ -1,5 +1,5 @@
-//! Durations in Go's format (`1h30m`, `300ms`, `-1.5s`), which is used in the API, in the configuration and in
-//! definitions.
+//! Durations in Go's format (`1h30m`, `300ms`, `-1.5s`), which is used in the API, in the
+//! configuration and in definitions.
 
 use std::fmt;
 use std::time::Duration;
@@ -66,9 +66,13 @@ pub fn parse_nanos(text: &str) -> Result<i64, InvalidDuration> {
             return Err(InvalidDuration::MissingUnit(text.to_owned()));
         }
         let Some((_, factor)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-            return Err(InvalidDuration::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() });
+            return Err(InvalidDuration::UnknownUnit {
+                unit: unit.to_owned(),
+                text: text.to_owned(),
+            });
         };
-        let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| malformed())? };
+        let whole: u64 =
+            if whole.is_empty() { 0 } else { whole.parse().map_err(|_| malformed())? };
         let part = whole.checked_mul(*factor).ok_or_else(malformed)?;
         nanos = nanos
             .checked_add(part)
@@ -107,7 +111,8 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// Duration in nanoseconds. It is read from a number or from text such as `10s`, and written as a number.
+/// Duration in nanoseconds. It is read from a number or from text such as `10s`, and written as a
+/// number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(transparent)]
 #[schemars(rename = "Duration", extend("type" = ["integer", "string"]))]
@@ -195,12 +200,17 @@ impl<'de> Visitor<'de> for NanosVisitor {
 }
 
 /// Serializes a duration as text.
-pub(crate) fn as_text<S: serde::Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn as_text<S: serde::Serializer>(
+    duration: &Duration,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&format_duration(*duration))
 }
 
 /// Deserializes a duration from text or from a number of nanoseconds.
-pub(crate) fn from_nanos_or_text<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+pub(crate) fn from_nanos_or_text<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Duration, D::Error> {
     #[derive(serde::Deserialize)]
     #[serde(untagged)]
     enum Either {

@@ -31,7 +31,9 @@ pub(crate) fn lowercase<'de, D: Deserializer<'de>>(deserializer: D) -> Result<St
     Ok(String::deserialize(deserializer)?.to_lowercase())
 }
 
-pub(crate) fn all_uppercase<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+pub(crate) fn all_uppercase<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
     Ok(Vec::<String>::deserialize(deserializer)?.iter().map(|text| text.to_uppercase()).collect())
 }
 
@@ -242,7 +244,9 @@ impl FreeForm {
     pub(crate) fn normalize(&mut self) {
         fn unwrap_blocks(value: &mut Json, depth: usize) {
             match value {
-                Json::Object(map) if depth > 0 => map.values_mut().for_each(|inner| unwrap_blocks(inner, depth - 1)),
+                Json::Object(map) if depth > 0 => {
+                    map.values_mut().for_each(|inner| unwrap_blocks(inner, depth - 1))
+                }
                 Json::Array(items) if depth > 0 && items.len() == 1 && items[0].is_object() => {
                     *value = items.remove(0);
                     unwrap_blocks(value, depth - 1);
@@ -271,7 +275,9 @@ impl Deref for FreeForm {
 
 impl<'de> Deserialize<'de> for FreeForm {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Option::<Map<String, Json>>::deserialize(deserializer)?.map(Self::from).unwrap_or_default())
+        Ok(Option::<Map<String, Json>>::deserialize(deserializer)?
+            .map(Self::from)
+            .unwrap_or_default())
     }
 }
 
@@ -283,9 +289,18 @@ pub struct Decimal(pub f64);
 
 impl Decimal {
     /// Deserializes a number that Consul stores in 32 bits.
-    pub(crate) fn single_precision<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+    pub(crate) fn single_precision<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Self, D::Error> {
         let number = f64::deserialize(deserializer)?;
-        Ok(Self((number as f32).to_string().parse().ok().filter(|it: &f64| it.is_finite()).unwrap_or(number)))
+        Ok(Self(
+            (number as f32)
+                .to_string()
+                .parse()
+                .ok()
+                .filter(|it: &f64| it.is_finite())
+                .unwrap_or(number),
+        ))
     }
 }
 
@@ -309,7 +324,8 @@ macro_rules! shared_default {
     ($name:ident) => {
         impl $crate::field::SharedDefault for $name {
             fn shared() -> &'static Self {
-                static DEFAULT: std::sync::LazyLock<$name> = std::sync::LazyLock::new($name::default);
+                static DEFAULT: std::sync::LazyLock<$name> =
+                    std::sync::LazyLock::new($name::default);
                 &DEFAULT
             }
         }

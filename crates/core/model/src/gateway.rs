@@ -54,12 +54,19 @@ pub struct GatewayLink {
     pub modify_index: u64,
 }
 
-/// Returns the host name that both a listener and a route serve; `None` if there is none. Both may have a wildcard.
+/// Returns the host name that both a listener and a route serve; `None` if there is none. Both may
+/// have a wildcard.
 #[must_use]
 pub fn common_host(listener: &str, route: &str) -> Option<String> {
     let includes = |wide: &str, name: &str| {
-        matches!(wide, "" | "*") || wide == name || wide.strip_prefix('*').is_some_and(|suffix| name.ends_with(suffix))
+        matches!(wide, "" | "*")
+            || wide == name
+            || wide.strip_prefix('*').is_some_and(|suffix| name.ends_with(suffix))
     };
     let (listener, route) = (listener.to_ascii_lowercase(), route.to_ascii_lowercase());
-    if includes(&listener, &route) { Some(route) } else { includes(&route, &listener).then_some(listener) }
+    if includes(&listener, &route) {
+        Some(route)
+    } else {
+        includes(&route, &listener).then_some(listener)
+    }
 }

@@ -30,7 +30,8 @@ macro_rules! text_id {
         }
 
         impl Default for $name {
-            /// Returns the empty ID. All empty IDs share their memory, because most objects have some.
+            /// Returns the empty ID. All empty IDs share their memory, because most objects have
+            /// some.
             fn default() -> Self {
                 static EMPTY: LazyLock<$name> = LazyLock::new(|| $name::new(""));
                 Self::clone(&EMPTY)
@@ -130,7 +131,8 @@ impl fmt::Debug for Token {
     }
 }
 
-/// Key of a key-value entry, which may contain any bytes. JSON replaces invalid UTF-8, as in Consul.
+/// Key of a key-value entry, which may contain any bytes. JSON replaces invalid UTF-8, as in
+/// Consul.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<[u8]>);
 

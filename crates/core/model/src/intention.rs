@@ -12,7 +12,8 @@ pub const WILDCARD: &str = "*";
 /// Namespace of all services. Intentions may specify other namespaces, which match nothing.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// Returns whether two names mean the same service or node. The catalog, ACLs, certificates and intentions all ignore case.
+/// Returns whether two names mean the same service or node. The catalog, ACLs, certificates and
+/// intentions all ignore case.
 #[must_use]
 pub fn same_name(one: &str, other: &str) -> bool {
     if one.is_ascii() && other.is_ascii() {
@@ -21,10 +22,15 @@ pub fn same_name(one: &str, other: &str) -> bool {
     one.to_lowercase() == other.to_lowercase()
 }
 
-/// Returns the name of a service in the form `[namespace/]name`, in which a slash in the name cannot be misread.
+/// Returns the name of a service in the form `[namespace/]name`, in which a slash in the name
+/// cannot be misread.
 #[must_use]
 pub fn qualified_name(service: &str) -> String {
-    if service.contains('/') { format!("{DEFAULT_NAMESPACE}/{service}") } else { service.to_owned() }
+    if service.contains('/') {
+        format!("{DEFAULT_NAMESPACE}/{service}")
+    } else {
+        service.to_owned()
+    }
 }
 
 /// Error for a name with several slashes.
@@ -133,7 +139,8 @@ pub struct ConnectVerdict {
     pub authorized: bool,
     /// Explanation for people.
     pub reason: String,
-    /// True if no intention matches, so that the default policy decides; only with `?explain=true`. Consul does not have it.
+    /// True if no intention matches, so that the default policy decides; only with `?explain=true`.
+    /// Consul does not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_default: Option<bool>,
 }
@@ -175,19 +182,31 @@ impl Intention {
         fits(own_ns, ns) && fits(own_name, name)
     }
 
-    /// Returns the intentions that decide about callers of this mesh, in order, from those that match a destination. What
-    /// cannot be enforced never allows. Dry runs are included if they are given.
+    /// Returns the intentions that decide about callers of this mesh, in order, from those that
+    /// match a destination. What cannot be enforced never allows. Dry runs are included if they are
+    /// given.
     #[must_use]
     pub fn effective(mut matching: Vec<Self>) -> Vec<Self> {
-        // A JWT applies to the whole entry, and an intention for a service precedes one for its sameness group.
+        // A JWT applies to the whole entry, and an intention for a service precedes one for its
+        // sameness group.
         matching.sort_by_key(|it| {
-            (it.destination_name == WILDCARD, it.jwt.is_none(), -it.precedence, !it.source_sameness_group.is_empty())
+            (
+                it.destination_name == WILDCARD,
+                it.jwt.is_none(),
+                -it.precedence,
+                !it.source_sameness_group.is_empty(),
+            )
         });
-        let denying =
-            |intention: Self| Self { action: IntentionAction::Deny.into(), permissions: Vec::new(), ..intention };
+        let denying = |intention: Self| Self {
+            action: IntentionAction::Deny.into(),
+            permissions: Vec::new(),
+            ..intention
+        };
         let effective = |intention: Self| match intention {
             // A JWT cannot be checked.
-            it if it.jwt.is_some() => Some(denying(Self { source_name: WILDCARD.to_owned(), ..it })),
+            it if it.jwt.is_some() => {
+                Some(denying(Self { source_name: WILDCARD.to_owned(), ..it }))
+            }
             // Services of other clusters do not have certificates of this mesh.
             it if !it.source_peer.is_empty() => None,
             it if it.source_sameness_group.is_empty() => Some(it),
@@ -197,21 +216,30 @@ impl Intention {
         matching.into_iter().filter_map(effective).collect()
     }
 
-    /// Returns the intentions as they apply to the callers of a peer, and whether those without one may connect.
+    /// Returns the intentions as they apply to the callers of a peer, and whether those without one
+    /// may connect.
     ///
-    /// Intentions of other sources stay in the list as those of another cluster, because they carry the JWT of their entry.
-    /// An intention that restricts all local callers also closes the default for peers.
+    /// Intentions of other sources stay in the list as those of another cluster, because they carry
+    /// the JWT of their entry. An intention that restricts all local callers also closes the
+    /// default for peers.
     #[must_use]
-    pub fn for_peer(mut matching: Vec<Self>, peer: &str, allows_by_default: bool) -> (Vec<Self>, bool) {
-        let restricts_all = |it: &Self| it.source_name == WILDCARD && it.source_peer.is_empty() && !it.allows();
+    pub fn for_peer(
+        mut matching: Vec<Self>,
+        peer: &str,
+        allows_by_default: bool,
+    ) -> (Vec<Self>, bool) {
+        let restricts_all =
+            |it: &Self| it.source_name == WILDCARD && it.source_peer.is_empty() && !it.allows();
         let allows_by_default = allows_by_default && !matching.iter().any(restricts_all);
         for intention in matching.iter_mut().filter(|it| it.source_sameness_group.is_empty()) {
-            intention.source_peer = if intention.source_peer == peer { String::new() } else { WILDCARD.to_owned() };
+            intention.source_peer =
+                if intention.source_peer == peer { String::new() } else { WILDCARD.to_owned() };
         }
         (matching, allows_by_default)
     }
 
-    /// Returns the precedence: exact names precede wildcards, and the destination is compared first.
+    /// Returns the precedence: exact names precede wildcards, and the destination is compared
+    /// first.
     #[must_use]
     pub fn computed_precedence(&self) -> i64 {
         let exactness = |(ns, name): (&str, &str)| match (ns == WILDCARD, name == WILDCARD) {
@@ -219,8 +247,10 @@ impl Intention {
             (false, true) => 2,
             (false, false) => 3,
         };
-        let (source, destination) =
-            (exactness(self.end(IntentionSide::Source)), exactness(self.end(IntentionSide::Destination)));
+        let (source, destination) = (
+            exactness(self.end(IntentionSide::Source)),
+            exactness(self.end(IntentionSide::Destination)),
+        );
         (destination - 1) * 3 + source
     }
 
@@ -246,7 +276,11 @@ impl Intention {
         let id = if self.id.is_empty() { String::new() } else { format!("ID: {}, ", self.id) };
         format!(
             "{} {}/{} => {}/{} ({id}Precedence: {})",
-            if self.action.is_empty() { "PERMISSIONS".to_owned() } else { self.action.as_str().to_uppercase() },
+            if self.action.is_empty() {
+                "PERMISSIONS".to_owned()
+            } else {
+                self.action.as_str().to_uppercase()
+            },
             self.source_ns,
             self.source_name,
             self.destination_ns,
@@ -258,7 +292,13 @@ impl Intention {
     /// Returns the sort key of lists: highest precedence first, then by source and destination.
     #[must_use]
     pub fn sort_key(&self) -> (i64, &str, &str, &str, &str) {
-        (-self.precedence, &self.source_ns, &self.source_name, &self.destination_ns, &self.destination_name)
+        (
+            -self.precedence,
+            &self.source_ns,
+            &self.source_name,
+            &self.destination_ns,
+            &self.destination_name,
+        )
     }
 }
 
@@ -290,26 +330,32 @@ mod tests {
     #[test]
     fn callers_of_a_peer_have_only_their_own_intentions() {
         let of_east = |fields: Json| {
-            let entry = ConfigEntry::from_fields(EntryKind::ServiceIntentions, "db", &fields).unwrap();
+            let entry =
+                ConfigEntry::from_fields(EntryKind::ServiceIntentions, "db", &fields).unwrap();
             let (all, allows_others) = Intention::for_peer(entry.intentions(), "east", true);
-            let all: Vec<_> =
-                Intention::effective(all).iter().map(|it| format!("{} {}", it.action, it.source_name)).collect();
+            let all: Vec<_> = Intention::effective(all)
+                .iter()
+                .map(|it| format!("{} {}", it.action, it.source_name))
+                .collect();
             (all.join(", "), allows_others)
         };
-        let source =
-            |name: &str, peer: &str, action: &str| serde_json::json!({"Name": name, "Peer": peer, "Action": action});
-        let sources = [source("a", "", "allow"), source("b", "east", "allow"), source("c", "west", "allow")];
+        let source = |name: &str, peer: &str, action: &str| serde_json::json!({"Name": name, "Peer": peer, "Action": action});
+        let sources =
+            [source("a", "", "allow"), source("b", "east", "allow"), source("c", "west", "allow")];
         assert_eq!(of_east(serde_json::json!({"Sources": sources})), ("allow b".to_owned(), true));
-        assert_eq!(of_east(serde_json::json!({"Sources": [source("*", "", "deny")]})), (String::new(), false));
-        let with_jwt =
-            serde_json::json!({"JWT": {"Providers": [{"Name": "login"}]}, "Sources": [source("a", "", "allow")]});
+        assert_eq!(
+            of_east(serde_json::json!({"Sources": [source("*", "", "deny")]})),
+            (String::new(), false)
+        );
+        let with_jwt = serde_json::json!({"JWT": {"Providers": [{"Name": "login"}]}, "Sources": [source("a", "", "allow")]});
         assert_eq!(of_east(with_jwt).0, "deny *");
     }
 
     #[test]
     fn intentions_that_cannot_be_enforced_never_allow() {
         let effective = |fields: Json| -> Vec<String> {
-            let entry = ConfigEntry::from_fields(EntryKind::ServiceIntentions, "db", &fields).unwrap();
+            let entry =
+                ConfigEntry::from_fields(EntryKind::ServiceIntentions, "db", &fields).unwrap();
             Intention::effective(entry.intentions())
                 .iter()
                 .map(|it| format!("{} {}", it.action, it.source_name))

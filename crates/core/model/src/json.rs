@@ -1,5 +1,5 @@
-//! JSON in Consul's format, and two types for opaque data: bytes that JSON contains as base64, and unchanged JSON
-//! values.
+//! JSON in Consul's format, and two types for opaque data: bytes that JSON contains as base64, and
+//! unchanged JSON values.
 
 use std::io::{self, Write};
 
@@ -12,7 +12,8 @@ use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 /// Any JSON value, stored unchanged. Used for structures that Concord does not interpret.
 pub type Json = serde_json::Value;
 
-/// Bytes: base64 in JSON (`null` if empty, as in Consul), raw bytes in the binary format. Clones share the bytes.
+/// Bytes: base64 in JSON (`null` if empty, as in Consul), raw bytes in the binary format. Clones
+/// share the bytes.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Blob(pub Bytes);
 
@@ -47,19 +48,23 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-/// Encodes compact JSON with the same escaping as Consul. Characters that could end a script in a web page are escaped
-/// (`<`, `>`, `&`, and the line separators U+2028 and U+2029), as are U+FFFD and control characters without a short
-/// form in Go.
+/// Encodes compact JSON with the same escaping as Consul. Characters that could end a script in a
+/// web page are escaped (`<`, `>`, `&`, and the line separators U+2028 and U+2029), as are U+FFFD
+/// and control characters without a short form in Go.
 ///
 /// # Errors
 /// If the value cannot be represented in JSON, such as a map whose keys are not text.
 pub fn to_json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut json = Vec::with_capacity(256);
-    value.serialize(&mut serde_json::Serializer::with_formatter(&mut json, Escaping(CompactFormatter)))?;
+    value.serialize(&mut serde_json::Serializer::with_formatter(
+        &mut json,
+        Escaping(CompactFormatter),
+    ))?;
     Ok(json)
 }
 
-/// Converts a document of the API to JSON. Such types have only strings as keys, so that this cannot fail.
+/// Converts a document of the API to JSON. Such types have only strings as keys, so that this
+/// cannot fail.
 #[must_use]
 pub fn to_value(document: &impl Serialize) -> Json {
     serde_json::to_value(document).unwrap_or_default()
@@ -68,10 +73,18 @@ pub fn to_value(document: &impl Serialize) -> Json {
 struct Escaping(CompactFormatter);
 
 impl Formatter for Escaping {
-    fn write_string_fragment<W: ?Sized + Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
+    fn write_string_fragment<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
         let bytes = fragment.as_bytes();
-        // Most texts contain none of these characters. Checking the whole text first compares many bytes at once.
-        if !bytes.iter().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2 | 0xef)) {
+        // Most texts contain none of these characters. Checking the whole text first compares many
+        // bytes at once.
+        if !bytes
+            .iter()
+            .fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2 | 0xef))
+        {
             return writer.write_all(bytes);
         }
         let mut written = 0;
@@ -93,7 +106,11 @@ impl Formatter for Escaping {
         writer.write_all(&bytes[written..])
     }
 
-    fn write_char_escape<W: ?Sized + Write>(&mut self, writer: &mut W, escape: CharEscape) -> io::Result<()> {
+    fn write_char_escape<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        escape: CharEscape,
+    ) -> io::Result<()> {
         match escape {
             CharEscape::Backspace => writer.write_all(br"\u0008"),
             CharEscape::FormFeed => writer.write_all(br"\u000c"),

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Blob, Key, SessionId, Timestamp};
 
-/// Key-value entry, in the format of `/v1/kv/:key`. As in Consul, JSON does not include times; see [`TimedKvEntry`].
+/// Key-value entry, in the format of `/v1/kv/:key`. As in Consul, JSON does not include times; see
+/// [`TimedKvEntry`].
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct KvEntry {
@@ -37,9 +38,13 @@ pub struct KvEntry {
 impl Serialize for KvEntry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let is_json = serializer.is_human_readable();
-        let times =
-            [("CreateTime", self.create_time), ("ModifyTime", self.modify_time), ("ExpireTime", self.expire_time)];
-        let times: Vec<_> = times.into_iter().filter(|(_, time)| !is_json && !is_never(time)).collect();
+        let times = [
+            ("CreateTime", self.create_time),
+            ("ModifyTime", self.modify_time),
+            ("ExpireTime", self.expire_time),
+        ];
+        let times: Vec<_> =
+            times.into_iter().filter(|(_, time)| !is_json && !is_never(time)).collect();
         let length = 6 + usize::from(!no_session(&self.session)) + times.len();
         let mut row = serializer.serialize_struct("KvEntry", length)?;
         row.serialize_field("LockIndex", &self.lock_index)?;
@@ -100,16 +105,18 @@ pub struct KvChange {
     /// New flags.
     #[serde(default)]
     pub flags: u64,
-    /// For compare-and-set operations, the expected `ModifyIndex` of the entry; 0 means that it must not exist (set
-    /// only).
+    /// For compare-and-set operations, the expected `ModifyIndex` of the entry; 0 means that it
+    /// must not exist (set only).
     ///
-    /// For [`KvVerb::Lock`], set by the leader: lock delays that started at this index or earlier have expired.
+    /// For [`KvVerb::Lock`], set by the leader: lock delays that started at this index or earlier
+    /// have expired.
     #[serde(default)]
     pub index: u64,
     /// For [`KvVerb::Lock`] and [`KvVerb::Unlock`]: the session that acquires or releases the lock.
     #[serde(default, skip_serializing_if = "no_session")]
     pub session: SessionId,
-    /// For [`KvVerb::Set`] and [`KvVerb::Cas`]: time to live of the entry in nanoseconds; 0 disables expiration.
+    /// For [`KvVerb::Set`] and [`KvVerb::Cas`]: time to live of the entry in nanoseconds; 0
+    /// disables expiration.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub ttl: u64,
     /// Time of the change in whole milliseconds, set by the leader.
@@ -146,10 +153,11 @@ pub enum KvVerb {
 pub struct KvSince {
     /// Entries written since, in key order.
     pub entries: Vec<Arc<KvEntry>>,
-    /// Keys deleted since, with the index. After a recursive delete, one key represents all keys with that prefix.
+    /// Keys deleted since, with the index. After a recursive delete, one key represents all keys
+    /// with that prefix.
     pub deleted: Vec<(Key, u64)>,
-    /// True if the list is complete. It is incomplete if tombstones may have been removed, or if a recursive delete
-    /// included the prefix.
+    /// True if the list is complete. It is incomplete if tombstones may have been removed, or if a
+    /// recursive delete included the prefix.
     pub is_complete: bool,
     /// Index up to which changes are included.
     pub index: u64,

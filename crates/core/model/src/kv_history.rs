@@ -13,7 +13,8 @@ use crate::{KvEntry, Timestamp};
 pub struct KvHistoryLimits {
     /// Maximum number of previous versions per key; 0 disables the history.
     pub versions: u32,
-    /// Maximum size of all previous versions in bytes; 0 disables the history. The oldest versions are removed first.
+    /// Maximum size of all previous versions in bytes; 0 disables the history. The oldest versions
+    /// are removed first.
     pub bytes: u64,
 }
 
@@ -30,8 +31,8 @@ impl KvHistoryLimits {
 pub struct KvVersion {
     /// Raft index at which the version was created.
     pub index: u64,
-    /// Raft index at which it was replaced; 0 for the current version. For a deletion, the index of the deletion
-    /// itself.
+    /// Raft index at which it was replaced; 0 for the current version. For a deletion, the index of
+    /// the deletion itself.
     pub until: u64,
     /// Creation time according to the leader's clock; 0 if unknown.
     pub time: Timestamp,

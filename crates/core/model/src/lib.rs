@@ -1,8 +1,9 @@
 //! Data types of Concord, shared by the store, the RPC protocol and the HTTP API.
 //!
-//! JSON (`is_human_readable`) uses Consul's HTTP field names and casing. The binary format (MessagePack maps) uses the
-//! same names, with bytes instead of base64. Missing fields get default values, so that fields can be added later. This
-//! crate has no access to the store, the network or the clock.
+//! JSON (`is_human_readable`) uses Consul's HTTP field names and casing. The binary format
+//! (MessagePack maps) uses the same names, with bytes instead of base64. Missing fields get default
+//! values, so that fields can be added later. This crate has no access to the store, the network or
+//! the clock.
 
 mod acl;
 mod address_choice;
@@ -56,24 +57,29 @@ mod views;
 mod virtual_ip;
 
 pub use acl::{
-    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken,
-    MANAGEMENT_POLICY_ID, MANAGEMENT_POLICY_NAME, NodeIdentity, READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME,
-    ServiceIdentity, TemplateVariables, TemplatedPolicy,
+    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclAuthMethod, AclBindingRule, AclLink, AclPolicy,
+    AclRole, AclToken, MANAGEMENT_POLICY_ID, MANAGEMENT_POLICY_NAME, NodeIdentity,
+    READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME, ServiceIdentity, TemplateVariables,
+    TemplatedPolicy,
 };
 pub use address_choice::{AddressChoice, Family, WAN_ADDRESS_TAG};
 pub use autopilot::{
-    AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, ServerHealth, ServerState, ServiceUsage,
+    AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, ServerHealth, ServerState,
+    ServiceUsage,
 };
 pub use base64::{InvalidBase64, decode_base64, encode_base64};
 pub use central_config::{MergedProxy, merge_central_config, upstream_config};
-pub use check::{CheckDefinition, HealthCheck, SERF_CHECK_ID, SERF_CHECK_NAME, Status, UnknownStatus};
+pub use check::{
+    CheckDefinition, HealthCheck, SERF_CHECK_ID, SERF_CHECK_NAME, Status, UnknownStatus,
+};
 pub use coordinate::{Coordinate, DatacenterCoordinates, NodeCoordinate};
 pub use discovery_chain::{
-    ChainFailover, ChainNode, ChainResolver, ChainResponse, ChainRoute, ChainSplit, ChainTarget, DiscoveryChain,
+    ChainFailover, ChainNode, ChainResolver, ChainResponse, ChainRoute, ChainSplit, ChainTarget,
+    DiscoveryChain,
 };
 pub use documents::{
-    AccessChange, AccessChanges, AclExplanation, AffectedToken, LegacyAclToken, ListedPolicy, PeeringDocument,
-    PeeringRemote, PeeringStreams, PolicyTemplate,
+    AccessChange, AccessChanges, AclExplanation, AffectedToken, LegacyAclToken, ListedPolicy,
+    PeeringDocument, PeeringRemote, PeeringStreams, PolicyTemplate,
 };
 pub use duration::{InvalidDuration, Nanos, format_duration, parse_duration, parse_nanos};
 pub use entry::{ConfigEntry, EntryKind, IntentionSource, UnknownEntryKind};
@@ -82,8 +88,8 @@ pub use gateway::{GatewayLink, Named, common_host};
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
 pub use intention::{
-    ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionAction, IntentionRule, IntentionSide, InvalidName, WILDCARD,
-    qualified_name, same_name, split_name,
+    ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionAction, IntentionRule, IntentionSide,
+    InvalidName, WILDCARD, qualified_name, same_name, split_name,
 };
 pub use json::{Blob, Json, to_json, to_value};
 pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
@@ -97,16 +103,17 @@ pub use migration::{MigrationPhase, MigrationStatus};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
 pub use peering::{
-    ExportVersion, ImportedService, MeshPeer, PeerMeta, Peering, PeeringState, is_peering_server_name,
-    peering_server_name,
+    ExportVersion, ImportedService, MeshPeer, PeerMeta, Peering, PeeringState,
+    is_peering_server_name, peering_server_name,
 };
 pub use port::{InvalidPorts, ServicePort, default_port, validate_ports};
 pub use prepared_query::{
-    NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget, QueryTemplate, ServiceQuery,
+    NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget,
+    QueryTemplate, ServiceQuery,
 };
 pub use proxy::{
-    ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs, ConnectSettings, ENVOY_VERSION, EnvoyExtension, Expose, ExposedPath,
-    MeshGatewayConfig, ProxyMode, ProxySettings, TransparentProxy, Upstream,
+    ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs, ConnectSettings, ENVOY_VERSION, EnvoyExtension,
+    Expose, ExposedPath, MeshGatewayConfig, ProxyMode, ProxySettings, TransparentProxy, Upstream,
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};

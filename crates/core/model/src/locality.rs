@@ -29,11 +29,14 @@ pub enum Proximity {
 }
 
 impl Locality {
-    /// Returns the distance to an instance, which is where its node is unless it has its own locality.
+    /// Returns the distance to an instance, which is where its node is unless it has its own
+    /// locality.
     #[must_use]
     pub fn proximity(&self, row: &CheckServiceNode) -> Proximity {
         match row.service.locality.as_ref().or(row.node.locality.as_ref()) {
-            Some(other) if self.region.is_empty() || other.region != self.region => Proximity::Elsewhere,
+            Some(other) if self.region.is_empty() || other.region != self.region => {
+                Proximity::Elsewhere
+            }
             Some(other) if !self.zone.is_empty() && other.zone == self.zone => Proximity::Zone,
             Some(_) => Proximity::Region,
             None => Proximity::Elsewhere,

@@ -44,7 +44,9 @@ impl MemberStatus {
     /// Returns the status with this Serf number, if it exists.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
-        [Self::Alive, Self::Leaving, Self::Left, Self::Failed].into_iter().find(|status| status.number() == number)
+        [Self::Alive, Self::Leaving, Self::Left, Self::Failed]
+            .into_iter()
+            .find(|status| status.number() == number)
     }
 }
 

@@ -29,7 +29,8 @@ pub struct CaRoot {
     pub not_after: String,
     /// Certificate in PEM format.
     pub root_cert: String,
-    /// Certificates of the same key signed by the previous root, for clients that only trust that one; in PEM format.
+    /// Certificates of the same key signed by the previous root, for clients that only trust that
+    /// one; in PEM format.
     pub intermediate_certs: Option<Vec<String>>,
     /// True if this root signs new certificates.
     pub active: bool,
@@ -70,7 +71,8 @@ impl CaProvider {
     }
 }
 
-/// Complete state: configuration, roots, and the private key of the active root. It must never be returned to clients.
+/// Complete state: configuration, roots, and the private key of the active root. It must never be
+/// returned to clients.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MeshCa {
@@ -86,11 +88,12 @@ pub struct MeshCa {
     pub roots: Vec<CaRoot>,
     /// Private key of the active root, or of `intermediate_cert`, in PEM format.
     pub private_key: String,
-    /// In a secondary datacenter, the certificate that signs others, itself signed by the root of the primary one; in PEM
-    /// format. Empty elsewhere.
+    /// In a secondary datacenter, the certificate that signs others, itself signed by the root of
+    /// the primary one; in PEM format. Empty elsewhere.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub intermediate_cert: String,
-    /// With Vault as the provider, the certificate that signs others there, in PEM format; `private_key` is then empty.
+    /// With Vault as the provider, the certificate that signs others there, in PEM format;
+    /// `private_key` is then empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub vault_cert: String,
     /// Highest serial number used for a root.
@@ -108,7 +111,10 @@ pub struct MeshCa {
 impl std::fmt::Debug for MeshCa {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let roots = self.roots.iter().map(|root| &root.id).collect::<Vec<_>>();
-        f.debug_struct("MeshCa").field("cluster_id", &self.cluster_id).field("roots", &roots).finish_non_exhaustive()
+        f.debug_struct("MeshCa")
+            .field("cluster_id", &self.cluster_id)
+            .field("roots", &roots)
+            .finish_non_exhaustive()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Pods of a Kubernetes cluster in the service mesh, as they stand in the catalog. The operator registers them, and the node
-//! proxies read them.
+//! Pods of a Kubernetes cluster in the service mesh, as they stand in the catalog. The operator
+//! registers them, and the node proxies read them.
 
 /// Metadata of a pod's proxy: the Kubernetes node on which the pod runs.
 pub const KUBERNETES_NODE: &str = "concord-k8s-node";
@@ -7,8 +7,9 @@ pub const KUBERNETES_NODE: &str = "concord-k8s-node";
 /// Metadata of a pod's proxy: the UID of the pod.
 pub const POD_UID: &str = "concord-pod-uid";
 
-/// Metadata of a pod's proxy: addresses of Kubernetes Services that lead to the pod, as `ADDRESS:PORT=PORT OF THE POD`, separated
-/// by commas. [`STICKY`] and [`LOCAL`] can follow each. Long lists continue in keys that begin with this one.
+/// Metadata of a pod's proxy: addresses of Kubernetes Services that lead to the pod, as
+/// `ADDRESS:PORT=PORT OF THE POD`, separated by commas. [`STICKY`] and [`LOCAL`] can follow each.
+/// Long lists continue in keys that begin with this one.
 pub const SERVICE_ADDRESSES: &str = "concord-service-addresses";
 
 /// Suffix of the address of a Service that sends all connections of a caller to the same pod.
@@ -17,8 +18,8 @@ pub const STICKY: &str = "/sticky";
 /// Suffix of the address of a Service that only leads to pods on the node of the caller.
 pub const LOCAL: &str = "/local";
 
-/// Metadata of a pod's proxy, instead of [`KUBERNETES_NODE`]: the node of a pod with Envoy. The node proxy handles the connections
-/// that Envoy does not.
+/// Metadata of a pod's proxy, instead of [`KUBERNETES_NODE`]: the node of a pod with Envoy. The
+/// node proxy handles the connections that Envoy does not.
 pub const ENVOY_NODE: &str = "concord-envoy-node";
 
 /// Metadata of a pod's proxy: the namespace of the pod.
@@ -27,7 +28,8 @@ pub const NAMESPACE: &str = "external-k8s-ns";
 /// Metadata of a pod's proxy: the ports that the kubelet calls, separated by commas.
 pub const PROBE_PORTS: &str = "concord-probe-ports";
 
-/// Metadata of a pod's proxy: the ports that accept callers from outside of the mesh, separated by commas, or [`ALL_PORTS`].
+/// Metadata of a pod's proxy: the ports that accept callers from outside of the mesh, separated by
+/// commas, or [`ALL_PORTS`].
 pub const PLAINTEXT_PORTS: &str = "concord-plaintext-ports";
 
 /// Value of [`PLAINTEXT_PORTS`] for all ports.
@@ -36,7 +38,8 @@ pub const ALL_PORTS: &str = "*";
 /// Metadata of a pod's proxy: the ports that stay outside of the mesh, separated by commas.
 pub const EXCLUDED_PORTS: &str = "concord-excluded-ports";
 
-/// Metadata of a pod's proxy: the addresses of the pod besides its primary one, separated by commas.
+/// Metadata of a pod's proxy: the addresses of the pod besides its primary one, separated by
+/// commas.
 pub const OTHER_ADDRESSES: &str = "concord-other-addresses";
 
 /// Port of a pod for connections of other proxies.
@@ -48,7 +51,8 @@ pub const METRICS_PORT: u16 = 9102;
 /// Service whose tags are the namespaces whose pods wait for the network plugin.
 pub const NAMESPACES: &str = "kubernetes-mesh";
 
-/// Service whose tags are the namespaces that take part in the mesh, and their pods that do not, as [`EXCLUDED`] and the UID.
+/// Service whose tags are the namespaces that take part in the mesh, and their pods that do not, as
+/// [`EXCLUDED`] and the UID.
 pub const MEMBERS: &str = "kubernetes-mesh-members";
 
 /// Prefix of the tags of [`MEMBERS`] that name a pod.
@@ -57,5 +61,6 @@ pub const EXCLUDED: &str = "excluded/";
 /// Prefix of the tag of [`MEMBERS`] that names the namespace of the operator.
 pub const OPERATOR: &str = "operator/";
 
-/// Environment variable of the node proxies: the host name of a Service that exists as long as the mesh.
+/// Environment variable of the node proxies: the host name of a Service that exists as long as the
+/// mesh.
 pub const SERVICE_VARIABLE: &str = "CONCORD_MESH_SERVICE";

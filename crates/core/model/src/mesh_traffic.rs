@@ -1,4 +1,5 @@
-//! Connections between services of the mesh, as the node proxies of Kubernetes report them with their metrics.
+//! Connections between services of the mesh, as the node proxies of Kubernetes report them with
+//! their metrics.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -22,7 +23,8 @@ pub struct Calls {
 pub struct MeshTraffic {
     /// Connections in the mesh, by the names of both services.
     pub calls: BTreeMap<(String, String), Calls>,
-    /// New connections from outside of the mesh in the last hour, by the address of the caller and the called service.
+    /// New connections from outside of the mesh in the last hour, by the address of the caller and
+    /// the called service.
     pub outside: BTreeMap<(String, String), u64>,
 }
 
@@ -42,7 +44,10 @@ impl MeshTraffic {
         }
         let _ = writeln!(text, "# TYPE {OUTSIDE} gauge");
         for ((address, destination), count) in &self.outside {
-            let _ = writeln!(text, "{OUTSIDE}{{source={address:?},destination={destination:?}}} {count}");
+            let _ = writeln!(
+                text,
+                "{OUTSIDE}{{source={address:?},destination={destination:?}}} {count}"
+            );
         }
         text
     }
@@ -65,7 +70,8 @@ impl MeshTraffic {
     }
 }
 
-/// Reads `NAME{LABEL="VALUE",...} COUNT`. Values are names and addresses, which contain neither quotes nor commas.
+/// Reads `NAME{LABEL="VALUE",...} COUNT`. Values are names and addresses, which contain neither
+/// quotes nor commas.
 fn read_line(line: &str) -> Option<(&str, BTreeMap<&str, String>, u64)> {
     let (name, rest) = line.split_once('{')?;
     let (labels, count) = rest.split_once("} ")?;

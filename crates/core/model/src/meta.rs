@@ -1,4 +1,5 @@
-//! Validation of node and service metadata. Error messages use Consul's wording, which mentions nodes in both cases.
+//! Validation of node and service metadata. Error messages use Consul's wording, which mentions
+//! nodes in both cases.
 
 use crate::TextMap;
 
@@ -48,7 +49,8 @@ pub fn validate_meta(meta: &TextMap) -> Result<(), InvalidMeta> {
 fn invalid_pair(key: &str, value: &str) -> Option<String> {
     Some(if key.is_empty() {
         "Key cannot be blank".to_owned()
-    } else if !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-') {
+    } else if !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-')
+    {
         "Key contains invalid characters".to_owned()
     } else if key.len() > META_KEY_MAX {
         format!("Key is too long (limit: {META_KEY_MAX} characters)")
@@ -79,18 +81,26 @@ mod tests {
         assert_eq!(refusal("", "v"), pair("", "v", "Key cannot be blank"));
         assert_eq!(refusal("a b", "v"), pair("a b", "v", "Key contains invalid characters"));
         let long = "k".repeat(129);
-        assert_eq!(refusal(&long, "v"), pair(&long, "v", "Key is too long (limit: 128 characters)"));
+        assert_eq!(
+            refusal(&long, "v"),
+            pair(&long, "v", "Key is too long (limit: 128 characters)")
+        );
         assert_eq!(
             refusal("consul-x", "v"),
             pair("consul-x", "v", "Key prefix 'consul-' is reserved for internal use")
         );
         let long = "v".repeat(513);
-        assert_eq!(refusal("k", &long), pair("k", &long, "Value is too long (limit: 512 characters)"));
+        assert_eq!(
+            refusal("k", &long),
+            pair("k", &long, "Value is too long (limit: 512 characters)")
+        );
     }
 
     #[test]
     fn there_is_room_for_64_pairs() {
-        let pairs = |count: usize| -> TextMap { (0..count).map(|at| (at.to_string(), String::new())).collect() };
+        let pairs = |count: usize| -> TextMap {
+            (0..count).map(|at| (at.to_string(), String::new())).collect()
+        };
         assert_eq!(validate_meta(&pairs(64)), Ok(()));
         assert_eq!(validate_meta(&pairs(65)), Err(InvalidMeta::TooMany));
     }

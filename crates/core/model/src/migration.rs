@@ -55,7 +55,8 @@ pub struct MigrationStatus {
     pub moved_clients: Vec<String>,
     /// Kinds of data in Consul that the copy lacks.
     pub left_out: Vec<String>,
-    /// Time for which the switch has held requests, in milliseconds; only in the response to the switch.
+    /// Time for which the switch has held requests, in milliseconds; only in the response to the
+    /// switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_ms: Option<u64>,
 }

@@ -7,7 +7,8 @@ use serde::de::DeserializeOwned;
 
 use crate::Json;
 
-/// Returns a value of an opaque configuration, where `max_connections` may also be written `MaxConnections`.
+/// Returns a value of an opaque configuration, where `max_connections` may also be written
+/// `MaxConnections`.
 #[must_use]
 pub fn setting(config: &Json, name: &str) -> Json {
     spellings(config, name).find(|value| !value.is_null()).cloned().unwrap_or_default()
@@ -18,11 +19,16 @@ pub(crate) fn spellings<'c>(config: &'c Json, name: &str) -> impl Iterator<Item 
     pairs(config).filter(move |(key, _)| same_name(key, name)).map(|(_, value)| value)
 }
 
-/// Returns a limit of an opaque configuration, which may be written as text; `None` if it is zero or not set.
+/// Returns a limit of an opaque configuration, which may be written as text; `None` if it is zero
+/// or not set.
 #[must_use]
 pub fn limit(config: &Json, name: &str) -> Option<u64> {
     let number = |value: &Json| value.as_f64().or_else(|| value.as_str()?.trim().parse().ok());
-    spellings(config, name).filter_map(number).filter(|number| *number > 0.0).map(|number| number.ceil() as u64).min()
+    spellings(config, name)
+        .filter_map(number)
+        .filter(|number| *number > 0.0)
+        .map(|number| number.ceil() as u64)
+        .min()
 }
 
 /// Returns whether a value contains anything but null, false, zero and empty values.
@@ -52,8 +58,11 @@ pub fn decode_valid<T: DeserializeOwned + Default>(value: &Json) -> (T, Vec<Stri
     if let Ok(decoded) = decode(value) {
         return (decoded, Vec::new());
     }
-    let single = |(key, value): (&String, &Json)| (key.clone(), Json::from_iter([(key.clone(), value.clone())]));
-    let (valid, invalid): (Vec<_>, Vec<_>) = pairs(value).map(single).partition(|(_, one)| decode::<T>(one).is_ok());
+    let single = |(key, value): (&String, &Json)| {
+        (key.clone(), Json::from_iter([(key.clone(), value.clone())]))
+    };
+    let (valid, invalid): (Vec<_>, Vec<_>) =
+        pairs(value).map(single).partition(|(_, one)| decode::<T>(one).is_ok());
     let decoded = decode(&valid.into_iter().map(|(_, one)| one).collect()).unwrap_or_default();
     (decoded, invalid.into_iter().map(|(key, _)| key).collect())
 }
@@ -93,6 +102,9 @@ mod tests {
         let mut given = json!({"time_ms": 0, "TimeMs": "12", "ison": "true", "tags": "a", "Inner": [{"time_ms": 5.0}]});
         assert_eq!(decode::<Sample>(&given).unwrap(), expected);
         given["ison"] = "perhaps".into();
-        assert_eq!(decode_valid(&given), (Sample { is_on: false, ..expected }, vec!["ison".to_owned()]));
+        assert_eq!(
+            decode_valid(&given),
+            (Sample { is_on: false, ..expected }, vec!["ison".to_owned()])
+        );
     }
 }

@@ -22,7 +22,8 @@ pub struct RaftServer {
     pub protocol_version: String,
     /// True if the server is a voter.
     pub voter: bool,
-    /// Index of the last log entry known to be stored on the server (added in newer versions of Consul).
+    /// Index of the last log entry known to be stored on the server (added in newer versions of
+    /// Consul).
     pub last_index: u64,
 }
 

@@ -156,7 +156,8 @@ pub struct PeerMeta {
 }
 
 impl PeerMeta {
-    /// Returns the server name with which a peer calls a service of the mesh with this trust domain.
+    /// Returns the server name with which a peer calls a service of the mesh with this trust
+    /// domain.
     #[must_use]
     pub fn server_name(service: &str, peer: &str, trust_domain: &str) -> String {
         format!("{service}.default.default.{peer}.external.{trust_domain}").to_lowercase()

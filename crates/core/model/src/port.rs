@@ -98,11 +98,19 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        let wrong = |ports: &[ServicePort], beside| validate_ports(ports, beside).expect_err("wrong").to_string();
+        let wrong = |ports: &[ServicePort], beside| {
+            validate_ports(ports, beside).expect_err("wrong").to_string()
+        };
         assert!(wrong(&[port("a.b", 1, false)], 0).starts_with("port name \"a.b\" must have"));
-        assert_eq!(wrong(&[port("a", 1, false), port("A", 2, false)], 0), "port name \"A\" is given twice");
+        assert_eq!(
+            wrong(&[port("a", 1, false), port("A", 2, false)], 0),
+            "port name \"A\" is given twice"
+        );
         assert!(wrong(&[port("a", 70_000, false)], 0).contains("not between 1 and 65535"));
-        assert_eq!(wrong(&[port("a", 1, true), port("b", 2, true)], 0), "only one port can be the default");
+        assert_eq!(
+            wrong(&[port("a", 1, true), port("b", 2, true)], 0),
+            "only one port can be the default"
+        );
         assert!(wrong(&[port("a", 1, false)], 2).contains("leave Port out"));
         assert!(wrong(&vec![port("a", 1, false); PORTS_MAX + 1], 0).contains("at most"));
         assert_eq!(validate_ports(&[port("a", 1, false), port("b", 2, true)], 2), Ok(()));

@@ -76,8 +76,8 @@ pub struct ServiceQuery {
     /// IDs of ignored checks.
     #[serde(rename = "IgnoreCheckIDs")]
     pub ignore_check_ids: Option<Vec<CheckId>>,
-    /// Node for sorting instances by distance. `_agent` is the contacted agent, `_ip` the node with the caller's
-    /// address.
+    /// Node for sorting instances by distance. `_agent` is the contacted agent, `_ip` the node with
+    /// the caller's address.
     pub near: String,
     /// Required tags, or excluded ones if they start with `!`.
     pub tags: Option<Vec<String>>,
@@ -131,7 +131,10 @@ struct Row<'a> {
     checks: Option<&'a [Arc<HealthCheck>]>,
 }
 
-fn without_empty_checks<S: Serializer>(rows: &[CheckServiceNode], serializer: S) -> Result<S::Ok, S::Error> {
+fn without_empty_checks<S: Serializer>(
+    rows: &[CheckServiceNode],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     if !serializer.is_human_readable() {
         return rows.serialize(serializer);
     }

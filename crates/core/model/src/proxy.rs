@@ -121,7 +121,8 @@ pub struct Upstream {
     pub config: FreeForm,
     /// Use of mesh gateways.
     pub mesh_gateway: MeshGatewayConfig,
-    /// True if the upstream was created from config entries, for transparent proxies that need no port.
+    /// True if the upstream was created from config entries, for transparent proxies that need no
+    /// port.
     #[serde(skip_serializing_if = "is_default")]
     pub centrally_configured: bool,
 }
@@ -272,8 +273,8 @@ impl NodeService {
         self.connect.native
     }
 
-    /// Returns the service that this instance provides in the mesh: the destination of a proxy, or a native service
-    /// itself.
+    /// Returns the service that this instance provides in the mesh: the destination of a proxy, or
+    /// a native service itself.
     #[must_use]
     pub fn mesh_destination(&self) -> Option<ServiceName> {
         if self.kind == ServiceKind::ConnectProxy {
@@ -283,8 +284,8 @@ impl NodeService {
         self.is_native().then(|| self.service.clone())
     }
 
-    /// Returns the errors in the settings of a proxy or gateway, one sentence each. `has_sidecar` is true if the
-    /// service defines a sidecar.
+    /// Returns the errors in the settings of a proxy or gateway, one sentence each. `has_sidecar`
+    /// is true if the service defines a sidecar.
     pub(crate) fn settings_problems(&self, has_sidecar: bool) -> Vec<String> {
         let mut problems = Vec::new();
 
@@ -300,19 +301,28 @@ impl NodeService {
 
     fn proxy_problems(&self, proxy: &ProxySettings, problems: &mut Vec<String>) {
         if proxy.destination_service_name.trim().is_empty() {
-            problems.push("Proxy.DestinationServiceName must be non-empty for Connect proxy services".to_owned());
+            problems.push(
+                "Proxy.DestinationServiceName must be non-empty for Connect proxy services"
+                    .to_owned(),
+            );
         }
         if self.port == 0 && self.socket_path.is_empty() {
             problems.push("Port must be set for a Connect proxy".to_owned());
         }
         if self.is_native() {
-            problems.push("A Proxy cannot also be Connect Native, only typical services".to_owned());
+            problems
+                .push("A Proxy cannot also be Connect Native, only typical services".to_owned());
         }
         upstream_problems(&proxy.upstreams, problems);
         path_problems(&proxy.expose.paths, problems);
     }
 
-    fn gateway_problems(&self, proxy: &ProxySettings, has_sidecar: bool, problems: &mut Vec<String>) {
+    fn gateway_problems(
+        &self,
+        proxy: &ProxySettings,
+        has_sidecar: bool,
+        problems: &mut Vec<String>,
+    ) {
         let kind = &self.kind;
         if self.port == 0 && !kind.known().is_some_and(ServiceKind::is_edge) {
             problems.push(format!("Port must be non-zero for a {kind}"));
@@ -370,7 +380,9 @@ fn path_problems(paths: &[ExposedPath], problems: &mut Vec<String>) {
         }
         if !matches!(path.protocol.to_lowercase().as_str(), "" | "http" | "http2") {
             let (protocol, path) = (path.protocol.to_lowercase(), &path.path);
-            problems.push(format!("protocol '{protocol}' not supported for path: {path}, must be in: [http http2]"));
+            problems.push(format!(
+                "protocol '{protocol}' not supported for path: {path}, must be in: [http http2]"
+            ));
         }
     }
 }
@@ -378,13 +390,17 @@ fn path_problems(paths: &[ExposedPath], problems: &mut Vec<String>) {
 impl Upstream {
     fn problem(&self) -> Option<String> {
         if !matches!(self.destination_type.as_str(), "" | "service" | "prepared_query") {
-            return Some(format!("unknown upstream destination type: \"{}\"", self.destination_type));
+            return Some(format!(
+                "unknown upstream destination type: \"{}\"",
+                self.destination_type
+            ));
         }
         if self.destination_name.is_empty() {
             return Some("upstream destination name cannot be empty".to_owned());
         }
-        let is_reachable =
-            self.local_bind_port != 0 || !self.local_bind_socket_path.is_empty() || self.centrally_configured;
+        let is_reachable = self.local_bind_port != 0
+            || !self.local_bind_socket_path.is_empty()
+            || self.centrally_configured;
         (!is_reachable).then(|| "upstream local bind port cannot be zero".to_owned())
     }
 
@@ -392,7 +408,11 @@ impl Upstream {
         if !self.local_bind_socket_path.is_empty() {
             return self.local_bind_socket_path.clone();
         }
-        let address = if self.local_bind_address.is_empty() { LOCAL_ADDRESS } else { &self.local_bind_address };
+        let address = if self.local_bind_address.is_empty() {
+            LOCAL_ADDRESS
+        } else {
+            &self.local_bind_address
+        };
         match address.parse::<IpAddr>() {
             Ok(IpAddr::V6(_)) => format!("[{address}]:{}", self.local_bind_port),
             _ => format!("{address}:{}", self.local_bind_port),
@@ -400,7 +420,8 @@ impl Upstream {
     }
 
     fn destination(&self) -> String {
-        let kind = if self.destination_type.is_empty() { "service" } else { &self.destination_type };
+        let kind =
+            if self.destination_type.is_empty() { "service" } else { &self.destination_type };
         let peer = match self.destination_peer.as_str() {
             "" => String::new(),
             peer => format!(", peer=\"{peer}\""),
@@ -432,24 +453,36 @@ mod tests {
             {"DestinationName": "a", "LocalBindPort": 1}, {"DestinationName": "b", "LocalBindPort": 1},
             {"DestinationName": "a", "LocalBindPort": 2}, {"LocalBindPort": 1}, {"DestinationName": "c"},
         ]);
-        let found =
-            problems(ServiceKind::ConnectProxy, 1, json!({"DestinationServiceName": "x", "Upstreams": upstreams}));
-        let bound =
-            "upstreams cannot contain duplicates by local bind address and port; \"127.0.0.1:1\" is specified twice";
+        let found = problems(
+            ServiceKind::ConnectProxy,
+            1,
+            json!({"DestinationServiceName": "x", "Upstreams": upstreams}),
+        );
+        let bound = "upstreams cannot contain duplicates by local bind address and port; \"127.0.0.1:1\" is specified twice";
         let named = r#"upstreams cannot contain duplicates of [type="service", name="a", namespace="", datacenter=""]"#;
         let empty = "upstream destination name cannot be empty";
         assert_eq!(found, [bound, named, empty, "upstream local bind port cannot be zero"]);
         let paths = json!({"Paths": [{"Path": "/a", "ListenerPort": 1}, {"Path": "/a", "Protocol": "tcp"}]});
-        let found = problems(ServiceKind::ConnectProxy, 1, json!({"DestinationServiceName": "x", "Expose": paths}));
+        let found = problems(
+            ServiceKind::ConnectProxy,
+            1,
+            json!({"DestinationServiceName": "x", "Expose": paths}),
+        );
         assert_eq!(found.len(), 3);
     }
 
     #[test]
     fn gateways_have_no_destination() {
         assert!(problems(ServiceKind::IngressGateway, 0, json!({})).is_empty());
-        assert_eq!(problems(ServiceKind::MeshGateway, 0, json!({})), ["Port must be non-zero for a mesh-gateway"]);
-        let wrong =
-            problems(ServiceKind::MeshGateway, 1, json!({"DestinationServiceName": "x", "LocalServicePort": 1}));
+        assert_eq!(
+            problems(ServiceKind::MeshGateway, 0, json!({})),
+            ["Port must be non-zero for a mesh-gateway"]
+        );
+        let wrong = problems(
+            ServiceKind::MeshGateway,
+            1,
+            json!({"DestinationServiceName": "x", "LocalServicePort": 1}),
+        );
         assert_eq!(wrong.len(), 2);
     }
 }

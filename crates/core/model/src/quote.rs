@@ -29,7 +29,8 @@ fn push(out: &mut String, char: char) {
         '\u{b}' => out.push_str("\\v"),
         ' '..='~' => out.push(char),
         '\0'..='\x7f' => push_hex(out, 'x', u32::from(char), 2),
-        // Rust escapes unprintable characters with braces, unlike Go; other characters do not change.
+        // Rust escapes unprintable characters with braces, unlike Go; other characters do not
+        // change.
         _ if char.escape_debug().len() == 1 => out.push(char),
         '\u{80}'..='\u{ffff}' => push_hex(out, 'u', u32::from(char), 4),
         _ => push_hex(out, 'U', u32::from(char), 8),

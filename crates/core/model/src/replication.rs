@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
-/// Random identity of the data of a datacenter. Snapshots contain it, so it changes if the datacenter is rebuilt empty,
-/// but not if it is restored. The default stands for an unknown identity.
+/// Random identity of the data of a datacenter. Snapshots contain it, so it changes if the
+/// datacenter is rebuilt empty, but not if it is restored. The default stands for an unknown
+/// identity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct DataId(pub u64);
@@ -15,7 +16,8 @@ pub struct DataId(pub u64);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReplicationProgress {
-    /// Type of data: `acl-policies`, `acl-roles`, `acl-tokens`, `config-entries`, `intentions`, or `kv/PREFIX`.
+    /// Type of data: `acl-policies`, `acl-roles`, `acl-tokens`, `config-entries`, `intentions`, or
+    /// `kv/PREFIX`.
     pub name: String,
     /// Source datacenter.
     pub source_datacenter: String,

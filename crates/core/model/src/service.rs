@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::field::null_as_default;
 use crate::{
-    ConnectSettings, Locality, Open, ProxySettings, ServiceId, ServiceKind, ServiceName, ServicePort, Sparse, TextMap,
+    ConnectSettings, Locality, Open, ProxySettings, ServiceId, ServiceKind, ServiceName,
+    ServicePort, Sparse, TextMap,
 };
 
 /// DNS SRV weights of an instance by health status; both default to 1.
@@ -89,7 +90,8 @@ pub struct NodeService {
 }
 
 impl NodeService {
-    /// Completes a service that a client sent to the catalog, and removes what only peerings may set.
+    /// Completes a service that a client sent to the catalog, and removes what only peerings may
+    /// set.
     pub fn accept_from_client(&mut self) {
         if self.port == 0 {
             self.port = crate::default_port(&self.ports);
@@ -106,7 +108,11 @@ impl NodeService {
     /// Returns whether both are equal except for their indexes.
     #[must_use]
     pub fn is_same_definition(&self, other: &Self) -> bool {
-        let with_indexes = Self { create_index: other.create_index, modify_index: other.modify_index, ..self.clone() };
+        let with_indexes = Self {
+            create_index: other.create_index,
+            modify_index: other.modify_index,
+            ..self.clone()
+        };
         with_indexes == *other
     }
 }

@@ -39,8 +39,8 @@ pub struct Session {
     pub name: String,
     /// Node whose health the session depends on.
     pub node: NodeName,
-    /// Time in nanoseconds for which a key cannot be locked after the session was invalidated; disabled if not
-    /// positive.
+    /// Time in nanoseconds for which a key cannot be locked after the session was invalidated;
+    /// disabled if not positive.
     pub lock_delay: i64,
     /// Behavior for the locked keys.
     pub behavior: SessionBehavior,
@@ -61,7 +61,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Returns all checks on which the session depends, in the order of their verification. May contain duplicates.
+    /// Returns all checks on which the session depends, in the order of their verification. May
+    /// contain duplicates.
     pub fn bound_checks(&self) -> impl Iterator<Item = &CheckId> {
         let of_services = self.service_checks.iter().flatten().map(|check| &check.id);
         self.checks.iter().chain(self.node_checks.iter().flatten()).chain(of_services)
@@ -88,7 +89,8 @@ pub struct HeldLock {
     pub session: SessionId,
     /// Key.
     pub key: Key,
-    /// Raft index at which the lock was acquired. It increases with every acquisition, so it can be used as a fencing
-    /// token: reject requests of a holder whose token is lower than one already seen.
+    /// Raft index at which the lock was acquired. It increases with every acquisition, so it can be
+    /// used as a fencing token: reject requests of a holder whose token is lower than one already
+    /// seen.
     pub token: u64,
 }

@@ -2,10 +2,14 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
-/// Returns the addresses to try in order for one listening socket. `0.0.0.0` means both families if the system has IPv6.
+/// Returns the addresses to try in order for one listening socket. `0.0.0.0` means both families if
+/// the system has IPv6.
 #[must_use]
 pub fn listen_candidates(address: SocketAddr) -> Vec<SocketAddr> {
-    let both = address.ip().is_unspecified().then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())));
+    let both = address
+        .ip()
+        .is_unspecified()
+        .then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())));
     both.into_iter().chain([address]).collect()
 }
 

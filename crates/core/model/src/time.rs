@@ -24,20 +24,21 @@ impl Timestamp {
         Self(self.0 - self.0 % 1_000_000)
     }
 
-    /// Formats the time like `2026-11-22T19:28:41.879160087Z`, without trailing zeros in the fraction. 0 means no time
-    /// and is formatted as Go's zero time.
+    /// Formats the time like `2026-11-22T19:28:41.879160087Z`, without trailing zeros in the
+    /// fraction. 0 means no time and is formatted as Go's zero time.
     #[must_use]
     pub fn to_rfc3339(self) -> String {
         if self.0 == 0 {
             return ZERO_TEXT.to_owned();
         }
-        let text = humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_nanos(self.0)).to_string();
+        let text =
+            humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_nanos(self.0)).to_string();
         let trimmed = text.trim_end_matches('Z').trim_end_matches('0').trim_end_matches('.');
         format!("{trimmed}Z")
     }
 
-    /// Parses an RFC 3339 time. Go's zero time is 0. Returns `None` for invalid text and for other times
-    /// before 1970.
+    /// Parses an RFC 3339 time. Go's zero time is 0. Returns `None` for invalid text and for other
+    /// times before 1970.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == ZERO_TEXT {
@@ -58,8 +59,14 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
         return Some((local, 0));
     }
     let (local, offset) = text.split_at_checked(text.len().checked_sub("+00:00".len())?)?;
-    let [sign @ (b'+' | b'-'), h1 @ b'0'..=b'2', h2 @ b'0'..=b'9', b':', m1 @ b'0'..=b'5', m2 @ b'0'..=b'9'] =
-        *offset.as_bytes()
+    let [
+        sign @ (b'+' | b'-'),
+        h1 @ b'0'..=b'2',
+        h2 @ b'0'..=b'9',
+        b':',
+        m1 @ b'0'..=b'5',
+        m2 @ b'0'..=b'9',
+    ] = *offset.as_bytes()
     else {
         return None;
     };
@@ -82,7 +89,9 @@ impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             let text = String::deserialize(deserializer)?;
-            Self::parse(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not an RFC 3339 time from 1970 on")))
+            Self::parse(&text).ok_or_else(|| {
+                D::Error::custom(format!("{text:?} is not an RFC 3339 time from 1970 on"))
+            })
         } else {
             u64::deserialize(deserializer).map(Self)
         }
@@ -95,11 +104,16 @@ mod tests {
 
     #[test]
     fn texts_are_gos() {
-        for text in ["2026-11-22T19:28:41.879160087Z", "2026-11-22T19:28:40Z", "2026-11-22T19:28:41.5Z"] {
+        for text in
+            ["2026-11-22T19:28:41.879160087Z", "2026-11-22T19:28:40Z", "2026-11-22T19:28:41.5Z"]
+        {
             assert_eq!(Timestamp::parse(text).expect("a time").to_rfc3339(), text);
         }
         assert_eq!(Timestamp::parse("0001-01-01T00:00:00Z"), Some(Timestamp(0)));
-        assert_eq!(Timestamp::parse("2027-01-01T01:30:00.5+02:00"), Timestamp::parse("2026-12-31T23:30:00.5Z"));
+        assert_eq!(
+            Timestamp::parse("2027-01-01T01:30:00.5+02:00"),
+            Timestamp::parse("2026-12-31T23:30:00.5Z")
+        );
         assert_eq!(Timestamp::parse("1970-01-01T00:00:00-00:01"), Some(Timestamp(60_000_000_000)));
         assert_eq!(Timestamp::parse("yesterday"), None);
     }

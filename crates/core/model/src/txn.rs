@@ -5,7 +5,10 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{CheckId, HealthCheck, Key, KvChange, KvEntry, Node, NodeId, NodeName, NodeService, ServiceId, SessionId};
+use crate::{
+    CheckId, HealthCheck, Key, KvChange, KvEntry, Node, NodeId, NodeName, NodeService, ServiceId,
+    SessionId,
+};
 
 /// Operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -116,7 +119,11 @@ pub struct TxnResponse {
 
 impl TxnResponse {
     /// Adds the result of an operation.
-    pub fn note(&mut self, op_index: usize, result: Result<Vec<TxnResult>, impl std::fmt::Display>) {
+    pub fn note(
+        &mut self,
+        op_index: usize,
+        result: Result<Vec<TxnResult>, impl std::fmt::Display>,
+    ) {
         match result {
             Ok(results) => self.results.extend(results),
             Err(error) => self.errors.push(TxnError { op_index, what: error.to_string() }),

@@ -1,7 +1,8 @@
 //! Versions reported by the agent: the Consul API version and its own version.
 
-/// Version of Consul whose API and behavior this agent implements. Clients read it from `Config.Version` of
-/// `/v1/agent/self` and from the `build` tag, and compare it with the minimum versions of the features they need.
+/// Version of Consul whose API and behavior this agent implements. Clients read it from
+/// `Config.Version` of `/v1/agent/self` and from the `build` tag, and compare it with the minimum
+/// versions of the features they need.
 pub const CONSUL_API_VERSION: &str = "2.0.0";
 
 /// Version of Concord.

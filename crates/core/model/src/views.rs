@@ -10,8 +10,8 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{
-    ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, ProxySettings, ServiceAddress, ServicePort,
-    TextMap, Weights, is_default,
+    ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, ProxySettings, ServiceAddress,
+    ServicePort, TextMap, Weights, is_default,
 };
 
 /// Service instance with its node and checks, in the format of `/v1/health/service/:service`.
@@ -27,7 +27,8 @@ pub struct CheckServiceNode {
 }
 
 impl CheckServiceNode {
-    /// Returns the host and port of the instance; from another datacenter, those for the WAN. `None` without a port.
+    /// Returns the host and port of the instance; from another datacenter, those for the WAN.
+    /// `None` without a port.
     #[must_use]
     pub fn address(&self, is_remote: bool) -> Option<(&str, i64)> {
         let (node, service) = (&*self.node, &*self.service);
@@ -52,8 +53,8 @@ pub struct NodeServices {
     pub services: BTreeMap<String, Arc<NodeService>>,
 }
 
-/// Service instance combined with its node, in the format of `/v1/catalog/service/:service`. In JSON the service fields
-/// have the prefix `Service`.
+/// Service instance combined with its node, in the format of `/v1/catalog/service/:service`. In
+/// JSON the service fields have the prefix `Service`.
 #[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceInstance {
@@ -175,12 +176,15 @@ impl<'a> AgentService<'a> {
     }
 }
 
-/// Returns the proxy settings in the format of the agent, which omits missing upstream fields, unlike the catalog.
+/// Returns the proxy settings in the format of the agent, which omits missing upstream fields,
+/// unlike the catalog.
 fn proxy_json(proxy: &ProxySettings) -> Json {
     let mut proxy = crate::to_value(proxy);
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Json::Object(fields) = upstream {
-            fields.retain(|name, value| name == "DestinationName" || !(value.is_null() || *value == "" || *value == 0));
+            fields.retain(|name, value| {
+                name == "DestinationName" || !(value.is_null() || *value == "" || *value == 0)
+            });
         }
     }
     proxy

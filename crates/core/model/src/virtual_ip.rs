@@ -1,4 +1,5 @@
-//! Virtual IP addresses of mesh services. Transparent proxies use them to identify the destination of a connection.
+//! Virtual IP addresses of mesh services. Transparent proxies use them to identify the destination
+//! of a connection.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -16,7 +17,8 @@ pub const VIRTUAL_ADDRESS_TAG: &str = "consul-virtual";
 pub struct VirtualIps {
     /// Service name.
     pub service: ServiceName,
-    /// Address allocated by the servers from 240.0.0.0/4; none while the service has no mesh instance.
+    /// Address allocated by the servers from 240.0.0.0/4; none while the service has no mesh
+    /// instance.
     pub allocated: Option<Ipv4Addr>,
     /// Addresses assigned by users.
     pub manual: BTreeSet<String>,
@@ -30,6 +32,7 @@ pub struct VirtualIpChange {
     pub service: ServiceName,
     /// Addresses to assign.
     pub addresses: BTreeSet<String>,
-    /// Services that may lose some of these addresses. If another service has one of them, nothing is changed.
+    /// Services that may lose some of these addresses. If another service has one of them, nothing
+    /// is changed.
     pub taken_from: BTreeSet<ServiceName>,
 }

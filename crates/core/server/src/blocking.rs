@@ -1,9 +1,11 @@
-//! Reads and blocking queries. A read returns immediately, once the index of its data has passed the given one, or when
-//! it times out. This module is independent of the async runtime: the caller provides the timer.
+//! Reads and blocking queries. A read returns immediately, once the index of its data has passed
+//! the given one, or when it times out. This module is independent of the async runtime: the caller
+//! provides the timer.
 //!
-//! A blocking query does not hold a view of the state. It only wakes when its data changes and then compares the index
-//! first. Equal queries share the evaluation and the encoded result. It also returns when the permissions of its token
-//! change, so that caches which follow it lose access at once.
+//! A blocking query does not hold a view of the state. It only wakes when its data changes and then
+//! compares the index first. Equal queries share the evaluation and the encoded result. It also
+//! returns when the permissions of its token change, so that caches which follow it lose access at
+//! once.
 
 use std::future::Future;
 use std::pin::pin;
@@ -16,11 +18,14 @@ use state::{Reader, Source, Table, View, Watches};
 
 use crate::acl::{Caller, Guard};
 use crate::endpoint;
-use crate::limits::{FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX, WAIT_DEFAULT, WAIT_MAX};
+use crate::limits::{
+    FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX, WAIT_DEFAULT, WAIT_MAX,
+};
 use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError};
 use crate::result_cache::{QueryResult, ReadKey, Shared};
 
-/// Requester of a read. Its permissions are resolved again for each view, because they can change while a read waits.
+/// Requester of a read. Its permissions are resolved again for each view, because they can change
+/// while a read waits.
 #[derive(Clone, Copy)]
 pub struct Requester<'a> {
     /// Resolver for the token.
@@ -32,7 +37,8 @@ pub struct Requester<'a> {
 }
 
 impl Requester<'_> {
-    /// Returns the permissions for a query. A prepared query may have its own token, which then takes precedence.
+    /// Returns the permissions for a query. A prepared query may have its own token, which then
+    /// takes precedence.
     fn caller(&self, view: &View, query: &Query) -> Result<Caller, RequestError> {
         let token = endpoint::own_token(view, query).unwrap_or(self.token);
         self.guard.caller(view, token, (self.now)())
@@ -52,25 +58,28 @@ pub struct Reading {
     pub is_filtered: bool,
 }
 
-/// Returns the duration of a blocking query: the requested time within the limits, plus up to a sixteenth, selected by
-/// `random`.
+/// Returns the duration of a blocking query: the requested time within the limits, plus up to a
+/// sixteenth, selected by `random`.
 #[must_use]
 pub fn wait_time(wait_ms: u64, random: u32) -> Duration {
-    let wait = if wait_ms == 0 { WAIT_DEFAULT } else { Duration::from_millis(wait_ms).min(WAIT_MAX) };
+    let wait =
+        if wait_ms == 0 { WAIT_DEFAULT } else { Duration::from_millis(wait_ms).min(WAIT_MAX) };
     wait + (wait / JITTER_PART).mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 
-/// Returns whether a read can take so long that it must not run on the threads that serve other requests.
+/// Returns whether a read can take so long that it must not run on the threads that serve other
+/// requests.
 #[must_use]
 pub fn is_expensive(options: &ReadOptions) -> bool {
     filter::is_expensive(&options.filter)
 }
 
-/// Executes a query on published views, and waits if the options request it. The caller must ensure that the views are
-/// fresh enough for the requested consistency.
+/// Executes a query on published views, and waits if the options request it. The caller must ensure
+/// that the views are fresh enough for the requested consistency.
 ///
-/// `random` is any number, used for jitter. `sleep` creates the timer and is only called if the query has to wait.
-/// Dropping the future cancels the query. The caller must do so when this server loses its leadership.
+/// `random` is any number, used for jitter. `sleep` creates the timer and is only called if the
+/// query has to wait. Dropping the future cancels the query. The caller must do so when this server
+/// loses its leadership.
 ///
 /// # Errors
 /// Returns an error if the filter is invalid.
@@ -125,15 +134,17 @@ where
         if let Some(sleep) = sleep.take() {
             deadline.set(Some(sleep(wait_time(options.wait_ms, random))));
         }
-        let Some(timer) = deadline.as_mut().as_pin_mut() else { return read.answer(&reader.load()) };
+        let Some(timer) = deadline.as_mut().as_pin_mut() else {
+            return read.answer(&reader.load());
+        };
         if let Either::Right(_) = select(pin!(watches.fired()), timer).await {
             return read.answer(&reader.load());
         }
     }
 }
 
-/// Executes a query on the published view without waiting for an index. The caller must ensure that the view is fresh
-/// enough.
+/// Executes a query on the published view without waiting for an index. The caller must ensure that
+/// the view is fresh enough.
 ///
 /// # Errors
 /// Returns an error if the filter is invalid.
@@ -154,7 +165,8 @@ struct Read<'a> {
     page: Page,
     requester: Requester<'a>,
     has_filter: bool,
-    /// The filter if it is cheap. An expensive one is parsed for each evaluation, so that waiting reads stay small.
+    /// The filter if it is cheap. An expensive one is parsed for each evaluation, so that waiting
+    /// reads stay small.
     filter: Option<Filter>,
     shared: &'a Shared,
     form: Form,
@@ -172,24 +184,37 @@ impl<'a> Read<'a> {
         endpoint::check_query(&query)?;
         let filter = endpoint::parse_filter(&query, &options.filter)?;
         let (has_filter, filter) = (filter.is_some(), filter.filter(|_| !is_expensive(options)));
-        let (filter_text, page, form) = (options.filter.clone(), options.page.clone(), options.form);
-        Ok(Self { query, filter_text, page, requester, has_filter, filter, shared, form, is_waiting })
+        let (filter_text, page, form) =
+            (options.filter.clone(), options.page.clone(), options.form);
+        Ok(Self {
+            query,
+            filter_text,
+            page,
+            requester,
+            has_filter,
+            filter,
+            shared,
+            form,
+            is_waiting,
+        })
     }
 
     fn key(&self, caller: &Caller) -> ReadKey {
-        let (query, filter, page) = (self.query.clone(), self.filter_text.clone(), self.page.clone());
+        let (query, filter, page) =
+            (self.query.clone(), self.filter_text.clone(), self.page.clone());
         ReadKey { query, filter, page, scope: caller.scope(), form: self.form }
     }
 
     fn answer(&self, view: &View) -> Result<Reading, RequestError> {
         let caller = self.requester.caller(view, &self.query)?;
         let source = endpoint::source(&self.query, self.has_filter);
-        // The index is taken from this view even if the cached result is from another one. The result is never older
-        // than the index.
+        // The index is taken from this view even if the cached result is from another one. The
+        // result is never older than the index.
         let index = view.index_of(source.as_source()).max(1);
         let QueryResult { body, fencing_token, is_filtered } = if self.is_shared() {
             let slot = self.shared.slot(&self.key(&caller));
-            // The watches must be created before the state is read, so that later changes invalidate the result.
+            // The watches must be created before the state is read, so that later changes
+            // invalidate the result.
             self.shared.answer(&slot, || {
                 let watches = self.watches(view);
                 Ok((self.make(view, &caller)?, watches))
@@ -209,8 +234,14 @@ impl<'a> Read<'a> {
             // Evaluating a single entry is as fast as a cache lookup.
             (Query::KvGet { .. }, Form::Json) => self.is_waiting,
             (_, Form::Json) => true,
-            // The rows of other results are not shared, so copying them costs as much as an evaluation.
-            (Query::ServiceHealth { .. } | Query::MeshHealth { .. } | Query::IngressHealth { .. }, Form::Rows) => true,
+            // The rows of other results are not shared, so copying them costs as much as an
+            // evaluation.
+            (
+                Query::ServiceHealth { .. }
+                | Query::MeshHealth { .. }
+                | Query::IngressHealth { .. },
+                Form::Rows,
+            ) => true,
             (_, Form::Rows) => false,
         }
     }
@@ -220,22 +251,34 @@ impl<'a> Read<'a> {
         if !self.has_filter || self.filter.is_some() {
             return self.evaluate(view, caller, self.filter.as_ref());
         }
-        let steps = if caller.is_authenticated() { FILTER_STEPS_MAX } else { UNAUTHENTICATED_FILTER_STEPS_MAX };
-        let filter = endpoint::parse_filter(&self.query, &self.filter_text)?.map(|it| it.with_steps_max(steps));
+        let steps = if caller.is_authenticated() {
+            FILTER_STEPS_MAX
+        } else {
+            UNAUTHENTICATED_FILTER_STEPS_MAX
+        };
+        let filter = endpoint::parse_filter(&self.query, &self.filter_text)?
+            .map(|it| it.with_steps_max(steps));
         let result = self.evaluate(view, caller, filter.as_ref());
         if filter.is_some_and(|filter| filter.is_exhausted()) {
-            let text = format!("the filter needs more than {steps} steps for these rows: simplify it");
+            let text =
+                format!("the filter needs more than {steps} steps for these rows: simplify it");
             return Err(RequestError::new(ErrorKind::BadRequest, text));
         }
         result
     }
 
-    fn evaluate(&self, view: &View, caller: &Caller, filter: Option<&Filter>) -> Result<QueryResult, RequestError> {
+    fn evaluate(
+        &self,
+        view: &View,
+        caller: &Caller,
+        filter: Option<&Filter>,
+    ) -> Result<QueryResult, RequestError> {
         let (query, datacenter) = (&self.query, self.shared.datacenter());
         if self.form == Form::Json {
             return endpoint::render(view, caller, query, filter, &self.page, datacenter);
         }
-        let (response, is_filtered) = endpoint::evaluate_page(view, caller, query, filter, &self.page, datacenter)?;
+        let (response, is_filtered) =
+            endpoint::evaluate_page(view, caller, query, filter, &self.page, datacenter)?;
         let fencing_token = endpoint::fencing_token(view, query, &response);
         Ok(QueryResult { fencing_token, is_filtered, body: Body::Rows(response) })
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use filter::{Kind, Leaf, PROXY, Row, any_json};
 use model::{
-    CheckServiceNode, HealthCheck, Intention, Node, NodeService, ServiceAddress, ServiceInstance, ServicePort, TextMap,
-    Weights,
+    CheckServiceNode, HealthCheck, Intention, Node, NodeService, ServiceAddress, ServiceInstance,
+    ServicePort, TextMap, Weights,
 };
 
 type Test<'t> = &'t mut dyn FnMut(Leaf<'_>) -> bool;
@@ -88,7 +88,12 @@ fn any_of_service(service: &NodeService, field: &str, rest: &[String], test: Tes
         "Weights" => test_weight(service.weights, rest, test),
         "Proxy" => any_serialized(&service.proxy, &Kind::Struct(&PROXY), rest, test),
         "Connect" => any_serialized(&service.connect, &Kind::Struct(&filter::CONNECT), rest, test),
-        _ => any_serialized(service, &Kind::Struct(&filter::NODE_SERVICE), &[&[field.to_owned()], rest].concat(), test),
+        _ => any_serialized(
+            service,
+            &Kind::Struct(&filter::NODE_SERVICE),
+            &[&[field.to_owned()], rest].concat(),
+            test,
+        ),
     }
 }
 
@@ -97,10 +102,17 @@ impl Row for ServiceInstanceRow<'_> {
         let Some((step, rest)) = path.split_first() else { return test(Leaf::Missing) };
         let (node, service) = (&*self.0.node, &*self.0.service);
         match step.as_str() {
-            "ID" | "Node" | "Address" | "Datacenter" | "TaggedAddresses" => NodeRow(node).any(path, test),
+            "ID" | "Node" | "Address" | "Datacenter" | "TaggedAddresses" => {
+                NodeRow(node).any(path, test)
+            }
             "NodeMeta" => any_text(node.meta.as_ref(), rest, test),
             "ServiceName" => test(Leaf::Text(&service.service)),
-            other => any_of_service(service, other.strip_prefix("Service").unwrap_or_default(), rest, test),
+            other => any_of_service(
+                service,
+                other.strip_prefix("Service").unwrap_or_default(),
+                rest,
+                test,
+            ),
         }
     }
 }
@@ -111,7 +123,9 @@ impl Row for HealthRow<'_> {
         match step.as_str() {
             "Node" => NodeRow(&self.0.node).any(rest, test),
             "Service" => NodeServiceRow(&self.0.service).any(rest, test),
-            "Checks" if rest.is_empty() => test(Leaf::Collection { length: self.0.checks.len(), has: &|_| false }),
+            "Checks" if rest.is_empty() => {
+                test(Leaf::Collection { length: self.0.checks.len(), has: &|_| false })
+            }
             "Checks" => self.0.checks.iter().any(|check| CheckRow(check).any(rest, test)),
             _ => test(Leaf::Missing),
         }
@@ -138,7 +152,12 @@ impl Row for CheckRow<'_> {
 }
 
 /// Tests a part of a row that filters rarely select, in its JSON form.
-fn any_serialized(value: &impl serde::Serialize, kind: &Kind, rest: &[String], test: Test<'_>) -> bool {
+fn any_serialized(
+    value: &impl serde::Serialize,
+    kind: &Kind,
+    rest: &[String],
+    test: Test<'_>,
+) -> bool {
     any_json(serde_json::to_value(value).ok().as_ref(), kind, rest, test)
 }
 

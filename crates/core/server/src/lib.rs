@@ -1,10 +1,11 @@
-//! Request handling of the server: authorization, validation, and commands or query results. This crate is pure: it
-//! uses no sockets, files, clocks or async runtime.
+//! Request handling of the server: authorization, validation, and commands or query results. This
+//! crate is pure: it uses no sockets, files, clocks or async runtime.
 //!
 //! The runtime calls it as follows:
-//! - Read: wait until the view is fresh enough for the requested consistency, then call [`blocking::read`].
-//! - Write, on the leader: [`endpoint::prepare_write`] returns the command to propose, and [`endpoint::finish_write`]
-//!   converts its outcome to the response.
+//! - Read: wait until the view is fresh enough for the requested consistency, then call
+//!   [`blocking::read`].
+//! - Write, on the leader: [`endpoint::prepare_write`] returns the command to propose, and
+//!   [`endpoint::finish_write`] converts its outcome to the response.
 //! - Leader tasks, executed regularly and after member events: [`leader::reconcile::reconcile`] and
 //!   [`leader::tombstones::TombstoneReaper`].
 

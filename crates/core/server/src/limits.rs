@@ -5,7 +5,8 @@ use std::time::Duration;
 /// Period to which the limit on mass failures applies.
 pub const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 
-/// Time for which a leader keeps a node that it has never seen in gossip. Agents retry to join every 30 s.
+/// Time for which a leader keeps a node that it has never seen in gossip. Agents retry to join
+/// every 30 s.
 pub const UNKNOWN_NODE_GRACE: Duration = Duration::from_secs(120);
 
 /// Default duration of blocking queries.
@@ -14,8 +15,8 @@ pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 /// Maximum duration of blocking queries, without jitter.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Fraction of its duration by which a blocking query may wait longer. The jitter prevents queries that started
-/// together from returning together.
+/// Fraction of its duration by which a blocking query may wait longer. The jitter prevents queries
+/// that started together from returning together.
 pub const JITTER_PART: u32 = 16;
 
 /// Maximum number of cached results.
@@ -91,14 +92,16 @@ pub const KEY_TTL_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Maximum number of expired keys deleted at once.
 pub const EXPIRED_KEYS_MAX: u32 = 1024;
 
-/// Maximum time until the leader checks for expired keys again, because the wall clock may be changed in the meantime.
+/// Maximum time until the leader checks for expired keys again, because the wall clock may be
+/// changed in the meantime.
 pub const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Maximum number of keys that a dry run of an ACL change evaluates. If there are more, it only uses the key names in
-/// the rules.
+/// Maximum number of keys that a dry run of an ACL change evaluates. If there are more, it only
+/// uses the key names in the rules.
 pub const DRY_RUN_KEYS_MAX: usize = 10_000;
 
-/// Maximum number of differences that a dry run returns for a group of tokens. Others are only counted.
+/// Maximum number of differences that a dry run returns for a group of tokens. Others are only
+/// counted.
 pub const DRY_RUN_ROWS_MAX: usize = 200;
 
 /// Time for which the index of a deleted key is stored.
@@ -122,17 +125,19 @@ pub const EXPORTED_SERVICES_MAX: usize = 4096;
 /// Maximum number of exported instances per service.
 pub const EXPORTED_INSTANCES_MAX: usize = 10_000;
 
-/// Number of instances after which a message to a peer ends. It is completed with the current service, and the
-/// remaining services follow in the next message.
+/// Number of instances after which a message to a peer ends. It is completed with the current
+/// service, and the remaining services follow in the next message.
 pub const EXPORTED_ROWS_PER_MESSAGE: usize = 1000;
 
-/// Maximum duration of a request for changes from the dialing cluster, which is also the heartbeat of a peering.
+/// Maximum duration of a request for changes from the dialing cluster, which is also the heartbeat
+/// of a peering.
 pub const PEERING_HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Time without contact after which a peering is considered failing.
 pub const PEERING_SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// Maximum number of steps that a filter can take for one result; about ten seconds in the worst case.
+/// Maximum number of steps that a filter can take for one result; about ten seconds in the worst
+/// case.
 pub const FILTER_STEPS_MAX: u64 = 1_000_000_000;
 
 /// The same limit for unauthenticated callers.

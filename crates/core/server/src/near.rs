@@ -21,13 +21,16 @@ pub(crate) struct Near<'a> {
 }
 
 impl<'a> Near<'a> {
-    /// Creates a sorter for a node. If the name is empty or the node has no coordinate, rows are not sorted.
+    /// Creates a sorter for a node. If the name is empty or the node has no coordinate, rows are
+    /// not sorted.
     pub(crate) fn new(view: &'a View, node: &str) -> Self {
-        let from = if node.is_empty() { None } else { view.coordinates_of(node).next().map(Arc::as_ref) };
+        let from =
+            if node.is_empty() { None } else { view.coordinates_of(node).next().map(Arc::as_ref) };
         Self { view, from }
     }
 
-    /// Sorts rows by distance. Rows at the same distance keep their order, and those without a coordinate come last.
+    /// Sorts rows by distance. Rows at the same distance keep their order, and those without a
+    /// coordinate come last.
     pub(crate) fn sort<T>(&self, rows: Vec<T>, node_of: impl Fn(&T) -> &str) -> Vec<T> {
         let Some(from) = self.from else { return rows };
         let mut measured: Vec<(f64, T)> =

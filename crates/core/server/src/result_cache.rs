@@ -1,8 +1,8 @@
-//! Cache of query results. Equal queries on unchanged data share one evaluation and one result, either encoded or as
-//! rows.
+//! Cache of query results. Equal queries on unchanged data share one evaluation and one result,
+//! either encoded or as rows.
 //!
-//! A result is valid as long as the watches of its view have not fired, so writes do not have to invalidate it. A
-//! lookup takes a shared lock on one shard of the map and allocates no memory.
+//! A result is valid as long as the watches of its view have not fired, so writes do not have to
+//! invalidate it. A lookup takes a shared lock on one shard of the map and allocates no memory.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -101,8 +101,8 @@ impl Shared {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the cache entry of a query, and creates it if necessary. A query with a large key gets an entry that
-    /// is not in the cache.
+    /// Returns the cache entry of a query, and creates it if necessary. A query with a large key
+    /// gets an entry that is not in the cache.
     pub(crate) fn slot(&self, key: &ReadKey) -> Arc<Slot> {
         let shard = &self.shards[self.hasher.hash_one(key) as usize % SHARDS];
         if let Some(slot) = shard.read().unwrap_or_else(PoisonError::into_inner).get(key) {
@@ -156,7 +156,11 @@ impl Shared {
         let bytes = result.bytes();
         if slot.key.is_some() && self.has_capacity(bytes) {
             let budget = self.reserve(bytes);
-            slot.cached.store(Some(Arc::new(CachedEvaluation { result: result.clone(), watches, _budget: budget })));
+            slot.cached.store(Some(Arc::new(CachedEvaluation {
+                result: result.clone(),
+                watches,
+                _budget: budget,
+            })));
         }
         Ok(result)
     }
@@ -178,7 +182,10 @@ impl Slot {
 
     fn fresh(&self) -> Option<QueryResult> {
         let cached = self.cached.load();
-        cached.as_ref().filter(|cached| cached.watches.are_fresh()).map(|cached| cached.result.clone())
+        cached
+            .as_ref()
+            .filter(|cached| cached.watches.are_fresh())
+            .map(|cached| cached.result.clone())
     }
 }
 
@@ -188,7 +195,8 @@ impl QueryResult {
         Self { body: Body::Json { found, json }, fencing_token: 0, is_filtered: false }
     }
 
-    /// Returns the size for the cache limit. The data of the rows is part of the state and does not count.
+    /// Returns the size for the cache limit. The data of the rows is part of the state and does not
+    /// count.
     fn bytes(&self) -> usize {
         match &self.body {
             Body::Json { json, .. } => json.len(),

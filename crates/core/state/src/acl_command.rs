@@ -82,7 +82,9 @@ impl AclCommand {
         let name = |kind, name: &String| encode(kind, &Names { names: vec![name.clone()] });
         match self {
             Self::PutToken(token) => encode(PUT_TOKEN, token),
-            Self::DeleteTokens(accessors) => encode(DELETE_TOKENS, &Names { names: accessors.clone() }),
+            Self::DeleteTokens(accessors) => {
+                encode(DELETE_TOKENS, &Names { names: accessors.clone() })
+            }
             Self::PutPolicy(policy) => encode(PUT_POLICY, policy),
             Self::DeletePolicy(id) => name(DELETE_POLICY, id),
             Self::PutRole(role) => encode(PUT_ROLE, role),
@@ -91,16 +93,21 @@ impl AclCommand {
             Self::DeleteBindingRule(id) => name(DELETE_BINDING_RULE, id),
             Self::PutAuthMethod(method) => encode(PUT_AUTH_METHOD, method),
             Self::DeleteAuthMethod(id) => name(DELETE_AUTH_METHOD, id),
-            Self::Bootstrap { token, reset_index } => {
-                encode(BOOTSTRAP, &BootstrapBody { token: (**token).clone(), reset_index: *reset_index })
+            Self::Bootstrap { token, reset_index } => encode(
+                BOOTSTRAP,
+                &BootstrapBody { token: (**token).clone(), reset_index: *reset_index },
+            ),
+            Self::ServerSecret(secret) => {
+                encode(SERVER_SECRET, &SecretBody { secret: secret.clone() })
             }
-            Self::ServerSecret(secret) => encode(SERVER_SECRET, &SecretBody { secret: secret.clone() }),
         }
     }
 
     /// Decodes an ACL command.
     pub(crate) fn decode(kind: u8, body: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
-        let name = |body| decode::<Names>(body).map(|body| body.names.into_iter().next().unwrap_or_default());
+        let name = |body| {
+            decode::<Names>(body).map(|body| body.names.into_iter().next().unwrap_or_default())
+        };
         match kind {
             PUT_TOKEN => decode(body).map(Self::PutToken),
             DELETE_TOKENS => decode::<Names>(body).map(|body| Self::DeleteTokens(body.names)),
@@ -112,8 +119,10 @@ impl AclCommand {
             DELETE_BINDING_RULE => name(body).map(Self::DeleteBindingRule),
             PUT_AUTH_METHOD => decode(body).map(Self::PutAuthMethod),
             DELETE_AUTH_METHOD => name(body).map(Self::DeleteAuthMethod),
-            BOOTSTRAP => decode::<BootstrapBody>(body)
-                .map(|body| Self::Bootstrap { token: Box::new(body.token), reset_index: body.reset_index }),
+            BOOTSTRAP => decode::<BootstrapBody>(body).map(|body| Self::Bootstrap {
+                token: Box::new(body.token),
+                reset_index: body.reset_index,
+            }),
             _ => decode::<SecretBody>(body).map(|body| Self::ServerSecret(body.secret)),
         }
     }

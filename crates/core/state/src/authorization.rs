@@ -1,7 +1,8 @@
 //! Authorization of a command in the log.
 //!
-//! The leader authorizes a write on its current view, but other writes can be applied before it. The command therefore
-//! carries the basis of that decision, and is only applied while the basis still holds.
+//! The leader authorizes a write on its current view, but other writes can be applied before it.
+//! The command therefore carries the basis of that decision, and is only applied while the basis
+//! still holds.
 
 use model::{AclLink, AclToken};
 use serde::{Deserialize, Serialize};
@@ -12,13 +13,14 @@ use crate::tables::Tables;
 use crate::watch::Watches;
 use crate::write_set::WriteSet;
 
-/// First key in the map of an authorized command, as a MessagePack string. Like any unknown field, it is ignored by the
-/// decoder of the command.
+/// First key in the map of an authorized command, as a MessagePack string. Like any unknown field,
+/// it is ignored by the decoder of the command.
 const FIELD: &[u8] = b"\xa5$auth";
 /// Length of the version and the type of a command.
 const HEADER: usize = 2;
 
-/// Version of a token with its roles and policies. It changes whenever one of them is changed or deleted.
+/// Version of a token with its roles and policies. It changes whenever one of them is changed or
+/// deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermissionVersion(u64, u32);
 
@@ -67,7 +69,8 @@ impl Authorization {
         fields.strip_prefix(FIELD).map(decode)
     }
 
-    /// Returns whether the token is unchanged, and the command affects no further objects in this state.
+    /// Returns whether the token is unchanged, and the command affects no further objects in this
+    /// state.
     pub(crate) fn holds(&self, tables: &Tables, command: &Command) -> bool {
         tables.permission_version(&self.accessor) == self.version
             && WriteSet::of(tables, command).is_subset(&self.objects)
@@ -81,13 +84,19 @@ impl Tables {
         token.policies.iter().chain(roles.flat_map(|role| &role.policies))
     }
 
-    /// Returns the highest index of a token, its roles and its policies, which a change increases, and their number,
-    /// which a deletion decreases.
+    /// Returns the highest index of a token, its roles and its policies, which a change increases,
+    /// and their number, which a deletion decreases.
     pub(crate) fn permission_version(&self, accessor: &str) -> PermissionVersion {
-        let Some(token) = self.acl.tokens.get(&key([accessor])) else { return PermissionVersion::default() };
-        let roles = token.roles.iter().filter_map(|link| Some(self.acl.roles.get(&key([&link.id]))?.modify_index));
-        let policies =
-            self.policy_links(token).filter_map(|link| Some(self.acl.policies.get(&key([&link.id]))?.modify_index));
+        let Some(token) = self.acl.tokens.get(&key([accessor])) else {
+            return PermissionVersion::default();
+        };
+        let roles = token
+            .roles
+            .iter()
+            .filter_map(|link| Some(self.acl.roles.get(&key([&link.id]))?.modify_index));
+        let policies = self
+            .policy_links(token)
+            .filter_map(|link| Some(self.acl.policies.get(&key([&link.id]))?.modify_index));
         roles.chain(policies).fold(PermissionVersion(token.modify_index, 1), |version, index| {
             PermissionVersion(version.0.max(index), version.1 + 1)
         })
@@ -98,8 +107,12 @@ impl Tables {
         let mut watches = Watches::default();
         let Some(token) = self.acl.tokens.get(&key([accessor])) else { return watches };
         watches.push(self.acl.tokens.watch_key(&key([accessor])));
-        token.roles.iter().for_each(|link| watches.push(self.acl.roles.watch_key(&key([&link.id]))));
-        self.policy_links(token).for_each(|link| watches.push(self.acl.policies.watch_key(&key([&link.id]))));
+        token
+            .roles
+            .iter()
+            .for_each(|link| watches.push(self.acl.roles.watch_key(&key([&link.id]))));
+        self.policy_links(token)
+            .for_each(|link| watches.push(self.acl.policies.watch_key(&key([&link.id]))));
         watches
     }
 }

@@ -1,13 +1,14 @@
 //! Commands in the Raft log. Format: `[level u8][type u8][MessagePack map]`.
 //!
-//! Existing type numbers never change. Servers skip unknown types with the high bit set. Any other unknown type and an
-//! unknown level result in an error that changes nothing. Missing fields get default values, and unknown fields are
-//! ignored, so a command with a new type, field or meaning needs a new [`Level`].
+//! Existing type numbers never change. Servers skip unknown types with the high bit set. Any other
+//! unknown type and an unknown level result in an error that changes nothing. Missing fields get
+//! default values, and unknown fields are ignored, so a command with a new type, field or meaning
+//! needs a new [`Level`].
 
 use model::{
-    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, ImportedService, Intention, KvChange, KvCopy,
-    KvHistoryLimits, MeshCa, NodeCoordinate, Peering, PreparedQuery, Registration, ServiceName, Session, SessionId,
-    Timestamp, TxnOp, VirtualIpChange,
+    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, ImportedService, Intention,
+    KvChange, KvCopy, KvHistoryLimits, MeshCa, NodeCoordinate, Peering, PreparedQuery,
+    Registration, ServiceName, Session, SessionId, Timestamp, TxnOp, VirtualIpChange,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,8 @@ use crate::limits::NESTING_MAX;
 use crate::migration_step::MigrationStep;
 use crate::restore::{RestoreChange, RestoreStep};
 
-/// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated allocations.
+/// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated
+/// allocations.
 const ENCODED_USUAL: usize = 256;
 /// Bit that marks types which may be skipped.
 const IGNORABLE: u8 = 0x80;
@@ -57,7 +59,10 @@ const MIGRATION: u8 = 82;
 
 /// Change of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "one value per applied command; boxing would cost more than the copy")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one value per applied command; boxing would cost more than the copy"
+)]
 pub enum Command {
     /// Register a node, service and checks. Either everything is written or nothing.
     Register(Registration),
@@ -107,7 +112,8 @@ pub enum Command {
     PutConfigEntry(PutConfigEntry),
     /// Delete a config entry.
     DeleteConfigEntry(DeleteConfigEntry),
-    /// Write an intention. It replaces the one with the same ID or, without an ID, the one between the same services.
+    /// Write an intention. It replaces the one with the same ID or, without an ID, the one between
+    /// the same services.
     PutIntention(Intention),
     /// Delete an intention.
     DeleteIntention(DeleteIntention),
@@ -163,15 +169,16 @@ pub enum CommandError {
     },
 }
 
-/// Maximum size of the last command of a restore, in bytes. Larger restore commands are chunks, which are applied
-/// quickly and do not have to be decoded first.
+/// Maximum size of the last command of a restore, in bytes. Larger restore commands are chunks,
+/// which are applied quickly and do not have to be decoded first.
 const RESTORE_FINISH_BYTES_MAX: usize = 128;
 /// Body of [`Command::PutConfigEntry`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PutConfigEntry {
     /// Config entry.
     pub entry: ConfigEntry,
-    /// If set, only write the entry if its `ModifyIndex` matches; 0 requires that it does not exist.
+    /// If set, only write the entry if its `ModifyIndex` matches; 0 requires that it does not
+    /// exist.
     #[serde(default)]
     pub cas: Option<u64>,
 }
@@ -324,11 +331,14 @@ struct MigrationBody {
 struct EmptyBody {}
 
 impl Command {
-    /// Returns the level that a server needs to apply the command. It may depend on the fields that are set.
+    /// Returns the level that a server needs to apply the command. It may depend on the fields that
+    /// are set.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
-            Self::PutMeshCa(put) if put.ca.provider() == model::CaProvider::Vault => Level::VAULT_CA,
+            Self::PutMeshCa(put) if put.ca.provider() == model::CaProvider::Vault => {
+                Level::VAULT_CA
+            }
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)
@@ -375,14 +385,24 @@ impl Command {
             Self::Register(body) => encode(REGISTER, body),
             Self::Deregister(body) => encode(DEREGISTER, body),
             Self::KvChange(body) => encode(KV_CHANGE, body),
-            Self::RegisterAll(body) => encode(REGISTER_ALL, &RegisterAllRef { registrations: body }),
+            Self::RegisterAll(body) => {
+                encode(REGISTER_ALL, &RegisterAllRef { registrations: body })
+            }
             Self::Acl(command) => command.encode(),
-            Self::ReapTombstones { index } => encode(REAP_TOMBSTONES, &ReapTombstonesBody { index: *index }),
+            Self::ReapTombstones { index } => {
+                encode(REAP_TOMBSTONES, &ReapTombstonesBody { index: *index })
+            }
             Self::SessionCreate(body) => encode(SESSION_CREATE, body),
-            Self::SessionDestroy { id } => encode(SESSION_DESTROY, &SessionDestroyBody { id: id.clone() }),
-            Self::ReapLockDelays { index } => encode(REAP_LOCK_DELAYS, &ReapLockDelaysBody { index: *index }),
+            Self::SessionDestroy { id } => {
+                encode(SESSION_DESTROY, &SessionDestroyBody { id: id.clone() })
+            }
+            Self::ReapLockDelays { index } => {
+                encode(REAP_LOCK_DELAYS, &ReapLockDelaysBody { index: *index })
+            }
             Self::KvCopy(copy) => encode(KV_COPY, copy),
-            Self::KvExpire { until, max } => encode(KV_EXPIRE, &KvExpireBody { until: *until, max: *max }),
+            Self::KvExpire { until, max } => {
+                encode(KV_EXPIRE, &KvExpireBody { until: *until, max: *max })
+            }
             Self::KvHistory(limits) => encode(KV_HISTORY, limits),
             Self::Txn(operations) => encode(TXN, &TxnRef { operations }),
             Self::Autopilot(body) => encode(AUTOPILOT, body),
@@ -414,7 +434,9 @@ impl Command {
     pub fn takes_long(bytes: &[u8]) -> bool {
         let is_finish = |bytes| matches!(Self::decode(bytes), Ok(Self::Restore(it)) if it.step == RestoreStep::Finish);
         bytes.get(1) == Some(&MIGRATION)
-            || bytes.get(1) == Some(&RESTORE) && bytes.len() < RESTORE_FINISH_BYTES_MAX && is_finish(bytes)
+            || bytes.get(1) == Some(&RESTORE)
+                && bytes.len() < RESTORE_FINISH_BYTES_MAX
+                && is_finish(bytes)
     }
 
     /// Returns Consul's name for the change in an encoded command, for metrics.
@@ -454,13 +476,21 @@ impl Command {
             REGISTER => decode(body).map(Self::Register),
             DEREGISTER => decode(body).map(Self::Deregister),
             KV_CHANGE => decode(body).map(Self::KvChange),
-            REGISTER_ALL => decode(body).map(|body: RegisterAllBody| Self::RegisterAll(body.registrations)),
-            REAP_TOMBSTONES => decode(body).map(|body: ReapTombstonesBody| Self::ReapTombstones { index: body.index }),
+            REGISTER_ALL => {
+                decode(body).map(|body: RegisterAllBody| Self::RegisterAll(body.registrations))
+            }
+            REAP_TOMBSTONES => decode(body)
+                .map(|body: ReapTombstonesBody| Self::ReapTombstones { index: body.index }),
             SESSION_CREATE => decode(body).map(Self::SessionCreate),
-            SESSION_DESTROY => decode(body).map(|body: SessionDestroyBody| Self::SessionDestroy { id: body.id }),
-            REAP_LOCK_DELAYS => decode(body).map(|body: ReapLockDelaysBody| Self::ReapLockDelays { index: body.index }),
+            SESSION_DESTROY => {
+                decode(body).map(|body: SessionDestroyBody| Self::SessionDestroy { id: body.id })
+            }
+            REAP_LOCK_DELAYS => decode(body)
+                .map(|body: ReapLockDelaysBody| Self::ReapLockDelays { index: body.index }),
             KV_COPY => decode(body).map(Self::KvCopy),
-            KV_EXPIRE => decode(body).map(|KvExpireBody { until, max }| Self::KvExpire { until, max }),
+            KV_EXPIRE => {
+                decode(body).map(|KvExpireBody { until, max }| Self::KvExpire { until, max })
+            }
             KV_HISTORY => decode(body).map(Self::KvHistory),
             TXN => decode(body).map(|body: TxnBody| Self::Txn(body.operations)),
             AUTOPILOT => decode(body).map(Self::Autopilot),
@@ -472,11 +502,12 @@ impl Command {
             DELETE_INTENTION => decode(body).map(Self::DeleteIntention),
             PUT_MESH_CA => decode(body).map(Self::PutMeshCa),
             ASSIGN_VIRTUAL_IPS => decode(body).map(Self::AssignVirtualIps),
-            COORDINATES => decode(body).map(|body: CoordinatesBody| Self::Coordinates(body.coordinates)),
-            PREPARED_QUERY => decode(body).map(Self::PreparedQuery),
-            PREPARED_QUERY_DELETION => {
-                decode(body).map(|body: PreparedQueryDeletionBody| Self::PreparedQueryDeletion { id: body.id })
+            COORDINATES => {
+                decode(body).map(|body: CoordinatesBody| Self::Coordinates(body.coordinates))
             }
+            PREPARED_QUERY => decode(body).map(Self::PreparedQuery),
+            PREPARED_QUERY_DELETION => decode(body)
+                .map(|body: PreparedQueryDeletionBody| Self::PreparedQueryDeletion { id: body.id }),
             PUT_PEERING => decode(body).map(Self::PutPeering),
             DELETE_PEERING => decode(body).map(Self::DeletePeering),
             IMPORT_SERVICES => decode(body).map(Self::ImportServices),
@@ -508,11 +539,14 @@ struct CoordinatesRef<'a> {
 pub(crate) fn encode(kind: u8, body: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENCODED_USUAL);
     bytes.extend([Level::FIRST.0, kind]);
-    rmp_serde::encode::write_named(&mut bytes, body).expect("the model serializes into memory without failing");
+    rmp_serde::encode::write_named(&mut bytes, body)
+        .expect("the model serializes into memory without failing");
     bytes
 }
 
-pub(crate) fn decode<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, rmp_serde::decode::Error> {
+pub(crate) fn decode<'de, T: Deserialize<'de>>(
+    body: &'de [u8],
+) -> Result<T, rmp_serde::decode::Error> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(body);
     deserializer.set_max_depth(NESTING_MAX);
     T::deserialize(&mut deserializer)

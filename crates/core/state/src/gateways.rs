@@ -11,7 +11,8 @@ use crate::view::View;
 const SERVERS: &str = "consul";
 
 impl View {
-    /// Returns the services behind a gateway, sorted by name and port. Empty if the gateway has no config entry.
+    /// Returns the services behind a gateway, sorted by name and port. Empty if the gateway has no
+    /// config entry.
     #[must_use]
     pub fn gateway_links(&self, gateway: &str) -> Vec<GatewayLink> {
         let mut links = Vec::new();
@@ -53,8 +54,8 @@ impl View {
             for instance in self.instances() {
                 let name: &str = &instance.service.service;
                 // Instances are sorted by name, so equal names are adjacent.
-                let speaks =
-                    link.gateway_kind != ServiceKind::IngressGateway || link.protocol == self.protocol_of(name);
+                let speaks = link.gateway_kind != ServiceKind::IngressGateway
+                    || link.protocol == self.protocol_of(name);
                 if name == last || !speaks || !self.is_ordinary(name) {
                     continue;
                 }
@@ -73,13 +74,15 @@ impl View {
     /// Returns the names of the services that a wildcard matches.
     #[must_use]
     pub fn ordinary_services(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.instances().map(|instance| instance.service.service.to_string()).collect();
+        let mut names: Vec<String> =
+            self.instances().map(|instance| instance.service.service.to_string()).collect();
         names.dedup_by(|a, b| a.eq_ignore_ascii_case(b));
         names.retain(|name| self.is_ordinary(name));
         names
     }
 
-    /// Returns whether a wildcard matches a service: it must not be a proxy, a gateway or the service of the servers.
+    /// Returns whether a wildcard matches a service: it must not be a proxy, a gateway or the
+    /// service of the servers.
     #[must_use]
     pub fn is_ordinary(&self, service: &str) -> bool {
         !service.eq_ignore_ascii_case(SERVERS)
@@ -111,7 +114,10 @@ fn written_links(entry: &ConfigEntry) -> Vec<GatewayLink> {
                 .collect()
         }
         EntryBody::IngressGateway(gateway) => {
-            let all = gateway.listeners.iter().flat_map(|it| it.services.iter().map(move |service| (it, service)));
+            let all = gateway
+                .listeners
+                .iter()
+                .flat_map(|it| it.services.iter().map(move |service| (it, service)));
             all.map(|(listener, service)| GatewayLink {
                 port: listener.port,
                 protocol: listener.protocol.clone(),

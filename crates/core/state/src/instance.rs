@@ -1,8 +1,8 @@
 //! Service instances joined with their node and checks, as needed for health queries.
 //!
-//! The join is stored instead of being computed for each query, so a query for thousands of instances only iterates
-//! over them. Each instance also caches its JSON after the first use, so after a change only the changed instance is
-//! encoded again.
+//! The join is stored instead of being computed for each query, so a query for thousands of
+//! instances only iterates over them. Each instance also caches its JSON after the first use, so
+//! after a change only the changed instance is encoded again.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +24,11 @@ pub struct Instance {
 }
 
 impl Instance {
-    pub(crate) fn new(node: Arc<Node>, service: Arc<NodeService>, checks: Arc<[Arc<HealthCheck>]>) -> Self {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        service: Arc<NodeService>,
+        checks: Arc<[Arc<HealthCheck>]>,
+    ) -> Self {
         Self { node, service, checks, json: OnceLock::new() }
     }
 
@@ -44,11 +48,13 @@ impl Instance {
         }
     }
 
-    /// Returns the row for a health query as minified JSON. It is encoded on the first call and then cached.
+    /// Returns the row for a health query as minified JSON. It is encoded on the first call and
+    /// then cached.
     #[must_use]
     pub fn json(&self) -> &Bytes {
         self.json.get_or_init(|| {
-            let json = model::to_json(&self.row()).expect("the model serializes into memory without failing");
+            let json = model::to_json(&self.row())
+                .expect("the model serializes into memory without failing");
             Bytes::from(json)
         })
     }

@@ -1,5 +1,5 @@
-//! Encoding of table keys. A key consists of text parts that are compared without regard to case. Each part has an end
-//! marker, so that different parts never produce the same key.
+//! Encoding of table keys. A key consists of text parts that are compared without regard to case.
+//! Each part has an end marker, so that different parts never produce the same key.
 
 use smallvec::SmallVec;
 

@@ -1,7 +1,8 @@
 //! Feature levels, which keep servers of different versions in the same state.
 //!
-//! The first byte of a command is the level that a server needs to apply it. The level of a cluster is the highest one
-//! in its log. The leader raises it once all servers support the new level, and proposes nothing above it.
+//! The first byte of a command is the level that a server needs to apply it. The level of a cluster
+//! is the highest one in its log. The leader raises it once all servers support the new level, and
+//! proposes nothing above it.
 //!
 //! | level | adds |
 //! |---|---|
@@ -51,7 +52,8 @@ impl Level {
     /// Checks that a server of this level can use data of the level `needed`.
     ///
     /// # Errors
-    /// Returns an error if it cannot. It must stop then, because its state would differ if it skipped the data.
+    /// Returns an error if it cannot. It must stop then, because its state would differ if it
+    /// skipped the data.
     pub fn admit(self, needed: Self) -> Result<(), UnsupportedLevel> {
         if needed <= self { Ok(()) } else { Err(UnsupportedLevel { needed, supported: self }) }
     }

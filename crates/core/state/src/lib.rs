@@ -1,14 +1,17 @@
-//! Replicated state: commands, tables, views, watches and snapshots. This crate is pure: it uses no async runtime,
-//! sockets, files or clocks.
+//! Replicated state: commands, tables, views, watches and snapshots. This crate is pure: it uses no
+//! async runtime, sockets, files or clocks.
 //!
 //! The server uses it as follows:
-//! - One task owns the [`Store`]. It calls [`Store::apply`] with the index and the bytes of each committed log entry,
-//!   and [`Store::publish`] once per batch. It must only acknowledge the writes of a batch and report their index as
-//!   applied after publishing, because later reads see them from then on.
-//! - All others have a [`Reader`] and get a [`View`] per request, which is immutable, complete and never blocks.
+//! - One task owns the [`Store`]. It calls [`Store::apply`] with the index and the bytes of each
+//!   committed log entry, and [`Store::publish`] once per batch. It must only acknowledge the
+//!   writes of a batch and report their index as applied after publishing, because later reads see
+//!   them from then on.
+//! - All others have a [`Reader`] and get a [`View`] per request, which is immutable, complete and
+//!   never blocks.
 //! - To wait for a change, get the [`Watches`] of a [`Source`] from the view and await them.
-//! - [`Store::snapshot`] takes constant time, and the snapshot can be written on any thread while the store continues.
-//!   [`Store::restore`] replaces the state after verifying the complete snapshot.
+//! - [`Store::snapshot`] takes constant time, and the snapshot can be written on any thread while
+//!   the store continues. [`Store::restore`] replaces the state after verifying the complete
+//!   snapshot.
 
 mod acl_command;
 mod apply;
@@ -40,8 +43,8 @@ mod write_set;
 pub use acl_command::AclCommand;
 pub use authorization::{Authorization, PermissionVersion};
 pub use command::{
-    Command, CommandError, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, PutConfigEntry,
-    PutDataId, PutMeshCa, PutPeering,
+    Command, CommandError, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices,
+    PutConfigEntry, PutDataId, PutMeshCa, PutPeering,
 };
 pub use consul::EntryReader;
 pub use consul::export::ConsulVersion;
@@ -58,4 +61,6 @@ pub use store::{Reader, Retired, Store};
 pub use tables::Imported;
 pub use view::{HistoryError, View};
 pub use watch::{Watch, Watches};
-pub use write_set::{CONSUL_SERVICE, NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet};
+pub use write_set::{
+    CONSUL_SERVICE, NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet,
+};

@@ -1,8 +1,9 @@
 //! Copy of the state of a running Consul.
 //!
-//! The leader converts a snapshot of Consul to [`Records`], compares them with those of the copy, and sends the
-//! difference through the log. Each server builds new tables from the result. Objects keep their IDs and indexes. Until
-//! the switch, no other command changes the data, so Consul is the only writer.
+//! The leader converts a snapshot of Consul to [`Records`], compares them with those of the copy,
+//! and sends the difference through the log. Each server builds new tables from the result. Objects
+//! keep their IDs and indexes. Until the switch, no other command changes the data, so Consul is
+//! the only writer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +33,8 @@ pub struct Records(BTreeMap<(u8, Bytes), Bytes>);
 type Difference = Vec<(u8, Bytes, Option<Bytes>)>;
 
 impl Records {
-    /// Returns the records of everything that is copied. Coordinates are not, because they change constantly and are
-    /// measured again.
+    /// Returns the records of everything that is copied. Coordinates are not, because they change
+    /// constantly and are measured again.
     #[must_use]
     pub fn of(snapshot: &Snapshot) -> Self {
         Self::of_tables(snapshot.tables())
@@ -43,17 +44,26 @@ impl Records {
         let mut records = Self::default();
         records.add_all(record::NODE, &tables.nodes);
         for (at, instance) in tables.services.pairs() {
-            let service = record::ServiceRef { node: &instance.node.node, service: &instance.service };
+            let service =
+                record::ServiceRef { node: &instance.node.node, service: &instance.service };
             records.add(record::SERVICE, &at, &service);
         }
         records.add_all(record::CHECK, &tables.checks);
         records.add_all(record::KV, &tables.kv);
-        for (kind, stamps) in [(record::TOMBSTONE, &tables.tombstones), (record::INDEX, &tables.indexes)] {
+        for (kind, stamps) in
+            [(record::TOMBSTONE, &tables.tombstones), (record::INDEX, &tables.indexes)]
+        {
             for (at, index) in stamps.pairs() {
-                records.add(kind, &at, &record::StampRecord { key: model::Key::new(&*at), index: *index });
+                records.add(
+                    kind,
+                    &at,
+                    &record::StampRecord { key: model::Key::new(&*at), index: *index },
+                );
             }
         }
-        records.0.remove(&(record::INDEX, Bytes::copy_from_slice(&key([Table::LockDelays.name()]))));
+        records
+            .0
+            .remove(&(record::INDEX, Bytes::copy_from_slice(&key([Table::LockDelays.name()]))));
         records.add_all(record::SESSION, &tables.sessions);
         records.add_all(record::HELD_LOCK, &tables.held_locks);
         records.add_all(record::PREPARED_QUERY, &tables.prepared_queries);
@@ -102,7 +112,8 @@ impl Records {
         let removed = self.0.keys().filter(|id| !wanted.0.contains_key(id)).map(|id| (id, None));
         let changed = wanted.0.iter().filter(|(id, body)| self.0.get(id) != Some(body));
         let changed = changed.map(|(id, body)| (id, Some(body.clone())));
-        let all: Difference = removed.chain(changed).map(|((kind, at), body)| (*kind, at.clone(), body)).collect();
+        let all: Difference =
+            removed.chain(changed).map(|((kind, at), body)| (*kind, at.clone(), body)).collect();
         (!all.is_empty()).then(|| encode(&all))
     }
 
@@ -124,10 +135,14 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 impl Tables {
     /// Returns whether no leader has written anything yet.
     pub(crate) fn is_new(&self) -> bool {
-        self.migration.is_none() && self.autopilot.is_none() && self.len() == 0 && self.acl.tokens.len() == 0
+        self.migration.is_none()
+            && self.autopilot.is_none()
+            && self.len() == 0
+            && self.acl.tokens.len() == 0
     }
 
-    /// Returns whether a command may be applied. While Consul owns the data, only those of the migration change it.
+    /// Returns whether a command may be applied. While Consul owns the data, only those of the
+    /// migration change it.
     pub(crate) fn admits(&self, command: &Command) -> bool {
         self.migration.is_none_or(|migration| migration.phase == MigrationPhase::Switched)
             || match command {
@@ -155,15 +170,20 @@ pub(crate) fn apply_step(draft: &mut Draft, index: u64, step: MigrationStep) -> 
             }
             Migration { phase: Following, source_index, version: version + 1 }
         }
-        (MigrationStep::Abort, Some(Waiting | Following | Aborted)) => Migration { phase: Aborted, ..current },
+        (MigrationStep::Abort, Some(Waiting | Following | Aborted)) => {
+            Migration { phase: Aborted, ..current }
+        }
         (MigrationStep::Resume, Some(Aborted)) => {
             Migration { phase: if current.version == 0 { Waiting } else { Following }, ..current }
         }
-        (MigrationStep::Switch { version, source_index }, Some(Following)) if version == current.version => {
+        (MigrationStep::Switch { version, source_index }, Some(Following))
+            if version == current.version =>
+        {
             let next = index.max(source_index.saturating_add(SWITCH_INDEX_MARGIN));
             let mut restored = draft.tables.restored;
             (restored.offset, restored.index) = (restored.offset + (next - index), next);
-            (draft.tables.restored, draft.tables.index, draft.tables.staged) = (restored, next, None);
+            (draft.tables.restored, draft.tables.index, draft.tables.staged) =
+                (restored, next, None);
             Migration { phase: Switched, source_index, version }
         }
         _ => return Outcome::Bool(false),
@@ -172,14 +192,20 @@ pub(crate) fn apply_step(draft: &mut Draft, index: u64, step: MigrationStep) -> 
     Outcome::Bool(true)
 }
 
-fn update(draft: &mut Draft, index: u64, staged: u64, source_index: u64) -> Result<(), SnapshotError> {
+fn update(
+    draft: &mut Draft,
+    index: u64,
+    staged: u64,
+    source_index: u64,
+) -> Result<(), SnapshotError> {
     let old = &draft.tables;
     let Some(staged) = old.staged.as_ref().filter(|it| it.id == staged) else {
         return Err(SnapshotError::Inconsistent("its changes were replaced by others".to_owned()));
     };
-    let difference: Difference =
-        decode(&staged.chunks.concat()).map_err(|source| SnapshotError::Malformed { number: 0, source })?;
-    // Consul's indexes cover these types exactly. For the others, Concord has indexes that Consul lacks.
+    let difference: Difference = decode(&staged.chunks.concat())
+        .map_err(|source| SnapshotError::Malformed { number: 0, source })?;
+    // Consul's indexes cover these types exactly. For the others, Concord has indexes that Consul
+    // lacks.
     let exact = [record::KV, record::TOMBSTONE, record::HELD_LOCK, record::SESSION, record::INDEX];
     let has_exact_indexes = difference.iter().all(|(kind, ..)| exact.contains(kind));
     let mut records = Records::of_tables(old);
@@ -192,7 +218,8 @@ fn update(draft: &mut Draft, index: u64, staged: u64, source_index: u64) -> Resu
     let mut new = records.into_draft()?;
     let next = index.max(source_index);
     let tables = &mut new.tables;
-    (tables.index, tables.level, tables.history, tables.restored) = (next, old.level, old.history, old.restored);
+    (tables.index, tables.level, tables.history, tables.restored) =
+        (next, old.level, old.history, old.restored);
     tables.restored.offset += next - index;
     if !has_exact_indexes {
         tables.restored.index = source_index;
@@ -204,17 +231,26 @@ fn update(draft: &mut Draft, index: u64, staged: u64, source_index: u64) -> Resu
     Ok(())
 }
 
-/// Keeps track of lock-delays, which Consul has only in memory. A lock whose session has ended since the last update
-/// starts one, unless another session holds it now.
+/// Keeps track of lock-delays, which Consul has only in memory. A lock whose session has ended
+/// since the last update starts one, unless another session holds it now.
 fn carry_lock_delays(old: &Tables, new: &mut Draft, index: u64) {
-    let started = old.held_locks.iter().filter(|held| new.tables.session(&held.session).is_none()).filter_map(|held| {
-        let nanos = u64::try_from(old.session(&held.session)?.lock_delay).ok()?.min(LOCK_DELAY_MAX_NANOS);
-        (nanos > 0).then(|| LockDelay { key: held.key.clone(), index, nanos })
-    });
-    let is_free = |delay: &LockDelay| new.tables.kv.get(&delay.key).is_none_or(|entry| entry.session.is_empty());
+    let started = old
+        .held_locks
+        .iter()
+        .filter(|held| new.tables.session(&held.session).is_none())
+        .filter_map(|held| {
+            let nanos = u64::try_from(old.session(&held.session)?.lock_delay)
+                .ok()?
+                .min(LOCK_DELAY_MAX_NANOS);
+            (nanos > 0).then(|| LockDelay { key: held.key.clone(), index, nanos })
+        });
+    let is_free = |delay: &LockDelay| {
+        new.tables.kv.get(&delay.key).is_none_or(|entry| entry.session.is_empty())
+    };
     let running = old.lock_delays.iter().map(|delay| LockDelay::clone(delay));
     let delays: Vec<LockDelay> = running.chain(started).filter(is_free).collect();
-    let newest = delays.iter().map(|delay| delay.index).fold(old.table_index(Table::LockDelays), u64::max);
+    let newest =
+        delays.iter().map(|delay| delay.index).fold(old.table_index(Table::LockDelays), u64::max);
     delays.into_iter().for_each(|delay| new.insert_lock_delay(delay));
     if newest > 0 {
         new.bump(Table::LockDelays, newest);
@@ -245,7 +281,9 @@ mod tests {
 
     fn follow(copy: &mut Store, source: &Store) -> bool {
         let version = copy.reader().load().migration().expect("it has begun").version;
-        let bytes = Records::of(&copy.snapshot()).difference(&Records::of(&source.snapshot())).expect("a change");
+        let bytes = Records::of(&copy.snapshot())
+            .difference(&Records::of(&source.snapshot()))
+            .expect("a change");
         for step in [RestoreStep::Begin, RestoreStep::Chunk { number: 0, bytes: bytes.into() }] {
             run(copy, &Command::Restore(RestoreChange { id: 1, step }));
         }
@@ -256,10 +294,25 @@ mod tests {
     fn following() -> (Store, Store) {
         let (mut source, mut copy) = (Store::new(), Store::new());
         source.advance(500);
-        let node = Registration { node: "n".into(), address: "10.0.0.1".into(), ..Registration::default() };
-        let session = Session { id: SESSION.into(), node: "n".into(), lock_delay: 9, ..Session::default() };
-        let lock = KvChange { verb: KvVerb::Lock, key: "lock".into(), session: SESSION.into(), ..KvChange::default() };
-        for command in [Command::Register(node), Command::SessionCreate(session), Command::KvChange(lock), set("a")] {
+        let node = Registration {
+            node: "n".into(),
+            address: "10.0.0.1".into(),
+            ..Registration::default()
+        };
+        let session =
+            Session { id: SESSION.into(), node: "n".into(), lock_delay: 9, ..Session::default() };
+        let lock = KvChange {
+            verb: KvVerb::Lock,
+            key: "lock".into(),
+            session: SESSION.into(),
+            ..KvChange::default()
+        };
+        for command in [
+            Command::Register(node),
+            Command::SessionCreate(session),
+            Command::KvChange(lock),
+            set("a"),
+        ] {
             run(&mut source, &command);
         }
         assert!(step(&mut copy, MigrationStep::Begin) && follow(&mut copy, &source));
@@ -272,7 +325,14 @@ mod tests {
     fn the_copy_follows_changes_and_deletions_with_their_indexes() {
         let (mut source, mut copy) = following();
         run(&mut source, &set("b"));
-        run(&mut source, &Command::KvChange(KvChange { verb: KvVerb::Delete, key: "a".into(), ..KvChange::default() }));
+        run(
+            &mut source,
+            &Command::KvChange(KvChange {
+                verb: KvVerb::Delete,
+                key: "a".into(),
+                ..KvChange::default()
+            }),
+        );
         assert!(follow(&mut copy, &source));
         assert_eq!(Records::of(&copy.snapshot()), Records::of(&source.snapshot()));
         assert_eq!(copy.reader().load().index_of(Source::Key(&"b".into())), 505);
@@ -282,8 +342,14 @@ mod tests {
     fn only_the_source_writes_until_the_switch() {
         let (source, mut copy) = following();
         assert_eq!(run(&mut copy, &set("own")), Outcome::Outdated);
-        assert_eq!(run(&mut copy, &Command::SessionDestroy { id: SESSION.into() }), Outcome::Outdated);
-        assert!(!step(&mut copy, MigrationStep::Switch { version: 0, source_index: 504 }), "an older copy");
+        assert_eq!(
+            run(&mut copy, &Command::SessionDestroy { id: SESSION.into() }),
+            Outcome::Outdated
+        );
+        assert!(
+            !step(&mut copy, MigrationStep::Switch { version: 0, source_index: 504 }),
+            "an older copy"
+        );
         assert!(step(&mut copy, MigrationStep::Abort));
         assert!(!step(&mut copy, MigrationStep::Switch { version: 1, source_index: 504 }));
         assert_eq!(run(&mut copy, &set("own")), Outcome::Outdated);
@@ -294,7 +360,10 @@ mod tests {
         assert!(!watches.any_fired(), "blocking queries wait again");
         assert_eq!(run(&mut copy, &set("own")), Outcome::Bool(true));
         assert!(watches.any_fired());
-        assert!(!follow(&mut copy, &source) && !step(&mut copy, MigrationStep::Abort), "the switch is final");
+        assert!(
+            !follow(&mut copy, &source) && !step(&mut copy, MigrationStep::Abort),
+            "the switch is final"
+        );
     }
 
     #[test]
@@ -309,7 +378,12 @@ mod tests {
         let (mut source, mut copy) = following();
         run(&mut source, &Command::SessionDestroy { id: SESSION.into() });
         assert!(follow(&mut copy, &source));
-        let delays: Vec<_> = copy.reader().load().lock_delays().map(|delay| (delay.key.clone(), delay.nanos)).collect();
+        let delays: Vec<_> = copy
+            .reader()
+            .load()
+            .lock_delays()
+            .map(|delay| (delay.key.clone(), delay.nanos))
+            .collect();
         assert_eq!(delays, [("lock".into(), 9)]);
         assert_eq!(Records::of(&copy.snapshot()), Records::of(&source.snapshot()));
     }

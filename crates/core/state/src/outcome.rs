@@ -13,8 +13,8 @@ pub enum Outcome {
         /// Raft index at which the session acquired the lock (the fencing token).
         token: u64,
     },
-    /// The command, or this part of a batch, was rejected and changed nothing. The text is the error message for the
-    /// client.
+    /// The command, or this part of a batch, was rejected and changed nothing. The text is the
+    /// error message for the client.
     Error(String),
     /// Like [`Outcome::Error`], for an ACL command that the caller is no longer allowed to run.
     Denied(String),
@@ -22,8 +22,8 @@ pub enum Outcome {
     Txn(TxnResponse),
     /// The command has an unknown type that may be skipped.
     Skipped,
-    /// The [`crate::Authorization`] of the command no longer holds, and nothing was changed. The leader authorizes the
-    /// write again.
+    /// The [`crate::Authorization`] of the command no longer holds, and nothing was changed. The
+    /// leader authorizes the write again.
     Outdated,
 }
 
@@ -36,7 +36,8 @@ impl Outcome {
     }
 }
 
-/// Reason why a command changes nothing. Clients see its text, which is Consul's where Consul has one.
+/// Reason why a command changes nothing. Clients see its text, which is Consul's where Consul has
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
     /// The node or service that an object belongs to is not in the catalog.

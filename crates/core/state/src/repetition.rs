@@ -1,7 +1,7 @@
 //! Limit on repeated results of a transaction.
 //!
-//! A short request can read the same large value or tree thousands of times. The results may therefore repeat only as
-//! many bytes as they contain once, plus [`TXN_REPEATED_BYTES_MAX`].
+//! A short request can read the same large value or tree thousands of times. The results may
+//! therefore repeat only as many bytes as they contain once, plus [`TXN_REPEATED_BYTES_MAX`].
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -15,8 +15,8 @@ use crate::limits::{TXN_REPEATED_BYTES_MAX, TXN_RESULT_BYTES};
 use crate::tables::Draft;
 
 impl View {
-    /// Tries a transaction and discards its changes. The size of a result only counts if it is visible, so that the
-    /// error reveals nothing about hidden values.
+    /// Tries a transaction and discards its changes. The size of a result only counts if it is
+    /// visible, so that the error reveals nothing about hidden values.
     ///
     /// # Errors
     /// Names the operation with which the results repeat too much.
@@ -30,14 +30,18 @@ impl View {
         let mut seen = HashMap::new();
         let mut allowance = TXN_REPEATED_BYTES_MAX;
         for (op_index, operation) in operations.enumerate() {
-            for result in apply_operation(&mut draft, self.index() + 1, operation).unwrap_or_default() {
+            for result in
+                apply_operation(&mut draft, self.index() + 1, operation).unwrap_or_default()
+            {
                 let bytes = TXN_RESULT_BYTES + if is_visible(&result) { size(&result) } else { 0 };
                 match seen.entry(address(&result)) {
                     Entry::Vacant(entry) => {
                         entry.insert(result);
                         allowance += bytes;
                     }
-                    Entry::Occupied(_) => allowance = allowance.checked_sub(bytes).ok_or_else(|| error(op_index))?,
+                    Entry::Occupied(_) => {
+                        allowance = allowance.checked_sub(bytes).ok_or_else(|| error(op_index))?
+                    }
                 }
             }
         }
@@ -46,7 +50,11 @@ impl View {
 }
 
 fn error(op_index: usize) -> TxnError {
-    TxnError { op_index, what: "the transaction reads the same data too often; read each key or tree once".to_owned() }
+    TxnError {
+        op_index,
+        what: "the transaction reads the same data too often; read each key or tree once"
+            .to_owned(),
+    }
 }
 
 /// Returns the identity of a stored object.

@@ -1,8 +1,8 @@
-//! Types for restoring a snapshot through the Raft log. The snapshot is sent in chunks, possibly between other
-//! commands, and replaces the state when the last step is applied.
+//! Types for restoring a snapshot through the Raft log. The snapshot is sent in chunks, possibly
+//! between other commands, and replaces the state when the last step is applied.
 //!
-//! Until then, the chunks are part of the state, so that a server that receives a Raft snapshot during a restore has
-//! them as well.
+//! Until then, the chunks are part of the state, so that a server that receives a Raft snapshot
+//! during a restore has them as well.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -44,13 +44,14 @@ pub(crate) struct Staged {
     pub(crate) chunks: Vec<Bytes>,
 }
 
-/// Effect of earlier restores on indexes. An index is the log index plus an offset. A restore from a cluster with
-/// higher indexes increases the offset, so that indexes never decrease.
+/// Effect of earlier restores on indexes. An index is the log index plus an offset. A restore from
+/// a cluster with higher indexes increases the offset, so that indexes never decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Restored {
     /// Offset between indexes and log indexes.
     pub(crate) offset: u64,
-    /// Index of the last restore; 0 if there was none. No result has a lower index, so all blocking queries wake.
+    /// Index of the last restore; 0 if there was none. No result has a lower index, so all blocking
+    /// queries wake.
     pub(crate) index: u64,
 }
 

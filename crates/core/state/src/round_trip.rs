@@ -1,16 +1,17 @@
-//! Property tests for snapshots of random states. After a restore, all tables are equal, including derived ones, and
-//! later commands have the same effect. A new table causes a compile error here until it is added, and a test failure
-//! until a command fills it.
+//! Property tests for snapshots of random states. After a restore, all tables are equal, including
+//! derived ones, and later commands have the same effect. A new table causes a compile error here
+//! until it is added, and a test failure until a command fills it.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use model::Keyword as _;
 use model::{
-    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange, AutopilotConfig, Blob,
-    CaRoot, CheckServiceNode, ConfigEntry, Coordinate, Deregistration, EntryKind, ExportVersion, HealthCheck,
-    ImportedService, Intention, Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, MeshCa, Node, NodeCoordinate,
-    NodeService, ObjectVerb, Peering, PeeringState, PreparedQuery, QueryTemplate, Registration, SERF_CHECK_ID, Session,
+    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange,
+    AutopilotConfig, Blob, CaRoot, CheckServiceNode, ConfigEntry, Coordinate, Deregistration,
+    EntryKind, ExportVersion, HealthCheck, ImportedService, Intention, Key, KvChange, KvCopy,
+    KvHistoryLimits, KvVerb, MeshCa, Node, NodeCoordinate, NodeService, ObjectVerb, Peering,
+    PeeringState, PreparedQuery, QueryTemplate, Registration, SERF_CHECK_ID, Session,
     SessionBehavior, SessionId, Timestamp, Token, TxnOp,
 };
 use proptest::prelude::*;
@@ -18,7 +19,8 @@ use serde_json::json;
 
 use crate::acl_command::AclCommand;
 use crate::command::{
-    Command, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, PutConfigEntry, PutMeshCa, PutPeering,
+    Command, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, PutConfigEntry,
+    PutMeshCa, PutPeering,
 };
 use crate::radix::{Stamp, Tree};
 use crate::restore::{RestoreChange, RestoreStep};
@@ -32,9 +34,14 @@ const KINDS: u8 = 36;
 type Dumped = (&'static str, String);
 
 fn tree<T: Clone + Stamp + Debug>(tree: &Tree<T>) -> String {
-    let pairs: Vec<String> = tree.pairs().map(|(key, value)| format!("{} {value:?}", key.escape_ascii())).collect();
+    let pairs: Vec<String> =
+        tree.pairs().map(|(key, value)| format!("{} {value:?}", key.escape_ascii())).collect();
     assert_eq!(pairs.len(), tree.len());
-    if pairs.is_empty() { String::new() } else { format!("{}\nstamp {}", pairs.join("\n"), tree.max_stamp(&[])) }
+    if pairs.is_empty() {
+        String::new()
+    } else {
+        format!("{}\nstamp {}", pairs.join("\n"), tree.max_stamp(&[]))
+    }
 }
 
 fn some(value: &impl Debug, is_some: bool) -> String {
@@ -62,7 +69,10 @@ fn dump_acl(acl: &AclTables) -> Vec<Dumped> {
         ("role_names", tree(role_names)),
         ("binding_rules", tree(binding_rules)),
         ("auth_methods", tree(auth_methods)),
-        ("server_secret", some(&server_secret.as_ref().map(Token::secret), server_secret.is_some())),
+        (
+            "server_secret",
+            some(&server_secret.as_ref().map(Token::secret), server_secret.is_some()),
+        ),
     ]
 }
 
@@ -148,7 +158,8 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
     [own, dump_acl(acl)].concat()
 }
 
-/// Type of a command, and two small numbers that determine its names, so that commands affect the same objects.
+/// Type of a command, and two small numbers that determine its names, so that commands affect the
+/// same objects.
 type Step = (u8, u8, u8);
 
 fn session(name: u8) -> SessionId {
@@ -169,7 +180,11 @@ fn link(name: u8) -> Vec<AclLink> {
 
 fn service(a: u8, b: u8) -> NodeService {
     let name = ["web", "db", "WEB"][usize::from(b % 3)];
-    let mut service = NodeService { id: format!("s{}", b % 4).into(), service: name.into(), ..NodeService::default() };
+    let mut service = NodeService {
+        id: format!("s{}", b % 4).into(),
+        service: name.into(),
+        ..NodeService::default()
+    };
     if a.is_multiple_of(3) {
         service.kind = "connect-proxy".into();
         service.proxy = serde_json::from_value(json!({"DestinationServiceName": name})).unwrap();
@@ -190,8 +205,11 @@ fn checks(a: u8, b: u8) -> Vec<HealthCheck> {
 }
 
 fn registration(a: u8, b: u8) -> Registration {
-    let node_id =
-        if a.is_multiple_of(2) { format!("77777777-2222-3333-4444-5555555555{:02x}", a % 3) } else { String::new() };
+    let node_id = if a.is_multiple_of(2) {
+        format!("77777777-2222-3333-4444-5555555555{:02x}", a % 3)
+    } else {
+        String::new()
+    };
     Registration {
         id: node_id.as_str().into(),
         node: format!("n{}", a % 3).as_str().into(),
@@ -206,7 +224,16 @@ fn change(verb: KvVerb, a: u8, b: u8) -> KvChange {
     let time = Timestamp(1_000_000_000 + u64::from(b));
     let ttl = if b.is_multiple_of(2) { u64::from(b) * 1000 } else { 0 };
     let value = Blob::new(vec![a, b, 0xff]);
-    KvChange { verb, key: key(a), value, flags: b.into(), session: session(b), time, ttl, ..KvChange::default() }
+    KvChange {
+        verb,
+        key: key(a),
+        value,
+        flags: b.into(),
+        session: session(b),
+        time,
+        ttl,
+        ..KvChange::default()
+    }
 }
 
 fn acl(kind: u8, a: u8, b: u8) -> AclCommand {
@@ -220,10 +247,23 @@ fn acl(kind: u8, a: u8, b: u8) -> AclCommand {
             create_time: Timestamp(b.into()),
             ..AclToken::default()
         })),
-        1 => AclCommand::PutPolicy(Box::new(AclPolicy { id: id(a), name: text, ..AclPolicy::default() })),
-        2 => AclCommand::PutRole(Box::new(AclRole { id: id(a), name: text, policies: link(b), ..AclRole::default() })),
+        1 => AclCommand::PutPolicy(Box::new(AclPolicy {
+            id: id(a),
+            name: text,
+            ..AclPolicy::default()
+        })),
+        2 => AclCommand::PutRole(Box::new(AclRole {
+            id: id(a),
+            name: text,
+            policies: link(b),
+            ..AclRole::default()
+        })),
         3 => {
-            let rule = AclBindingRule { id: id(a), auth_method: format!("m{}", b % 3), ..AclBindingRule::default() };
+            let rule = AclBindingRule {
+                id: id(a),
+                auth_method: format!("m{}", b % 3),
+                ..AclBindingRule::default()
+            };
             AclCommand::PutBindingRule(Box::new(rule))
         }
         4 => AclCommand::PutAuthMethod(Box::new(AclAuthMethod {
@@ -240,7 +280,8 @@ fn acl(kind: u8, a: u8, b: u8) -> AclCommand {
             _ => AclCommand::DeleteAuthMethod(format!("m{}", a % 3)),
         },
         _ => {
-            let token = AclToken { accessor_id: id(a), secret_id: Token::new(text), ..AclToken::default() };
+            let token =
+                AclToken { accessor_id: id(a), secret_id: Token::new(text), ..AclToken::default() };
             AclCommand::Bootstrap { token: Box::new(token), reset_index: b.into() }
         }
     }
@@ -252,32 +293,63 @@ fn query(a: u8, b: u8) -> PreparedQuery {
         ..QueryTemplate::default()
     };
     let session = if b.is_multiple_of(2) { session(b) } else { SessionId::default() };
-    PreparedQuery { id: id(a), name: format!("q{}", a % 4), session, template, ..PreparedQuery::default() }
+    PreparedQuery {
+        id: id(a),
+        name: format!("q{}", a % 4),
+        session,
+        template,
+        ..PreparedQuery::default()
+    }
 }
 
 fn mesh(a: u8, b: u8, expected_index: u64) -> Command {
-    let root = CaRoot { id: format!("r{}", a % 2), root_cert: format!("c{b}"), active: true, ..CaRoot::default() };
-    let ca = MeshCa { cluster_id: id(0), config: json!({"x": b}), roots: vec![root], ..MeshCa::default() };
+    let root = CaRoot {
+        id: format!("r{}", a % 2),
+        root_cert: format!("c{b}"),
+        active: true,
+        ..CaRoot::default()
+    };
+    let ca = MeshCa {
+        cluster_id: id(0),
+        config: json!({"x": b}),
+        roots: vec![root],
+        ..MeshCa::default()
+    };
     Command::PutMeshCa(PutMeshCa { ca, expected_index })
 }
 
 fn peering(a: u8, b: u8, store: &Store) -> Command {
     let name = format!("p{}", a % 3);
-    let expected_index = store.snapshot().tables().peering(&name).map_or(0, |peering| peering.modify_index);
+    let expected_index =
+        store.snapshot().tables().peering(&name).map_or(0, |peering| peering.modify_index);
     match b % 4 {
         0 | 1 => {
-            let state = if b.is_multiple_of(8) { PeeringState::Terminated } else { PeeringState::Active };
-            let peering = Peering { id: id(a), name, state, secret: Token::new("s"), ..Peering::default() };
+            let state =
+                if b.is_multiple_of(8) { PeeringState::Terminated } else { PeeringState::Active };
+            let peering =
+                Peering { id: id(a), name, state, secret: Token::new("s"), ..Peering::default() };
             Command::PutPeering(PutPeering { peering, expected_index })
         }
         2 => {
             let node = Node { node: "n1".into(), peer_name: name.clone(), ..Node::default() };
             let checks = checks(a, b).into_iter().map(Arc::new).collect();
-            let row = CheckServiceNode { node: Arc::new(node), service: Arc::new(service(a, b)), checks };
-            let (version, service) = (ExportVersion(b.into(), 0), format!("s{}", b % 3).as_str().into());
-            let imported = ImportedService { service, version, instances: vec![row], ..ImportedService::default() };
+            let row =
+                CheckServiceNode { node: Arc::new(node), service: Arc::new(service(a, b)), checks };
+            let (version, service) =
+                (ExportVersion(b.into(), 0), format!("s{}", b % 3).as_str().into());
+            let imported = ImportedService {
+                service,
+                version,
+                instances: vec![row],
+                ..ImportedService::default()
+            };
             let removed = vec![format!("s{}", a % 3).as_str().into()];
-            Command::ImportServices(ImportServices { name, id: id(a), services: vec![imported], removed })
+            Command::ImportServices(ImportServices {
+                name,
+                id: id(a),
+                services: vec![imported],
+                removed,
+            })
         }
         _ => Command::DeletePeering(DeletePeering { name, id: id(b) }),
     }
@@ -289,7 +361,8 @@ fn catalog_step(kind: u8, a: u8, b: u8) -> Command {
         0..=2 => Command::Register(registration(a, b)),
         3 => Command::RegisterAll(vec![registration(a, b), registration(b, a)]),
         4 => {
-            let service_id = if b.is_multiple_of(2) { format!("s{}", b % 4) } else { String::new() };
+            let service_id =
+                if b.is_multiple_of(2) { format!("s{}", b % 4) } else { String::new() };
             let check_id = if b.is_multiple_of(3) { "own" } else { "" };
             let service_id = service_id.as_str().into();
             Command::Deregister(Deregistration {
@@ -302,7 +375,11 @@ fn catalog_step(kind: u8, a: u8, b: u8) -> Command {
         _ => {
             let coord = Coordinate { height: f64::from(b) / 8.0, ..Coordinate::default() };
             let segment = if b.is_multiple_of(2) { "x".to_owned() } else { String::new() };
-            Command::Coordinates(vec![NodeCoordinate { node: node.as_str().into(), segment, coord }])
+            Command::Coordinates(vec![NodeCoordinate {
+                node: node.as_str().into(),
+                segment,
+                coord,
+            }])
         }
     }
 }
@@ -326,9 +403,17 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
         17 | 18 => Command::SessionCreate(Session {
             id: session(a),
             node: format!("n{}", b % 3).as_str().into(),
-            behavior: if a.is_multiple_of(2) { SessionBehavior::Release } else { SessionBehavior::Delete },
+            behavior: if a.is_multiple_of(2) {
+                SessionBehavior::Release
+            } else {
+                SessionBehavior::Delete
+            },
             lock_delay: i64::from(b),
-            node_checks: Some(if a.is_multiple_of(2) { vec![SERF_CHECK_ID.into()] } else { Vec::new() }),
+            node_checks: Some(if a.is_multiple_of(2) {
+                vec![SERF_CHECK_ID.into()]
+            } else {
+                Vec::new()
+            }),
             ..Session::default()
         }),
         19 => Command::SessionDestroy { id: session(a) },
@@ -340,7 +425,8 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
         22 => Command::PreparedQuery(query(a, b)),
         23 => Command::PreparedQueryDeletion { id: id(a) },
         24 => {
-            let config = AutopilotConfig { max_trailing_logs: b.into(), ..AutopilotConfig::default() };
+            let config =
+                AutopilotConfig { max_trailing_logs: b.into(), ..AutopilotConfig::default() };
             Command::Autopilot(AutopilotChange { config, cas: None, is_initial: false })
         }
         25 => {
@@ -350,16 +436,27 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
             Command::PutConfigEntry(PutConfigEntry { entry, cas: None })
         }
         26 => match b % 2 {
-            0 => Command::DeleteIntention(DeleteIntention { id: id(a), ..DeleteIntention::default() }),
+            0 => Command::DeleteIntention(DeleteIntention {
+                id: id(a),
+                ..DeleteIntention::default()
+            }),
             _ => {
                 let kind = EntryKind::ALL[usize::from(a) % EntryKind::ALL.len()];
-                Command::DeleteConfigEntry(DeleteConfigEntry { kind, name: format!("e{}", a % 3), cas: None })
+                Command::DeleteConfigEntry(DeleteConfigEntry {
+                    kind,
+                    name: format!("e{}", a % 3),
+                    cas: None,
+                })
             }
         },
         27 => {
             let ends = (format!("s{}", b % 3), format!("d{}", a % 3));
-            let intention =
-                Intention { id: id(a), source_name: ends.0, destination_name: ends.1, ..Intention::default() };
+            let intention = Intention {
+                id: id(a),
+                source_name: ends.0,
+                destination_name: ends.1,
+                ..Intention::default()
+            };
             Command::PutIntention(intention)
         }
         28 => mesh(a, b, store.snapshot().tables().mesh_ca().map_or(0, |ca| ca.modify_index)),
@@ -372,10 +469,14 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
             Command::Restore(RestoreChange { id: 7, step })
         }
         31 | 32 => peering(a, b, store),
-        30 if a % 5 == 0 => {
-            Command::PutDataId(crate::PutDataId { id: model::DataId(b.into()), ..crate::PutDataId::default() })
-        }
-        30 => Command::KvHistory(KvHistoryLimits { versions: u32::from(a % 4), bytes: u64::from(b) * 40 }),
+        30 if a % 5 == 0 => Command::PutDataId(crate::PutDataId {
+            id: model::DataId(b.into()),
+            ..crate::PutDataId::default()
+        }),
+        30 => Command::KvHistory(KvHistoryLimits {
+            versions: u32::from(a % 4),
+            bytes: u64::from(b) * 40,
+        }),
         _ => Command::Acl(acl(a % 8, b, a)),
     }
 }
@@ -397,7 +498,11 @@ fn archive(store: &Store) -> Vec<u8> {
 
 /// Restores a snapshot through the log, so that the state contains its traces as well.
 fn restore_by_log(store: &mut Store, bytes: Vec<u8>) {
-    let steps = [RestoreStep::Begin, RestoreStep::Chunk { number: 0, bytes: bytes.into() }, RestoreStep::Finish];
+    let steps = [
+        RestoreStep::Begin,
+        RestoreStep::Chunk { number: 0, bytes: bytes.into() },
+        RestoreStep::Finish,
+    ];
     for step in steps {
         let index = store.index() + 1 - store.snapshot().tables().restored.offset;
         let outcome = store.apply(index, &Command::Restore(RestoreChange { id: 9, step }).encode());
@@ -423,7 +528,8 @@ fn the_test_commands_fill_every_table() {
     // Deterministic pseudo-random numbers (Knuth's generator).
     let mut number = 1_u64;
     for _ in 0..4000 {
-        number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        number =
+            number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let [kind, a, b, ..] = number.to_be_bytes();
         apply_all(&mut store, &[(kind, a, b)]);
         let dumped = dump(store.snapshot().tables());
@@ -433,7 +539,10 @@ fn the_test_commands_fill_every_table() {
         filled.dedup();
     }
     all.retain(|name| !filled.contains(name));
-    assert!(all.is_empty(), "never filled: {all:?}; make `command` fill them, so that their round trip is tested");
+    assert!(
+        all.is_empty(),
+        "never filled: {all:?}; make `command` fill them, so that their round trip is tested"
+    );
 }
 
 proptest! {

@@ -1,9 +1,9 @@
 //! Snapshots: serialization of the whole state.
 //!
-//! A snapshot consists of a magic number, the format (u8), the last index (u64) and records of the form `[type
-//! u8][length u32][MessagePack]`. It ends with a record of type 0 that contains the number of records, and a CRC-32 of
-//! all preceding bytes. Integers are little-endian. Existing record types never change. Readers can skip unknown types
-//! with the high bit set.
+//! A snapshot consists of a magic number, the format (u8), the last index (u64) and records of the
+//! form `[type u8][length u32][MessagePack]`. It ends with a record of type 0 that contains the
+//! number of records, and a CRC-32 of all preceding bytes. Integers are little-endian. Existing
+//! record types never change. Readers can skip unknown types with the high bit set.
 //!
 //! Derived tables are not stored but rebuilt while reading.
 
@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::{
-    HealthCheck, HeldLock, ImportedService, Key, KvEntry, LockDelay, Node, NodeCoordinate, NodeName, NodeService,
-    Peering, PreparedQuery, Session,
+    HealthCheck, HeldLock, ImportedService, Key, KvEntry, LockDelay, Node, NodeCoordinate,
+    NodeName, NodeService, Peering, PreparedQuery, Session,
 };
 use serde::{Deserialize, Serialize};
 
@@ -109,19 +109,26 @@ impl Snapshot {
         Self { tables }
     }
 
-    /// Reads and verifies a snapshot of Concord or of a Consul 1.8 server, and returns it with its inventory.
-    /// `read_entry` converts the config entries of a Consul server.
+    /// Reads and verifies a snapshot of Concord or of a Consul 1.8 server, and returns it with its
+    /// inventory. `read_entry` converts the config entries of a Consul server.
     ///
     /// # Errors
     /// Returns an error if the input is not a valid snapshot.
-    pub fn read(mut input: impl Read, read_entry: EntryReader) -> Result<(Self, Inventory), SnapshotError> {
+    pub fn read(
+        mut input: impl Read,
+        read_entry: EntryReader,
+    ) -> Result<(Self, Inventory), SnapshotError> {
         let mut first = [0];
         input.read_exact(&mut first)?;
         let mut inventory = Inventory::default();
         let draft = if first[0] == MAGIC[0] {
             read_counting(first.chain(input), &mut inventory)?
         } else {
-            consul::read(io::BufReader::with_capacity(64 * 1024, first.chain(input)), &mut inventory, read_entry)?
+            consul::read(
+                io::BufReader::with_capacity(64 * 1024, first.chain(input)),
+                &mut inventory,
+                read_entry,
+            )?
         };
         Ok((Self::for_archive(draft.tables), inventory))
     }
@@ -160,7 +167,11 @@ impl Snapshot {
     ///
     /// # Errors
     /// Returns an error if the writer fails, or if that version would not enforce an intention.
-    pub fn write_for_consul(&self, version: ConsulVersion, output: &mut impl Write) -> io::Result<()> {
+    pub fn write_for_consul(
+        &self,
+        version: ConsulVersion,
+        output: &mut impl Write,
+    ) -> io::Result<()> {
         consul::export::write(&self.tables, version, output)
     }
 
@@ -197,7 +208,10 @@ impl Snapshot {
             out.record(NODE, node)?;
         }
         for instance in self.tables.services.iter() {
-            out.record(SERVICE, &ServiceRef { node: &instance.node.node, service: &instance.service })?;
+            out.record(
+                SERVICE,
+                &ServiceRef { node: &instance.node.node, service: &instance.service },
+            )?;
         }
         for check in self.tables.checks.iter() {
             out.record(CHECK, check)?;
@@ -350,7 +364,8 @@ impl<R: Read> Input<R> {
         Ok(bytes)
     }
 
-    /// Reads a record. Memory is only allocated for received data, so an invalid length does no harm.
+    /// Reads a record. Memory is only allocated for received data, so an invalid length does no
+    /// harm.
     fn bytes(&mut self, length: u32, buffer: &mut Vec<u8>) -> io::Result<()> {
         buffer.clear();
         let read = (&mut self.input).take(u64::from(length)).read_to_end(buffer)?;
@@ -389,13 +404,20 @@ fn read_counting(input: impl Read, inventory: &mut Inventory) -> Result<Draft, S
         }
         read_record(&mut draft, kind, number, &buffer)?;
         if kind != LEVEL {
-            inventory.note(name(kind).unwrap_or("Unknown"), u64::from(length) + 5, name(kind).is_none());
+            inventory.note(
+                name(kind).unwrap_or("Unknown"),
+                u64::from(length) + 5,
+                name(kind).is_none(),
+            );
         }
         number += 1;
     }
-    let records: u64 = decode(&buffer).map_err(|source| SnapshotError::Malformed { number, source })?;
+    let records: u64 =
+        decode(&buffer).map_err(|source| SnapshotError::Malformed { number, source })?;
     if records != number {
-        return Err(SnapshotError::Inconsistent(format!("it declares {records} records and has {number}")));
+        return Err(SnapshotError::Inconsistent(format!(
+            "it declares {records} records and has {number}"
+        )));
     }
     let crc = input.crc.clone().finalize();
     if u32::from_le_bytes(input.array()?) != crc {
@@ -442,18 +464,28 @@ fn name(kind: u8) -> Option<&'static str> {
     })
 }
 
-pub(crate) fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<(), SnapshotError> {
+pub(crate) fn read_record(
+    draft: &mut Draft,
+    kind: u8,
+    number: u64,
+    body: &[u8],
+) -> Result<(), SnapshotError> {
     let malformed = |source| SnapshotError::Malformed { number, source };
     match kind {
         NODE => draft.insert_node(Arc::new(decode::<Node>(body).map_err(malformed)?)),
         SERVICE => {
             let ServiceRecord { node, service } = decode(body).map_err(malformed)?;
             if draft.tables.node(&node).is_none() {
-                return Err(SnapshotError::Inconsistent(format!("service {} is on unknown node {node}", service.id)));
+                return Err(SnapshotError::Inconsistent(format!(
+                    "service {} is on unknown node {node}",
+                    service.id
+                )));
             }
             draft.insert_service(&node, Arc::new(service));
         }
-        CHECK => draft.insert_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?)),
+        CHECK => {
+            draft.insert_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?))
+        }
         KV => draft.insert_entry(decode::<KvEntry>(body).map_err(malformed)?),
         TOMBSTONE => {
             let record: StampRecord = decode(body).map_err(malformed)?;
@@ -473,7 +505,10 @@ pub(crate) fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8])
         MIGRATION => draft.tables.migration = Some(decode(body).map_err(malformed)?),
         STAGED => {
             let StagedRecord { id, bytes } = decode(body).map_err(malformed)?;
-            let staged = draft.tables.staged.get_or_insert_with(|| Arc::new(Staged { id, chunks: Vec::new() }));
+            let staged = draft
+                .tables
+                .staged
+                .get_or_insert_with(|| Arc::new(Staged { id, chunks: Vec::new() }));
             if !bytes.is_empty() {
                 Arc::make_mut(staged).chunks.push(bytes);
             }
@@ -483,15 +518,23 @@ pub(crate) fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8])
         ACL_ROLE => draft.insert_role(decode(body).map_err(malformed)?),
         ACL_AUTH_METHOD => draft.insert_auth_method(decode(body).map_err(malformed)?),
         ACL_BINDING_RULE => draft.insert_binding_rule(decode(body).map_err(malformed)?),
-        ACL_SERVER_SECRET => draft.tables.acl.server_secret = Some(decode(body).map_err(malformed)?),
+        ACL_SERVER_SECRET => {
+            draft.tables.acl.server_secret = Some(decode(body).map_err(malformed)?)
+        }
         CONFIG_ENTRY => draft.insert_config_entry(Arc::new(decode(body).map_err(malformed)?)),
         INTENTION => draft.insert_intention(&decode(body).map_err(malformed)?),
         VIRTUAL_IPS => draft.insert_virtual_ips(decode(body).map_err(malformed)?),
         MESH_CA => draft.insert_mesh_ca(Arc::new(decode(body).map_err(malformed)?)),
-        COORDINATE => draft.insert_coordinate(Arc::new(decode::<NodeCoordinate>(body).map_err(malformed)?)),
-        PREPARED_QUERY => draft.insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?)),
+        COORDINATE => {
+            draft.insert_coordinate(Arc::new(decode::<NodeCoordinate>(body).map_err(malformed)?))
+        }
+        PREPARED_QUERY => {
+            draft.insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?))
+        }
         PEERING => draft.insert_peering(Arc::new(decode::<Peering>(body).map_err(malformed)?)),
-        IMPORTED_SERVICE => draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?),
+        IMPORTED_SERVICE => {
+            draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?)
+        }
         DATA_IDS => draft.tables.data_ids = decode(body).map_err(malformed)?,
         LEVEL => {
             draft.tables.level = decode(body).map_err(malformed)?;

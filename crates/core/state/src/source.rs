@@ -1,4 +1,5 @@
-//! Data that a query depends on. It determines the index of the result and what wakes blocking queries.
+//! Data that a query depends on. It determines the index of the result and what wakes blocking
+//! queries.
 
 use model::{Key, NodeName, ServiceName, SessionId};
 
@@ -27,7 +28,8 @@ pub enum Table {
     AclBindingRules,
     /// Auth methods.
     AclAuthMethods,
-    /// Names of services. This index changes when a service appears, disappears or changes its kind.
+    /// Names of services. This index changes when a service appears, disappears or changes its
+    /// kind.
     ServiceNames,
     /// Config entries.
     ConfigEntries,
@@ -79,15 +81,16 @@ impl Table {
 pub enum Source<'a> {
     /// Single key: its `ModifyIndex`, or the index of all keys if it does not exist.
     Key(&'a Key),
-    /// Keys under a prefix: the highest index of the existing and deleted ones, or the index of all keys if there are
-    /// neither.
+    /// Keys under a prefix: the highest index of the existing and deleted ones, or the index of all
+    /// keys if there are neither.
     Prefix(&'a Key),
     /// Tables: the highest of their indexes.
     Tables(&'a [Table]),
-    /// Instances of a service with their nodes and checks: the index of the service, or the index at which a service
-    /// last disappeared if there are no instances.
+    /// Instances of a service with their nodes and checks: the index of the service, or the index
+    /// at which a service last disappeared if there are no instances.
     Service(&'a ServiceName),
-    /// Mesh endpoints of a service, with the same rule, and the terminating gateways that lead to it.
+    /// Mesh endpoints of a service, with the same rule, and the terminating gateways that lead to
+    /// it.
     Mesh(&'a ServiceName),
     /// Ingress gateways for a service.
     Ingress(&'a ServiceName),
@@ -99,6 +102,7 @@ pub enum Source<'a> {
     Session(&'a SessionId),
     /// Sessions of a node: the index of all sessions.
     NodeSessions(&'a NodeName),
-    /// Service imported over a peering: its `ModifyIndex`, or the index of all imported services if it does not exist.
+    /// Service imported over a peering: its `ModifyIndex`, or the index of all imported services if
+    /// it does not exist.
     Imported(&'a str, &'a ServiceName),
 }

@@ -19,12 +19,14 @@ pub struct Store {
     published: Arc<ArcSwap<View>>,
 }
 
-/// Handle for reading the published state. Cloning is cheap, and reading never waits for the writer.
+/// Handle for reading the published state. Cloning is cheap, and reading never waits for the
+/// writer.
 #[derive(Clone)]
 pub struct Reader(Arc<ArcSwap<View>>);
 
-/// Replaced version of the state. Dropping it frees the memory that no newer version and no reader shares. After a
-/// restore, this can take a second, so drop it on a thread that may block if [`Retired::is_big`] returns true.
+/// Replaced version of the state. Dropping it frees the memory that no newer version and no reader
+/// shares. After a restore, this can take a second, so drop it on a thread that may block if
+/// [`Retired::is_big`] returns true.
 pub struct Retired {
     view: Arc<View>,
     is_big: bool,
@@ -65,21 +67,22 @@ impl Store {
         self.draft.tables.index
     }
 
-    /// Applies a command from the log. Indexes must increase. After a restore, the indexes of the state may be higher
-    /// than those of the log. This never panics, regardless of the input. The change is not visible before
-    /// [`Self::publish`].
+    /// Applies a command from the log. Indexes must increase. After a restore, the indexes of the
+    /// state may be higher than those of the log. This never panics, regardless of the input. The
+    /// change is not visible before [`Self::publish`].
     pub fn apply(&mut self, index: u64, command: &[u8]) -> Outcome {
         apply::apply(&mut self.draft, index, command)
     }
 
-    /// Records that the log has reached an index without a command (membership changes and blank entries).
+    /// Records that the log has reached an index without a command (membership changes and blank
+    /// entries).
     pub fn advance(&mut self, index: u64) {
         let tables = &mut self.draft.tables;
         tables.index = tables.index.max(index + tables.restored.offset);
     }
 
-    /// Publishes all applied changes and wakes waiting readers. Call this once per batch, before acknowledging its
-    /// writes.
+    /// Publishes all applied changes and wakes waiting readers. Call this once per batch, before
+    /// acknowledging its writes.
     pub fn publish(&mut self) -> Retired {
         let tables = self.draft.tables.clone();
         let (values, restored) = (tables.len(), tables.restored);
@@ -102,11 +105,13 @@ impl Store {
         Snapshot::new(self.draft.tables.clone())
     }
 
-    /// Replaces the whole state with a snapshot and publishes it. All watches on the old state fire. The input is
-    /// verified before anything is replaced, and it is not read beyond the end of the snapshot.
+    /// Replaces the whole state with a snapshot and publishes it. All watches on the old state
+    /// fire. The input is verified before anything is replaced, and it is not read beyond the end
+    /// of the snapshot.
     ///
     /// # Errors
-    /// Returns an error if the input is not a valid snapshot of a supported version. Nothing has changed in this case.
+    /// Returns an error if the input is not a valid snapshot of a supported version. Nothing has
+    /// changed in this case.
     pub fn restore(&mut self, input: impl Read) -> Result<Retired, SnapshotError> {
         let restored = snapshot::read(input)?;
         self.published.load().tables.touch_all(&mut self.draft.changes);
@@ -123,8 +128,8 @@ impl Reader {
         self.0.load_full()
     }
 
-    /// Returns the latest published view for short use. This is cheaper than [`Self::view`], but the view must not be
-    /// held across an await.
+    /// Returns the latest published view for short use. This is cheaper than [`Self::view`], but
+    /// the view must not be held across an await.
     #[must_use]
     pub fn load(&self) -> Guard<Arc<View>> {
         self.0.load()

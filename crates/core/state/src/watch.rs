@@ -1,8 +1,9 @@
 //! Watches: one-shot notifications about changes of a part of the state.
 //!
-//! A watch goes through three states: fresh, stale and fired. It becomes stale just before the view with the change is
-//! published, so that an outdated cached result is never returned after the change is visible. It fires just after
-//! that, so that woken tasks see the new view. Watches do not depend on an async runtime.
+//! A watch goes through three states: fresh, stale and fired. It becomes stale just before the view
+//! with the change is published, so that an outdated cached result is never returned after the
+//! change is visible. It fires just after that, so that woken tasks see the new view. Watches do
+//! not depend on an async runtime.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -68,7 +69,8 @@ impl Watches {
         self.0.extend(others.0);
     }
 
-    /// Returns whether all watches are unchanged, so that a result from their view is still correct.
+    /// Returns whether all watches are unchanged, so that a result from their view is still
+    /// correct.
     #[must_use]
     pub fn are_fresh(&self) -> bool {
         self.0.iter().all(|watch| watch.is_fresh())
@@ -80,19 +82,22 @@ impl Watches {
         self.0.iter().any(|watch| watch.is_fired())
     }
 
-    /// Waits until any of the watches fires. Returns immediately if one already has. An empty set never fires.
+    /// Waits until any of the watches fires. Returns immediately if one already has. An empty set
+    /// never fires.
     pub async fn fired(&self) {
         if self.any_fired() {
             return;
         }
-        // The watches are checked again after registering the listeners, so that a watch that fires in between is not
-        // missed.
-        let mut listeners: SmallVec<[EventListener; 1]> = self.0.iter().map(|watch| watch.event.listen()).collect();
+        // The watches are checked again after registering the listeners, so that a watch that fires
+        // in between is not missed.
+        let mut listeners: SmallVec<[EventListener; 1]> =
+            self.0.iter().map(|watch| watch.event.listen()).collect();
         if self.any_fired() {
             return;
         }
         poll_fn(|context| {
-            let is_ready = listeners.iter_mut().any(|listener| Pin::new(listener).poll(context).is_ready());
+            let is_ready =
+                listeners.iter_mut().any(|listener| Pin::new(listener).poll(context).is_ready());
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -101,8 +106,8 @@ impl Watches {
 
 /// Tree nodes changed since the last publication.
 ///
-/// Old nodes that had no watch yet share `late`: a reader that registers on an outdated view is woken by the
-/// publication that outdates it, with no allocation for each node.
+/// Old nodes that had no watch yet share `late`: a reader that registers on an outdated view is
+/// woken by the publication that outdates it, with no allocation for each node.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     late: Arc<Watch>,
@@ -118,7 +123,8 @@ impl Changes {
         Self { is_ignored: true, ..Self::default() }
     }
 
-    /// Records a change of the data that a watch slot covers, even if older versions share the slot.
+    /// Records a change of the data that a watch slot covers, even if older versions share the
+    /// slot.
     pub(crate) fn touch(&mut self, slot: &std::sync::OnceLock<Arc<Watch>>) {
         if self.is_ignored {
             return;
@@ -131,14 +137,19 @@ impl Changes {
         }
     }
 
-    /// Records a change of the data that a watch covered, for slots that readers can no longer access.
+    /// Records a change of the data that a watch covered, for slots that readers can no longer
+    /// access.
     pub(crate) fn touch_taken(&mut self, watch: Option<Arc<Watch>>) {
         self.touched.extend(watch);
     }
 
     /// Marks all recorded watches as stale, calls `publish`, and then fires them.
     pub(crate) fn publish_with<R>(&mut self, publish: impl FnOnce() -> R) -> R {
-        let late = if std::mem::take(&mut self.is_late_used) { Some(std::mem::take(&mut self.late)) } else { None };
+        let late = if std::mem::take(&mut self.is_late_used) {
+            Some(std::mem::take(&mut self.late))
+        } else {
+            None
+        };
         let touched = std::mem::take(&mut self.touched);
         touched.iter().chain(&late).for_each(|watch| watch.turn_stale());
         let result = publish();

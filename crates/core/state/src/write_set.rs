@@ -1,21 +1,22 @@
 //! Write sets: the protected objects that a write creates, changes, replaces or deletes.
 //!
-//! A request names only some of them. A service replaces the instance with its ID, a proxy receives the traffic of its
-//! destination, and a node with a known ID deletes the previous holder of that ID. This module derives all of them from
-//! a validated command and a state. The leader authorizes the result, every server computes it again before it applies
-//! the command (see [`crate::Authorization`]), and agents use the same rules for their local registrations.
+//! A request names only some of them. A service replaces the instance with its ID, a proxy receives
+//! the traffic of its destination, and a node with a known ID deletes the previous holder of that
+//! ID. This module derives all of them from a validated command and a state. The leader authorizes
+//! the result, every server computes it again before it applies the command (see
+//! [`crate::Authorization`]), and agents use the same rules for their local registrations.
 //!
-//! Objects that only exist as parts of another one are covered by it: the services, checks and sessions of a deleted
-//! node, the sessions that are bound to a check, and the locks and prepared queries of a session. Keys are not listed,
-//! because a request names all keys that it changes.
+//! Objects that only exist as parts of another one are covered by it: the services, checks and
+//! sessions of a deleted node, the sessions that are bound to a check, and the locks and prepared
+//! queries of a session. Keys are not listed, because a request names all keys that it changes.
 
 use std::collections::BTreeSet;
 
 use model::ProxySettings;
 use model::entry::EntryBody;
 use model::{
-    CheckId, ConfigEntry, Deregistration, EntryKind, HealthCheck, Json, NodeName, NodeService, PreparedQuery,
-    Registration, SERF_CHECK_ID, ServiceId, ServiceName, TxnOp,
+    CheckId, ConfigEntry, Deregistration, EntryKind, HealthCheck, Json, NodeName, NodeService,
+    PreparedQuery, Registration, SERF_CHECK_ID, ServiceId, ServiceName, TxnOp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -55,21 +56,26 @@ pub enum Object {
     QueryTemplate(String),
     /// Config entry by kind and name.
     ConfigEntry(EntryKind, String),
-    /// Extension, raw Envoy configuration or path of a file, which runs code or overwrites data on the machine of a proxy.
+    /// Extension, raw Envoy configuration or path of a file, which runs code or overwrites data on
+    /// the machine of a proxy.
     ProxyCode,
-    /// Registration of a Kubernetes pod in the mesh. Node proxies route and filter the traffic of all pods by it.
+    /// Registration of a Kubernetes pod in the mesh. Node proxies route and filter the traffic of
+    /// all pods by it.
     MeshPod,
     /// Service that is not changed, but whose data the written object reveals.
     RevealedService(ServiceName),
     /// Like [`Self::RevealedService`], for a node.
     RevealedNode(NodeName),
-    /// The ID of the written object is in use. Needs no permission, but keeps an update from undoing a deletion.
+    /// The ID of the written object is in use. Needs no permission, but keeps an update from
+    /// undoing a deletion.
     UsedId,
-    /// The ID of the written object is free. Needs no permission, but keeps a create from replacing an object.
+    /// The ID of the written object is free. Needs no permission, but keeps a create from replacing
+    /// an object.
     FreeId,
 }
 
-/// Services and checks of a node, in the catalog or on its agent. IDs are compared without regard to case.
+/// Services and checks of a node, in the catalog or on its agent. IDs are compared without regard
+/// to case.
 pub trait NodeContents {
     /// Returns the name of the node.
     fn node(&self) -> &NodeName;
@@ -174,7 +180,9 @@ impl WriteSet {
             Command::Register(registration) => set.register(tables, registration),
             Command::RegisterAll(registrations) => set.register_all(tables, registrations),
             Command::Deregister(deregistration) => set.deregister(tables, deregistration),
-            Command::Txn(operations) => set.0.extend(Self::of_txn(tables, operations).into_iter().flat_map(|it| it.0)),
+            Command::Txn(operations) => {
+                set.0.extend(Self::of_txn(tables, operations).into_iter().flat_map(|it| it.0))
+            }
             Command::SessionCreate(session) => {
                 set.insert(Object::Session(session.node.clone()));
                 set.session(tables, &session.id);
@@ -192,9 +200,15 @@ impl WriteSet {
                 set.put_config_entry(&body.entry);
                 set.remove_config_entry(tables, body.entry.kind(), &body.entry.name);
             }
-            Command::DeleteConfigEntry(body) => set.remove_config_entry(tables, body.kind, &body.name),
-            Command::PutIntention(given) => set.intention(tables, &given.id, &given.destination_name),
-            Command::DeleteIntention(given) => set.intention(tables, &given.id, &given.destination_name),
+            Command::DeleteConfigEntry(body) => {
+                set.remove_config_entry(tables, body.kind, &body.name)
+            }
+            Command::PutIntention(given) => {
+                set.intention(tables, &given.id, &given.destination_name)
+            }
+            Command::DeleteIntention(given) => {
+                set.intention(tables, &given.id, &given.destination_name)
+            }
             Command::Acl(command) => set.acl_object(tables, command),
             // The request names the keys.
             Command::KvChange(_) | Command::KvCopy(_) => {}
@@ -218,7 +232,8 @@ impl WriteSet {
         set
     }
 
-    /// Returns the write set of each operation of a transaction, on the state that the previous operations leave.
+    /// Returns the write set of each operation of a transaction, on the state that the previous
+    /// operations leave.
     pub(crate) fn of_txn(tables: &Tables, operations: &[TxnOp]) -> Vec<Self> {
         let mut draft = Draft::trial(tables);
         let of_operation = |operation: &TxnOp| {
@@ -236,17 +251,24 @@ impl WriteSet {
                     set.insert(Object::Service(service.service.clone()));
                     set.change_service(&CatalogNode::new(tables, node), &service.id);
                 }
-                TxnOp::Service { node, service, .. } => set.put_service(&CatalogNode::new(tables, node), service),
+                TxnOp::Service { node, service, .. } => {
+                    set.put_service(&CatalogNode::new(tables, node), service)
+                }
                 TxnOp::Check { check, .. } => {
-                    // The operation fails without its service, with another message than a registration.
+                    // The operation fails without its service, with another message than a
+                    // registration.
                     let named = NodeService {
                         id: check.service_id.clone(),
                         service: check.service_name.clone(),
                         ..NodeService::default()
                     };
-                    let is_unknown = !named.id.is_empty() && tables.instance(&check.node, &named.id).is_none();
+                    let is_unknown =
+                        !named.id.is_empty() && tables.instance(&check.node, &named.id).is_none();
                     let added = is_unknown.then_some(&named);
-                    set.put_check(&CatalogNode { added, ..CatalogNode::new(tables, &check.node) }, check);
+                    set.put_check(
+                        &CatalogNode { added, ..CatalogNode::new(tables, &check.node) },
+                        check,
+                    );
                 }
             }
             // A failed operation changes nothing.
@@ -285,7 +307,9 @@ impl WriteSet {
     fn put_node(&mut self, tables: &Tables, registration: &Registration) {
         if !matches!(tables.plan_node(registration), Ok(NodePlan::Keep)) {
             self.insert(Object::Node(registration.node.clone()));
-            self.0.extend(tables.node_by_id(&registration.id).map(|holder| Object::Node(holder.node.clone())));
+            self.0.extend(
+                tables.node_by_id(&registration.id).map(|holder| Object::Node(holder.node.clone())),
+            );
         }
     }
 
@@ -341,12 +365,16 @@ impl WriteSet {
             self.insert(Object::ProxyCode);
         }
         // The discovery chain of the service contains the settings of its targets.
-        if matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver) {
+        if matches!(
+            entry.kind(),
+            EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver
+        ) {
             self.0.extend(targets(entry).map(|target| Object::RevealedService(target.into())));
         }
     }
 
-    /// Adds the effects of replacing or deleting a config entry. Its extensions may be what protects the service.
+    /// Adds the effects of replacing or deleting a config entry. Its extensions may be what
+    /// protects the service.
     fn remove_config_entry(&mut self, tables: &Tables, kind: EntryKind, name: &str) {
         self.insert(Object::ConfigEntry(kind, name.to_owned()));
         if tables.config_entry(kind, name).is_some_and(|stored| has_code(stored)) {
@@ -358,7 +386,9 @@ impl WriteSet {
         let stored = tables.intention(id);
         self.id(stored.is_some());
         let given = Some(destination).filter(|name| !name.is_empty() || id.is_empty());
-        for name in given.into_iter().chain(stored.as_ref().map(|stored| stored.destination_name.as_str())) {
+        for name in
+            given.into_iter().chain(stored.as_ref().map(|stored| stored.destination_name.as_str()))
+        {
             self.insert(Object::ConfigEntry(EntryKind::ServiceIntentions, name.to_owned()));
         }
     }
@@ -366,11 +396,19 @@ impl WriteSet {
     fn acl_object(&mut self, tables: &Tables, command: &AclCommand) {
         let acl = &tables.acl;
         match command {
-            AclCommand::PutToken(token) => self.id(acl.tokens.get(&key([&token.accessor_id])).is_some()),
-            AclCommand::PutPolicy(policy) => self.id(acl.policies.get(&key([&policy.id])).is_some()),
+            AclCommand::PutToken(token) => {
+                self.id(acl.tokens.get(&key([&token.accessor_id])).is_some())
+            }
+            AclCommand::PutPolicy(policy) => {
+                self.id(acl.policies.get(&key([&policy.id])).is_some())
+            }
             AclCommand::PutRole(role) => self.id(acl.roles.get(&key([&role.id])).is_some()),
-            AclCommand::PutBindingRule(rule) => self.id(acl.binding_rules.get(&key([&rule.id])).is_some()),
-            AclCommand::PutAuthMethod(method) => self.id(acl.auth_methods.get(&key([&method.name])).is_some()),
+            AclCommand::PutBindingRule(rule) => {
+                self.id(acl.binding_rules.get(&key([&rule.id])).is_some())
+            }
+            AclCommand::PutAuthMethod(method) => {
+                self.id(acl.auth_methods.get(&key([&method.name])).is_some())
+            }
             AclCommand::DeleteTokens(_)
             | AclCommand::DeletePolicy(_)
             | AclCommand::DeleteRole(_)
@@ -418,14 +456,25 @@ impl NodeContents for CatalogNode<'_> {
 /// Returns the services to which a router, splitter or resolver sends traffic.
 fn targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
     let all: Vec<&String> = match &entry.body {
-        EntryBody::ServiceRouter(router) => {
-            router.routes.iter().filter_map(|route| Some(&route.destination.as_ref()?.service)).collect()
+        EntryBody::ServiceRouter(router) => router
+            .routes
+            .iter()
+            .filter_map(|route| Some(&route.destination.as_ref()?.service))
+            .collect(),
+        EntryBody::ServiceSplitter(splitter) => {
+            splitter.splits.iter().map(|split| &split.service).collect()
         }
-        EntryBody::ServiceSplitter(splitter) => splitter.splits.iter().map(|split| &split.service).collect(),
         EntryBody::ServiceResolver(resolver) => {
-            let listed = resolver.failover.values().flat_map(|it| &it.targets).map(|target| &target.service);
+            let listed =
+                resolver.failover.values().flat_map(|it| &it.targets).map(|target| &target.service);
             let failovers = resolver.failover.values().map(|failover| &failover.service);
-            resolver.redirect.iter().map(|redirect| &redirect.service).chain(failovers).chain(listed).collect()
+            resolver
+                .redirect
+                .iter()
+                .map(|redirect| &redirect.service)
+                .chain(failovers)
+                .chain(listed)
+                .collect()
         }
         _ => Vec::new(),
     };
@@ -451,22 +500,28 @@ fn contains_code(value: &Json) -> bool {
     }
 }
 
-/// Returns whether a field is or contains [`Object::ProxyCode`]. Names count in any case, with or without underscores.
+/// Returns whether a field is or contains [`Object::ProxyCode`]. Names count in any case, with or
+/// without underscores.
 fn is_code(name: &str, value: &Json) -> bool {
     // Proxies read the long s as an s, which only its upper case shows.
     let name = name.to_uppercase().to_lowercase().replace('_', "");
-    let is_set = |value: &Json| !value.is_null() && value != "" && value.as_array().is_none_or(|it| !it.is_empty());
+    let is_set = |value: &Json| {
+        !value.is_null() && value != "" && value.as_array().is_none_or(|it| !it.is_empty())
+    };
     match name.as_str() {
         // Free-form labels, which no proxy reads.
         "meta" => false,
         "envoyextensions" => is_set(value),
         // A proxy replaces the file at this path.
         "localbindsocketpath" => value.as_str().is_some_and(|path| {
-            !path.is_empty() && !path.starts_with('@') && !path.ends_with(".sock") && !path.ends_with(".socket")
+            !path.is_empty()
+                && !path.starts_with('@')
+                && !path.ends_with(".sock")
+                && !path.ends_with(".socket")
         }),
-        "accesslogs" => value
-            .as_object()
-            .is_some_and(|logs| logs.iter().any(|(field, value)| field.eq_ignore_ascii_case("path") && is_set(value))),
+        "accesslogs" => value.as_object().is_some_and(|logs| {
+            logs.iter().any(|(field, value)| field.eq_ignore_ascii_case("path") && is_set(value))
+        }),
         name if name.starts_with("envoy") && name.contains("json") => is_set(value),
         _ => contains_code(value),
     }

@@ -36,9 +36,16 @@ pub fn decide(
         (false, true) => Decision::Adopt,
         (false, false) if sync_options.take_over => Decision::Update,
         (false, false) => Decision::Refuse,
-        // An unchanged index proves that the object was not written, even if Consul normalized its fields.
-        (true, _) if live.index == status.modify_index && status.observed_generation == generation => {
-            if desired.has_other_input(live) { Decision::Update } else { Decision::Nothing }
+        // An unchanged index proves that the object was not written, even if Consul normalized its
+        // fields.
+        (true, _)
+            if live.index == status.modify_index && status.observed_generation == generation =>
+        {
+            if desired.has_other_input(live) {
+                Decision::Update
+            } else {
+                Decision::Nothing
+            }
         }
         (true, _) if status.observed_generation != generation => Decision::Update,
         (true, true) => Decision::Adopt,
@@ -62,7 +69,11 @@ mod tests {
     }
 
     fn status(index: u64, generation: i64) -> DeclaredStatus {
-        DeclaredStatus { modify_index: index, observed_generation: generation, ..DeclaredStatus::default() }
+        DeclaredStatus {
+            modify_index: index,
+            observed_generation: generation,
+            ..DeclaredStatus::default()
+        }
     }
 
     #[test]
@@ -76,17 +87,24 @@ mod tests {
         assert_eq!(decided(Some(live("x", 5)), status(0, 0)), Decision::Adopt);
         assert_eq!(decided(Some(live("y", 5)), status(0, 0)), Decision::Refuse);
         assert_eq!(decided(Some(live("x", 5)), status(5, 2)), Decision::Nothing);
-        assert_eq!(decided(Some(live("y", 5)), status(5, 2)), Decision::Update, "a Secret has another value now");
+        assert_eq!(
+            decided(Some(live("y", 5)), status(5, 2)),
+            Decision::Update,
+            "a Secret has another value now"
+        );
         assert_eq!(decided(Some(live("y", 5)), status(5, 1)), Decision::Update);
         assert_eq!(decided(Some(live("y", 6)), status(5, 2)), Decision::Repair);
         assert_eq!(decided(Some(live("x", 6)), status(5, 2)), Decision::Adopt);
         let take_over = SyncOptions { take_over: true, ..SyncOptions::default() };
-        assert_eq!(decide(&key("x"), Some(&live("y", 5)), &status(0, 0), 2, &take_over), Decision::Update);
+        assert_eq!(
+            decide(&key("x"), Some(&live("y", 5)), &status(0, 0), 2, &take_over),
+            Decision::Update
+        );
     }
 
     proptest! {
-        /// Checks that one reconciliation is enough to reach the wanted state, and that objects of others are never
-        /// overwritten unless requested.
+        /// Checks that one reconciliation is enough to reach the wanted state, and that objects of
+        /// others are never overwritten unless requested.
         #[test]
         fn one_reconciliation_is_enough(
             there in proptest::option::of(("[xy]", 1_u64..4)),
@@ -112,11 +130,18 @@ mod tests {
 
     #[test]
     fn normalized_fields_are_not_treated_as_drift() {
-        let body = serde_json::json!({"Kind": "service-defaults", "Name": "web", "protocol": "http"});
-        let desired =
-            DesiredState::document(ObjectLocation::Entry { kind: "service-defaults".into(), name: "web".into() }, body);
-        let stored = serde_json::json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
+        let body =
+            serde_json::json!({"Kind": "service-defaults", "Name": "web", "protocol": "http"});
+        let desired = DesiredState::document(
+            ObjectLocation::Entry { kind: "service-defaults".into(), name: "web".into() },
+            body,
+        );
+        let stored =
+            serde_json::json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
         let live = LiveObject { id: String::new(), index: 7, body: crate::Body::Document(stored) };
-        assert_eq!(decide(&desired, Some(&live), &status(7, 1), 1, &SyncOptions::default()), Decision::Nothing);
+        assert_eq!(
+            decide(&desired, Some(&live), &status(7, 1), 1, &SyncOptions::default()),
+            Decision::Nothing
+        );
     }
 }

@@ -1,6 +1,8 @@
-//! Consul objects that can be declared: their API paths, and functions to read, write and delete them.
+//! Consul objects that can be declared: their API paths, and functions to read, write and delete
+//! them.
 //!
-//! `decision` chooses the next action, and `teams` limits what a namespace can declare in the cluster of another one.
+//! `decision` chooses the next action, and `teams` limits what a namespace can declare in the
+//! cluster of another one.
 
 mod decision;
 pub mod teams;
@@ -110,11 +112,20 @@ impl DesiredState {
         Self { location, body: Body::Document(body) }
     }
 
-    /// Reports whether content differs that can come from a Secret, and so change without the spec. Consul returns it unchanged.
+    /// Reports whether content differs that can come from a Secret, and so change without the spec.
+    /// Consul returns it unchanged.
     fn has_other_input(&self, live: &LiveObject) -> bool {
         match (&self.location, &self.body, &live.body) {
-            (ObjectLocation::Access(Access::AuthMethod, _), Body::Document(desired), Body::Document(live)) => {
-                let differs = |field| desired["Config"].get(field).is_some_and(|value| *value != live["Config"][field]);
+            (
+                ObjectLocation::Access(Access::AuthMethod, _),
+                Body::Document(desired),
+                Body::Document(live),
+            ) => {
+                let differs = |field| {
+                    desired["Config"]
+                        .get(field)
+                        .is_some_and(|value| *value != live["Config"][field])
+                };
                 AuthMethodType::CREDENTIALS.into_iter().any(differs)
             }
             (_, Body::Value(..), _) => !self.fits(live),
@@ -134,11 +145,14 @@ impl DesiredState {
 fn contains(live: &Json, desired: &Json) -> bool {
     match (live, desired) {
         (Json::Object(live), Json::Object(desired)) => desired.iter().all(|(key, value)| {
-            let is_empty = [json!(null), json!(""), json!([]), json!({}), json!(false)].contains(value);
-            live.get(key).map_or(is_empty, |live| contains(live, value) || is_empty && live.is_null())
+            let is_empty =
+                [json!(null), json!(""), json!([]), json!({}), json!(false)].contains(value);
+            live.get(key)
+                .map_or(is_empty, |live| contains(live, value) || is_empty && live.is_null())
         }),
         (Json::Array(live), Json::Array(desired)) => {
-            live.len() == desired.len() && live.iter().zip(desired).all(|(live, desired)| contains(live, desired))
+            live.len() == desired.len()
+                && live.iter().zip(desired).all(|(live, desired)| contains(live, desired))
         }
         (live, desired) => live == desired,
     }
@@ -163,21 +177,31 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
             consul.acl_read(&[kind.word(), id], &[], &options).await
         }
         ObjectLocation::BindingRule { method, mark } => {
-            let all = consul.acl_read(&["binding-rules"], &[("authmethod", method)], &options).await?;
-            let fits = |it: &&Json| it["Description"].as_str().is_some_and(|text| text.ends_with(mark));
+            let all =
+                consul.acl_read(&["binding-rules"], &[("authmethod", method)], &options).await?;
+            let fits =
+                |it: &&Json| it["Description"].as_str().is_some_and(|text| text.ends_with(mark));
             Ok(all.as_array().and_then(|all| all.iter().find(fits)).cloned().unwrap_or_default())
         }
-        ObjectLocation::Access(kind, name) => consul.acl_read(&[kind.word(), "name", name], &[], &options).await,
-        ObjectLocation::Entry { kind, name } => consul.document(&["config", kind, name], &[], &options).await,
+        ObjectLocation::Access(kind, name) => {
+            consul.acl_read(&[kind.word(), "name", name], &[], &options).await
+        }
+        ObjectLocation::Entry { kind, name } => {
+            consul.document(&["config", kind, name], &[], &options).await
+        }
         ObjectLocation::Intention { source, destination } => {
             let all = consul.document(&["connect", "intentions"], &[], &options).await?;
-            let has =
-                |it: &Json, field: &str, name: &str| it[field].as_str().is_some_and(|it| model::same_name(it, name));
-            let fits = |it: &&Json| has(it, "SourceName", source) && has(it, "DestinationName", destination);
+            let has = |it: &Json, field: &str, name: &str| {
+                it[field].as_str().is_some_and(|it| model::same_name(it, name))
+            };
+            let fits = |it: &&Json| {
+                has(it, "SourceName", source) && has(it, "DestinationName", destination)
+            };
             let mut found = all.as_array().and_then(|all| all.iter().find(fits)).cloned();
             // Names ignore case, and Consul keeps the spelling that it got first.
             if let Some(found) = &mut found {
-                (found["SourceName"], found["DestinationName"]) = (source.as_str().into(), destination.as_str().into());
+                (found["SourceName"], found["DestinationName"]) =
+                    (source.as_str().into(), destination.as_str().into());
             }
             Ok(found.unwrap_or_default())
         }
@@ -204,8 +228,8 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
     }))
 }
 
-/// Reports whether the client's own token is valid. Consul returns the same error for an invalid token of the caller
-/// and for a missing object.
+/// Reports whether the client's own token is valid. Consul returns the same error for an invalid
+/// token of the caller and for a missing object.
 async fn is_known(consul: &Client, error: &Error) -> bool {
     error.status() == Some(NOT_FOUND)
         || consul.acl_read(&["token", "self"], &[], &QueryOptions::default()).await.is_ok()
@@ -215,7 +239,11 @@ async fn is_known(consul: &Client, error: &Error) -> bool {
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn write(consul: &Client, desired: &DesiredState, live: Option<&LiveObject>) -> Result<(), Error> {
+pub async fn write(
+    consul: &Client,
+    desired: &DesiredState,
+    live: Option<&LiveObject>,
+) -> Result<(), Error> {
     let id = live.map(|live| live.id.as_str()).filter(|id| !id.is_empty());
     match (&desired.location, &desired.body) {
         (ObjectLocation::Key(key), Body::Value(value, flags)) => {
@@ -248,15 +276,24 @@ pub async fn write(consul: &Client, desired: &DesiredState, live: Option<&LiveOb
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn remove(consul: &Client, location: &ObjectLocation, live: &LiveObject) -> Result<(), Error> {
+pub async fn remove(
+    consul: &Client,
+    location: &ObjectLocation,
+    live: &LiveObject,
+) -> Result<(), Error> {
     let removed = match location {
         // Deletes only the version that was read, so that a newer value is kept.
-        ObjectLocation::Key(key) => consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop),
-        ObjectLocation::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
-        ObjectLocation::BindingRule { .. } => consul.acl_delete(&["binding-rule", &live.id], "").await,
-        ObjectLocation::Entry { kind, name } => {
-            consul.write_document(Method::Delete, &["config", kind, name], &[], &Json::Null).await.map(drop)
+        ObjectLocation::Key(key) => {
+            consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop)
         }
+        ObjectLocation::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
+        ObjectLocation::BindingRule { .. } => {
+            consul.acl_delete(&["binding-rule", &live.id], "").await
+        }
+        ObjectLocation::Entry { kind, name } => consul
+            .write_document(Method::Delete, &["config", kind, name], &[], &Json::Null)
+            .await
+            .map(drop),
         ObjectLocation::Intention { .. } => {
             let path = ["connect", "intentions", &live.id];
             consul.write_document(Method::Delete, &path, &[], &Json::Null).await.map(drop)
@@ -275,10 +312,16 @@ mod tests {
     #[test]
     fn fields_that_consul_adds_are_no_difference() {
         let location = ObjectLocation::Access(Access::Role, "r".to_owned());
-        let desired =
-            DesiredState::document(location, json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}));
+        let desired = DesiredState::document(
+            location,
+            json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}),
+        );
         let live = |body| LiveObject { id: "1".to_owned(), index: 1, body: Body::Document(body) };
-        assert!(desired.fits(&live(json!({"ID": "1", "Name": "r", "Policies": [{"ID": "2", "Name": "p"}]}))));
+        assert!(
+            desired.fits(&live(
+                json!({"ID": "1", "Name": "r", "Policies": [{"ID": "2", "Name": "p"}]})
+            ))
+        );
         assert!(!desired.fits(&live(json!({"Name": "r", "Policies": [{"Name": "q"}]}))));
         assert!(!desired.fits(&live(json!({"Name": "r", "Policies": []}))));
     }

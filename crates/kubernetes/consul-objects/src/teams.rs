@@ -1,5 +1,6 @@
-//! Objects that a namespace declares in the cluster of another one. The operator writes them with the management token, so they
-//! may only concern the services of that namespace. Each is marked with the namespace, which cannot change any other. Pure functions.
+//! Objects that a namespace declares in the cluster of another one. The operator writes them with
+//! the management token, so they may only concern the services of that namespace. Each is marked
+//! with the namespace, which cannot change any other. Pure functions.
 
 use model::Json;
 
@@ -9,8 +10,8 @@ use crate::{Body, DesiredState, LiveObject, ObjectLocation};
 const NAMESPACE: &str = "concord-namespace";
 /// Fields of all kinds of config entries.
 const COMMON: [&str; 3] = ["Kind", "Name", "Meta"];
-/// Kinds of config entries, with their fields that only affect calls to the service itself. Others can add extensions to the proxies
-/// of callers, claim addresses, or turn off mutual TLS.
+/// Kinds of config entries, with their fields that only affect calls to the service itself. Others
+/// can add extensions to the proxies of callers, claim addresses, or turn off mutual TLS.
 const KINDS: [(&str, &[&str]); 4] = [
     (
         "service-defaults",
@@ -42,25 +43,33 @@ const KINDS: [(&str, &[&str]); 4] = [
 /// Fields at any depth that lead to a service of the same name elsewhere.
 const ELSEWHERE: [&str; 4] = ["Namespace", "Partition", "Peer", "SamenessGroup"];
 
-/// Returns the services that the namespace must own: the one that the object is about, and all to which it sends calls.
+/// Returns the services that the namespace must own: the one that the object is about, and all to
+/// which it sends calls.
 ///
 /// # Errors
 /// Fails when the object can affect more than these services.
 pub fn services(desired: &DesiredState) -> Result<Vec<&str>, String> {
-    let only_there = |what: &str| format!("{what} can only be used in the namespace of the ConsulCluster");
+    let only_there =
+        |what: &str| format!("{what} can only be used in the namespace of the ConsulCluster");
     let (kind, name, fields) = match (&desired.location, &desired.body) {
         (ObjectLocation::Intention { destination, .. }, _) => return Ok(vec![destination]),
-        (ObjectLocation::Entry { kind, name }, Body::Document(Json::Object(fields))) => (kind, name, fields),
+        (ObjectLocation::Entry { kind, name }, Body::Document(Json::Object(fields))) => {
+            (kind, name, fields)
+        }
         _ => return Err(only_there("this resource")),
     };
-    let allowed =
-        KINDS.iter().find(|(known, _)| known == kind).ok_or_else(|| only_there(&format!("the kind {kind}")))?.1;
+    let allowed = KINDS
+        .iter()
+        .find(|(known, _)| known == kind)
+        .ok_or_else(|| only_there(&format!("the kind {kind}")))?
+        .1;
     let mut services = vec![name.as_str()];
     for (key, value) in fields.iter().filter(|(key, _)| !COMMON.contains(&key.as_str())) {
         if !allowed.iter().any(|field| is_field(key, field)) {
             return Err(only_there(&format!("spec.entry.{key}")));
         }
-        collect(value, &mut services).map_err(|key| only_there(&format!("this value of {key} in spec.entry")))?;
+        collect(value, &mut services)
+            .map_err(|key| only_there(&format!("this value of {key} in spec.entry")))?;
     }
     Ok(services)
 }
@@ -84,14 +93,16 @@ fn collect<'a>(value: &'a Json, services: &mut Vec<&'a str>) -> Result<(), &'a s
         }
         if is_field(key, "Service") {
             // An empty name stands for the service of the entry.
-            services.extend(Some(value.as_str().ok_or(key.as_str())?).filter(|name| !name.is_empty()));
+            services
+                .extend(Some(value.as_str().ok_or(key.as_str())?).filter(|name| !name.is_empty()));
         }
         collect(value, services)?;
     }
     Ok(())
 }
 
-/// Returns the end of the description of an intention. Intentions in a config entry have no metadata.
+/// Returns the end of the description of an intention. Intentions in a config entry have no
+/// metadata.
 fn suffix(namespace: &str) -> String {
     format!("[namespace {namespace}]")
 }
@@ -100,7 +111,8 @@ fn suffix(namespace: &str) -> String {
 pub fn mark(desired: &mut DesiredState, namespace: &str) {
     let Body::Document(body) = &mut desired.body else { return };
     if matches!(desired.location, ObjectLocation::Intention { .. }) {
-        let text = format!("{} {}", body["Description"].as_str().unwrap_or_default(), suffix(namespace));
+        let text =
+            format!("{} {}", body["Description"].as_str().unwrap_or_default(), suffix(namespace));
         body["Description"] = text.trim_start().into();
     } else {
         let mut meta = body["Meta"].as_object().cloned().unwrap_or_default();
@@ -124,7 +136,10 @@ mod tests {
     use super::*;
 
     fn entry(kind: &str, fields: Json) -> DesiredState {
-        DesiredState::document(ObjectLocation::Entry { kind: kind.to_owned(), name: "api".to_owned() }, fields)
+        DesiredState::document(
+            ObjectLocation::Entry { kind: kind.to_owned(), name: "api".to_owned() },
+            fields,
+        )
     }
 
     #[test]
@@ -163,14 +178,18 @@ mod tests {
 
     #[test]
     fn a_namespace_cannot_mark_an_object_as_that_of_another() {
-        let location = ObjectLocation::Intention { source: "a".to_owned(), destination: "api".to_owned() };
+        let location =
+            ObjectLocation::Intention { source: "a".to_owned(), destination: "api".to_owned() };
         for mut desired in [
             entry("service-defaults", json!({"Meta": {NAMESPACE: "bank"}})),
             DesiredState::document(location, json!({"Description": suffix("bank")})),
         ] {
             mark(&mut desired, "shop");
             let live = LiveObject { id: String::new(), index: 1, body: desired.body };
-            assert_eq!(["shop", "bank"].map(|namespace| belongs_to(&live, namespace)), [true, false]);
+            assert_eq!(
+                ["shop", "bank"].map(|namespace| belongs_to(&live, namespace)),
+                [true, false]
+            );
         }
     }
 }

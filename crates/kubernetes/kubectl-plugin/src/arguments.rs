@@ -44,7 +44,8 @@ pub enum Command {
     Calls,
     /// Save a snapshot to a file.
     Snapshot(PathBuf),
-    /// Restore a snapshot from a file. The second value is the name of the cluster, as a confirmation.
+    /// Restore a snapshot from a file. The second value is the name of the cluster, as a
+    /// confirmation.
     Restore(PathBuf, String),
     /// Restart one server or all of them.
     Restart(Option<String>),
@@ -105,7 +106,9 @@ pub fn parse(words: &[String]) -> Result<Arguments> {
             "--namespace" | "-n" => &mut namespace,
             _ => bail!("unknown option {name}\n\n{USAGE}"),
         };
-        let Some(value) = value.or_else(|| words.next().cloned()) else { bail!("{name} needs a value") };
+        let Some(value) = value.or_else(|| words.next().cloned()) else {
+            bail!("{name} needs a value")
+        };
         *target = Some(value);
     }
     let mut plain = plain.into_iter();
@@ -152,10 +155,14 @@ mod tests {
 
     #[test]
     fn options_may_stand_anywhere() {
-        let found = read("-n prod restart --cluster=main main-server-1 --context lab").expect("it is read");
+        let found =
+            read("-n prod restart --cluster=main main-server-1 --context lab").expect("it is read");
         assert_eq!(found.command, Command::Restart(Some("main-server-1".to_owned())));
         let text = |option: &Option<String>| option.clone().unwrap_or_default();
-        assert_eq!([text(&found.cluster), text(&found.context), text(&found.namespace)], ["main", "lab", "prod"]);
+        assert_eq!(
+            [text(&found.cluster), text(&found.context), text(&found.namespace)],
+            ["main", "lab", "prod"]
+        );
         assert_eq!(read("").expect("help").command, Command::Help);
         assert_eq!(read("status --help").expect("help").command, Command::Help);
     }

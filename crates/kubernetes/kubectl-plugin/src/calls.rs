@@ -29,7 +29,9 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
         match cluster.read_from(&target, "/metrics").await {
             Ok(metrics) => traffic.add_metrics(&metrics),
             // A pod that starts or ends must not hide the others.
-            Err(error) => eprintln!("cannot read the calls that {} has counted: {error:#}", pod.name_any()),
+            Err(error) => {
+                eprintln!("cannot read the calls that {} has counted: {error:#}", pod.name_any())
+            }
         }
     }
     let denied = traffic.calls.iter().filter(|(_, calls)| calls.denied > 0);
@@ -42,7 +44,8 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
             intentions.insert(destination.clone(), found.remove(destination).unwrap_or_default());
         }
     }
-    let names = if traffic.outside.is_empty() { BTreeMap::new() } else { all_pod_names(cluster).await };
+    let names =
+        if traffic.outside.is_empty() { BTreeMap::new() } else { all_pod_names(cluster).await };
     Ok(format(&traffic, &intentions, &names))
 }
 
@@ -52,9 +55,14 @@ async fn all_pod_names(cluster: &Cluster) -> BTreeMap<String, String> {
     pod_names(&pods.map(|list| list.items).unwrap_or_default())
 }
 
-fn format(traffic: &MeshTraffic, intentions: &Intentions, names: &BTreeMap<String, String>) -> String {
+fn format(
+    traffic: &MeshTraffic,
+    intentions: &Intentions,
+    names: &BTreeMap<String, String>,
+) -> String {
     let calls = traffic.calls.iter().map(|((source, destination), Calls { allowed, denied })| {
-        let note = if *denied > 0 { reason(source, intentions.get(destination)) } else { String::new() };
+        let note =
+            if *denied > 0 { reason(source, intentions.get(destination)) } else { String::new() };
         [source.clone(), destination.clone(), allowed.to_string(), denied.to_string(), note]
     });
     let outside = traffic.outside.iter().map(|((address, destination), count)| {
@@ -70,7 +78,9 @@ fn format(traffic: &MeshTraffic, intentions: &Intentions, names: &BTreeMap<Strin
 
 /// Returns the reason why calls of a service are denied.
 fn reason(source: &str, intentions: Option<&Vec<Intention>>) -> String {
-    let matches = |intention: &&Intention| [source, WILDCARD].contains(&&*intention.source_name) && !intention.dry_run;
+    let matches = |intention: &&Intention| {
+        [source, WILDCARD].contains(&&*intention.source_name) && !intention.dry_run
+    };
     match intentions.into_iter().flatten().find(matches) {
         None => "no intention allows it, and the default policy is deny".to_owned(),
         Some(found) => {
@@ -93,7 +103,12 @@ mod tests {
         let pair = |source: &str| (source.to_owned(), "api".to_owned());
         let calls = |allowed, denied| Calls { allowed, denied };
         let traffic = MeshTraffic {
-            calls: [(pair("web"), calls(12, 0)), (pair("cart"), calls(1, 3)), (pair("old"), calls(0, 1))].into(),
+            calls: [
+                (pair("web"), calls(12, 0)),
+                (pair("cart"), calls(1, 3)),
+                (pair("old"), calls(0, 1)),
+            ]
+            .into(),
             outside: [(pair("10.0.0.9"), 2)].into(),
         };
         let intention = |source: &str, action: &str| Intention {
@@ -102,7 +117,8 @@ mod tests {
             action: action.into(),
             ..Intention::default()
         };
-        let intentions = [("api".to_owned(), vec![intention("cart", "deny"), intention("*", "")])].into();
+        let intentions =
+            [("api".to_owned(), vec![intention("cart", "deny"), intention("*", "")])].into();
         let names = [("10.0.0.9".to_owned(), "monitoring/prometheus-0".to_owned())].into();
         let expected = "\
 SOURCE                   DESTINATION  CONNECTIONS  DENIED  NOTE

@@ -41,22 +41,35 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Finds the cluster named by the arguments, or the only one in the namespace.
     pub(crate) async fn find(arguments: &Arguments) -> Result<Self> {
-        let options = KubeConfigOptions { context: arguments.context.clone(), ..KubeConfigOptions::default() };
-        let config = Config::from_kubeconfig(&options).await.context("cannot read the kubeconfig")?;
-        let namespace = arguments.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+        let options = KubeConfigOptions {
+            context: arguments.context.clone(),
+            ..KubeConfigOptions::default()
+        };
+        let config =
+            Config::from_kubeconfig(&options).await.context("cannot read the kubeconfig")?;
+        let namespace =
+            arguments.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let kube = Client::try_from(config)?;
         let api: Api<ConsulCluster> = Api::namespaced(kube.clone(), &namespace);
         let resource = match &arguments.cluster {
-            Some(name) => {
-                api.get_opt(name).await?.with_context(|| format!("there is no ConsulCluster {name} in {namespace}"))?
-            }
+            Some(name) => api
+                .get_opt(name)
+                .await?
+                .with_context(|| format!("there is no ConsulCluster {name} in {namespace}"))?,
             None => {
-                let mut all = api.list(&ListParams::default()).await.context("cannot list ConsulClusters")?.items;
+                let mut all = api
+                    .list(&ListParams::default())
+                    .await
+                    .context("cannot list ConsulClusters")?
+                    .items;
                 let names: Vec<String> = all.iter().map(ResourceExt::name_any).collect();
                 match all.pop() {
                     Some(only) if all.is_empty() => only,
                     Some(_) => {
-                        bail!("{namespace} has several ConsulClusters; add --cluster={}", names.join(" or --cluster="))
+                        bail!(
+                            "{namespace} has several ConsulClusters; add --cluster={}",
+                            names.join(" or --cluster=")
+                        )
                     }
                     None => bail!("there is no ConsulCluster in {namespace}; add --namespace=NAME"),
                 }
@@ -71,11 +84,17 @@ impl Cluster {
     }
 
     /// Sends a request to the servers.
-    async fn send_request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<http::Response<Body>> {
+    async fn send_request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<http::Response<Body>> {
         self.send_to_target(&format!("services/{}:http", self.name), method, path, body).await
     }
 
-    /// Sends a request to a Service or pod in the namespace of the cluster, through the API server's proxy.
+    /// Sends a request to a Service or pod in the namespace of the cluster, through the API
+    /// server's proxy.
     async fn send_to_target(
         &self,
         target: &str,
@@ -91,8 +110,10 @@ impl Cluster {
         }
         let limit = if is_read { RESPONSE_MAX } else { RESTORE_MAX };
         // The client would retry for a long time when the API server cannot forward the request.
-        let reply = tokio::time::timeout(limit, self.kube.send(request.body(Body::from(body))?)).await;
-        let reply = reply.with_context(|| format!("{target} did not respond within {} s", limit.as_secs()))?;
+        let reply =
+            tokio::time::timeout(limit, self.kube.send(request.body(Body::from(body))?)).await;
+        let reply = reply
+            .with_context(|| format!("{target} did not respond within {} s", limit.as_secs()))?;
         let response = reply.context("the API server did not respond")?;
         if response.status().is_success() {
             return Ok(response);
@@ -120,7 +141,8 @@ impl Cluster {
 
     /// Saves a snapshot and returns its length. The file only appears when it is complete.
     pub(crate) async fn save(&self, path: &Path) -> Result<u64> {
-        let mut body = self.send_request(Method::GET, "/v1/snapshot", Vec::new()).await?.into_body();
+        let mut body =
+            self.send_request(Method::GET, "/v1/snapshot", Vec::new()).await?.into_body();
         let partial = path.with_extension("partial");
         let writing = || format!("cannot write {}", partial.display());
         let mut file = tokio::fs::File::options()
@@ -140,7 +162,9 @@ impl Cluster {
             }
         }
         file.sync_all().await.with_context(writing)?;
-        tokio::fs::rename(&partial, path).await.with_context(|| format!("cannot write {}", path.display()))?;
+        tokio::fs::rename(&partial, path)
+            .await
+            .with_context(|| format!("cannot write {}", path.display()))?;
         Ok(length)
     }
 
@@ -149,8 +173,8 @@ impl Cluster {
         self.send_request(Method::PUT, "/v1/snapshot", archive).await.map(drop)
     }
 
-    /// Creates a ConsulOperation and waits for its end. The operation is recorded and continues if this program is
-    /// stopped.
+    /// Creates a ConsulOperation and waits for its end. The operation is recorded and continues if
+    /// this program is stopped.
     pub(crate) async fn operate(&self, action: &str, target: Option<&str>) -> Result<String> {
         let cluster = ClusterRef { name: Some(self.name.clone()), ..ClusterRef::default() };
         let spec = json!({
@@ -161,19 +185,26 @@ impl Cluster {
         });
         let mut operation = ConsulOperation::new("", serde_json::from_value(spec)?);
         operation.metadata.name = None;
-        operation.metadata.generate_name = Some(format!("{}-{}-", self.name, action.to_lowercase()));
+        operation.metadata.generate_name =
+            Some(format!("{}-{}-", self.name, action.to_lowercase()));
         let api: Api<ConsulOperation> = Api::namespaced(self.kube.clone(), &self.namespace);
         let name = api.create(&PostParams::default(), &operation).await?.name_any();
         eprintln!("created consuloperation/{name}; it continues if you stop waiting");
         let is_over = |operation: Option<&ConsulOperation>| {
-            operation.is_none_or(|it| it.status.as_ref().is_some_and(|status| !status.finished_at.is_empty()))
+            operation.is_none_or(|it| {
+                it.status.as_ref().is_some_and(|status| !status.finished_at.is_empty())
+            })
         };
         let waiting = await_condition(api, &name, is_over);
         let ended = tokio::time::timeout(OPERATION_MAX, waiting).await;
-        let ended =
-            ended.with_context(|| format!("consuloperation/{name} has not ended yet; is the operator running?"))?;
-        let Some(status) = ended?.and_then(|operation| operation.status) else { bail!("{name} was deleted") };
-        let mut text: String = status.steps.iter().map(|step| format!("{} {}\n", step.time, step.what)).collect();
+        let ended = ended.with_context(|| {
+            format!("consuloperation/{name} has not ended yet; is the operator running?")
+        })?;
+        let Some(status) = ended?.and_then(|operation| operation.status) else {
+            bail!("{name} was deleted")
+        };
+        let mut text: String =
+            status.steps.iter().map(|step| format!("{} {}\n", step.time, step.what)).collect();
         let message = status.conditions.first().map(|it| it.message.clone()).unwrap_or_default();
         if status.phase != "Succeeded" {
             bail!("{text}{message}");

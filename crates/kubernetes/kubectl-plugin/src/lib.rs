@@ -1,7 +1,7 @@
 //! `kubectl consul`: the kubectl plug-in, which is the operator's program under another name.
 //!
-//! It only uses the Kubernetes API: requests to Consul go through the API server's proxy to the cluster's Service, so
-//! neither a port nor a pod has to be reachable from outside.
+//! It only uses the Kubernetes API: requests to Consul go through the API server's proxy to the
+//! cluster's Service, so neither a port nor a pod has to be reachable from outside.
 
 mod arguments;
 mod calls;
@@ -41,20 +41,31 @@ pub async fn run(words: &[String]) -> Result<String> {
         Command::Restore(file, confirm) => {
             let cluster = find().await?;
             if *confirm != cluster.name {
-                bail!("this replaces the complete state of {0}; to continue, add --confirm={0}", cluster.name);
+                bail!(
+                    "this replaces the complete state of {0}; to continue, add --confirm={0}",
+                    cluster.name
+                );
             }
-            let archive = tokio::fs::read(file).await.with_context(|| format!("cannot read {}", file.display()))?;
+            let archive = tokio::fs::read(file)
+                .await
+                .with_context(|| format!("cannot read {}", file.display()))?;
             cluster.restore(archive).await?;
             Ok(format!("Restored {} from {}\n", cluster.name, file.display()))
         }
         Command::Restart(target) => find().await?.operate("Restart", target.as_deref()).await,
-        Command::TransferLeader(target) => find().await?.operate("TransferLeader", target.as_deref()).await,
+        Command::TransferLeader(target) => {
+            find().await?.operate("TransferLeader", target.as_deref()).await
+        }
         Command::Report(dir) => report::write(&find().await?, dir).await,
     }
 }
 
 /// Returns the name and the text of a file, or of stdin for `-`.
 fn read(name: &str) -> Result<(String, String)> {
-    let text = if name == "-" { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(name) };
+    let text = if name == "-" {
+        std::io::read_to_string(std::io::stdin())
+    } else {
+        std::fs::read_to_string(name)
+    };
     Ok((name.to_owned(), text.with_context(|| format!("cannot read {name}"))?))
 }

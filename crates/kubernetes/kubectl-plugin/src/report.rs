@@ -39,7 +39,8 @@ pub(crate) async fn write(cluster: &Cluster, dir: &Path) -> Result<String> {
         .create(dir)
         .with_context(|| format!("cannot create the directory {}", dir.display()))?;
     let put = |name: &str, text: &str| {
-        std::fs::write(dir.join(name), text).with_context(|| format!("cannot write {name} in {}", dir.display()))
+        std::fs::write(dir.join(name), text)
+            .with_context(|| format!("cannot write {name} in {}", dir.display()))
     };
     let (mut files, mut missing) = (0, 0);
     let mut keep = |name: &str, found: Result<String>| {
@@ -54,7 +55,10 @@ pub(crate) async fn write(cluster: &Cluster, dir: &Path) -> Result<String> {
     let own = format!("app.kubernetes.io/instance={}", cluster.name);
     for (group, version, kind) in KINDS {
         let gvk = GroupVersionKind::gvk(group, version, kind);
-        keep(&format!("{}s.yaml", kind.to_lowercase()), list(cluster, &ApiResource::from_gvk(&gvk), &own).await)?;
+        keep(
+            &format!("{}s.yaml", kind.to_lowercase()),
+            list(cluster, &ApiResource::from_gvk(&gvk), &own).await,
+        )?;
     }
     for crd in crds::other_definitions() {
         let names = crd.spec.names;
@@ -65,16 +69,24 @@ pub(crate) async fn write(cluster: &Cluster, dir: &Path) -> Result<String> {
     let events = ApiResource::from_gvk(&GroupVersionKind::gvk("events.k8s.io", "v1", "Event"));
     keep("events.yaml", list(cluster, &events, "").await)?;
     let pods: Api<Pod> = Api::namespaced(cluster.kube.clone(), &cluster.namespace);
-    let found = pods.list(&ListParams::default().labels(&own)).await.map(|list| list.items).unwrap_or_default();
+    let found = pods
+        .list(&ListParams::default().labels(&own))
+        .await
+        .map(|list| list.items)
+        .unwrap_or_default();
     for pod in found.iter().map(ResourceExt::name_any) {
         let params = LogParams { tail_lines: Some(LOG_LINES), ..LogParams::default() };
         keep(&format!("{pod}.log"), pods.logs(&pod, &params).await.map_err(Into::into))?;
     }
-    Ok(format!("Wrote {files} files to {}; {missing} of them contain an error instead of data\n", dir.display()))
+    Ok(format!(
+        "Wrote {files} files to {}; {missing} of them contain an error instead of data\n",
+        dir.display()
+    ))
 }
 
 async fn list(cluster: &Cluster, resource: &ApiResource, labels: &str) -> Result<String> {
-    let api: Api<DynamicObject> = Api::namespaced_with(cluster.kube.clone(), &cluster.namespace, resource);
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(cluster.kube.clone(), &cluster.namespace, resource);
     let mut found = api.list(&ListParams::default().labels(labels)).await?;
     for object in &mut found.items {
         object.metadata.managed_fields = None;

@@ -14,7 +14,14 @@ pub fn status(cluster: &ConsulCluster) -> String {
         }
     };
     line("Cluster", &format!("{}/{}", cluster.namespace().unwrap_or_default(), cluster.name_any()));
-    line("Phase", if status.phase.is_empty() { "the operator has not reconciled it yet" } else { &status.phase });
+    line(
+        "Phase",
+        if status.phase.is_empty() {
+            "the operator has not reconciled it yet"
+        } else {
+            &status.phase
+        },
+    );
     line("Version", &status.version);
     line("Servers", &status.servers_ready);
     line("Clients", &status.clients_ready);
@@ -24,17 +31,27 @@ pub fn status(cluster: &ConsulCluster) -> String {
     if !status.servers.is_empty() {
         let yes = |is_so: bool| if is_so { "yes" } else { "no" }.to_owned();
         let row = |server: &operator_api::ServerStatus| {
-            [&server.name, &server.address, &yes(server.ready), &yes(server.voter), &yes(server.leader)]
-                .map(Clone::clone)
+            [
+                &server.name,
+                &server.address,
+                &yes(server.ready),
+                &yes(server.voter),
+                &yes(server.leader),
+            ]
+            .map(Clone::clone)
         };
         text.push('\n');
-        text.push_str(&table(["SERVER", "ADDRESS", "READY", "VOTES", "LEADS"], status.servers.iter().map(row)));
+        text.push_str(&table(
+            ["SERVER", "ADDRESS", "READY", "VOTES", "LEADS"],
+            status.servers.iter().map(row),
+        ));
     }
     // These conditions indicate a problem when they are true; all others when they are false.
     const PROBLEM_CONDITIONS: &[&str] =
         &["Stalled", "Degraded", "QuorumLost", "ClusterIDMismatch", "Reconciling", "Updating"];
-    let is_bad =
-        |it: &&operator_api::Condition| (it.status == "True") == PROBLEM_CONDITIONS.contains(&it.type_.as_str());
+    let is_bad = |it: &&operator_api::Condition| {
+        (it.status == "True") == PROBLEM_CONDITIONS.contains(&it.type_.as_str())
+    };
     let odd: Vec<_> = status.conditions.iter().filter(is_bad).collect();
     if !odd.is_empty() {
         let row = |it: &&operator_api::Condition| {
@@ -56,9 +73,14 @@ pub fn peers(raft: &RaftConfiguration) -> String {
 }
 
 /// Formats a table with columns as wide as their widest cell.
-pub(crate) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+pub(crate) fn table<const N: usize>(
+    head: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
     let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
+    let width = |column: usize| {
+        rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default()
+    };
     let widths: Vec<usize> = (0..N).map(width).collect();
     let line = |row: &[String; N]| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));

@@ -1,4 +1,5 @@
-//! Annotations of pods that make exceptions from the mesh, and warnings about those without an effect.
+//! Annotations of pods that make exceptions from the mesh, and warnings about those without an
+//! effect.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use model::mesh_pod;
 use crate::envoy::{self, REQUESTS, RESOURCES, SERVICE_PORT, UPSTREAMS, runs_envoy};
 use crate::identity::SERVICE_NAMES;
 
-/// Annotations that keep a pod out of the mesh, with their values. The second one is that of consul-k8s.
+/// Annotations that keep a pod out of the mesh, with their values. The second one is that of
+/// consul-k8s.
 const EXCLUSIONS: [(&str, &str); 2] = [(REQUESTS[0].0, "none"), (REQUESTS[1].0, "false")];
 /// Annotation with the ports that accept callers from outside of the mesh.
 pub const PLAINTEXT_PORTS: &str = "concord.dev/plaintext-ports";
@@ -23,7 +25,9 @@ const CONSUL_K8S: &str = "consul.hashicorp.com/";
 /// Returns whether a pod asks to stay out of the mesh.
 #[must_use]
 pub fn opts_out(pod: &Pod) -> bool {
-    let has = |(name, value): &(&str, &str)| pod.annotations().get(*name).is_some_and(|found| found == value);
+    let has = |(name, value): &(&str, &str)| {
+        pod.annotations().get(*name).is_some_and(|found| found == value)
+    };
     !runs_envoy(pod) && EXCLUSIONS.iter().any(has)
 }
 
@@ -39,7 +43,9 @@ pub enum PlaintextPorts {
 /// Gives a pod those exceptions of its namespace for which it has no annotation itself.
 pub fn inherit(pod: &mut Arc<Pod>, namespace: &Namespace) {
     for name in [PLAINTEXT_PORTS, EXCLUDED_PORTS] {
-        if let Some(value) = namespace.annotations().get(name).filter(|_| !pod.annotations().contains_key(name)) {
+        if let Some(value) =
+            namespace.annotations().get(name).filter(|_| !pod.annotations().contains_key(name))
+        {
             Arc::make_mut(pod).annotations_mut().insert(name.to_owned(), value.clone());
         }
     }
@@ -50,7 +56,8 @@ pub fn inherit(pod: &mut Arc<Pod>, namespace: &Namespace) {
 /// # Errors
 /// Fails when the annotation is malformed.
 pub fn plaintext_ports(pod: &Pod) -> Result<PlaintextPorts, String> {
-    if pod.annotations().get(PLAINTEXT_PORTS).is_some_and(|text| text.trim() == mesh_pod::ALL_PORTS) {
+    if pod.annotations().get(PLAINTEXT_PORTS).is_some_and(|text| text.trim() == mesh_pod::ALL_PORTS)
+    {
         return Ok(PlaintextPorts::All);
     }
     ports(pod, PLAINTEXT_PORTS).map(PlaintextPorts::Listed)
@@ -67,8 +74,11 @@ pub fn excluded_ports(pod: &Pod) -> Result<Vec<i32>, String> {
 fn ports(pod: &Pod, annotation: &str) -> Result<Vec<i32>, String> {
     let entries = pod.annotations().get(annotation).into_iter().flat_map(|text| text.split(','));
     let read = |entry| envoy::port(pod, annotation, entry);
-    let ports: Vec<i32> =
-        entries.map(str::trim).filter(|entry| !entry.is_empty()).map(read).collect::<Result<_, _>>()?;
+    let ports: Vec<i32> = entries
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+        .map(read)
+        .collect::<Result<_, _>>()?;
     if ports.len() > PORTS_MAX {
         return Err(format!("annotation {annotation}: list at most {PORTS_MAX} ports"));
     }
@@ -87,7 +97,8 @@ pub fn ignored(pod: &Pod) -> Option<String> {
     let mut messages: Vec<String> = invalid.into_iter().flatten().collect();
     for (name, value) in pod.annotations() {
         let name = name.as_str();
-        let is_for_envoy = name == UPSTREAMS || RESOURCES.iter().any(|(annotation, ..)| *annotation == name);
+        let is_for_envoy =
+            name == UPSTREAMS || RESOURCES.iter().any(|(annotation, ..)| *annotation == name);
         let cause = if is_for_envoy || REQUESTS.contains(&(name, value)) {
             (!runs_envoy(pod)).then_some("the pod was created without Envoy")
         } else if REQUESTS.iter().any(|(request, _)| *request == name) {
@@ -129,8 +140,10 @@ mod tests {
 
     #[test]
     fn a_namespace_has_the_defaults_of_its_pods() {
-        let annotations = json!({PLAINTEXT_PORTS: "*", EXCLUDED_PORTS: "81", SERVICE_NAMES[0]: "other"});
-        let namespace = serde_json::from_value(json!({"metadata": {"annotations": annotations}})).expect("a Namespace");
+        let annotations =
+            json!({PLAINTEXT_PORTS: "*", EXCLUDED_PORTS: "81", SERVICE_NAMES[0]: "other"});
+        let namespace = serde_json::from_value(json!({"metadata": {"annotations": annotations}}))
+            .expect("a Namespace");
         let mut pod = Arc::new(pod(PLAINTEXT_PORTS, ""));
         inherit(&mut pod, &namespace);
         assert_eq!(json!(pod.annotations()), json!({PLAINTEXT_PORTS: "", EXCLUDED_PORTS: "81"}));
@@ -148,9 +161,14 @@ mod tests {
             (EXCLUDED_PORTS, "*"),
             (SERVICE_PORT, "grpc"),
         ] {
-            assert!(ignored(&pod(name, value)).is_some_and(|message| message.contains(name)), "{name}");
+            assert!(
+                ignored(&pod(name, value)).is_some_and(|message| message.contains(name)),
+                "{name}"
+            );
         }
-        for (name, value) in [(SERVICE_PORT, "metrics"), (SERVICE_NAMES[1], "web"), ("example.com/a", "b")] {
+        for (name, value) in
+            [(SERVICE_PORT, "metrics"), (SERVICE_NAMES[1], "web"), ("example.com/a", "b")]
+        {
             assert_eq!(ignored(&pod(name, value)), None, "{name}");
         }
     }

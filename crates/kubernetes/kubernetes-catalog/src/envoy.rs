@@ -49,7 +49,9 @@ impl Upstream {
     }
 
     pub(crate) fn of(upstream: &model::Upstream) -> Self {
-        let model::Upstream { destination_type, destination_name, datacenter, local_bind_port, .. } = upstream.clone();
+        let model::Upstream {
+            destination_type, destination_name, datacenter, local_bind_port, ..
+        } = upstream.clone();
         Self { kind: destination_type, name: destination_name, datacenter, port: local_bind_port }
     }
 }
@@ -60,7 +62,8 @@ pub fn runs_envoy(pod: &Pod) -> bool {
     pod.annotations().get(RUNS_ENVOY.0).is_some_and(|status| status == RUNS_ENVOY.1)
 }
 
-/// Returns the upstreams in the pod's annotation, such as `api:1234, db:5432:dc2, prepared_query:near:9000`.
+/// Returns the upstreams in the pod's annotation, such as
+/// `api:1234, db:5432:dc2, prepared_query:near:9000`.
 ///
 /// # Errors
 /// Fails when the annotation is malformed.
@@ -87,8 +90,8 @@ fn upstream(entry: &str) -> Option<Upstream> {
         _ => return None,
     };
     // A dot belongs to the other form of consul-k8s, with partitions and peers: NAME.svc.PEER.peer.
-    let is_name =
-        !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    let is_name = !name.is_empty()
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
     let port = port.parse::<u16>().ok().filter(|port| *port > 0 && is_name)?;
     Some(Upstream {
         kind: kind.to_owned(),
@@ -110,11 +113,12 @@ pub fn service_port(pod: &Pod) -> Result<Option<i32>, String> {
 pub(crate) fn port(pod: &Pod, annotation: &str, text: &str) -> Result<i32, String> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let named = ports.find(|port| port.name.as_deref() == Some(text)).map(|port| port.container_port);
+    let named =
+        ports.find(|port| port.name.as_deref() == Some(text)).map(|port| port.container_port);
     let number = || text.parse::<u16>().ok().filter(|port| *port > 0).map(i32::from);
-    named
-        .or_else(number)
-        .ok_or_else(|| format!("annotation {annotation}: {text:?} is neither a number nor the name of a port"))
+    named.or_else(number).ok_or_else(|| {
+        format!("annotation {annotation}: {text:?} is neither a number nor the name of a port")
+    })
 }
 
 #[cfg(test)]
@@ -134,7 +138,8 @@ mod tests {
     #[test]
     fn upstreams_have_the_form_of_consul_k8s() {
         let upstream = |kind: &str, name: &str, datacenter: &str, port| {
-            let (kind, name, datacenter) = (kind.to_owned(), name.to_owned(), datacenter.to_owned());
+            let (kind, name, datacenter) =
+                (kind.to_owned(), name.to_owned(), datacenter.to_owned());
             Upstream { kind, name, datacenter, port }
         };
         assert_eq!(
@@ -147,7 +152,10 @@ mod tests {
         );
         assert_eq!(upstreams(&pod("other", "")), Ok(Vec::new()));
         for wrong in ["api", "api:http", "api:0", "api:1:", ":1", "api.svc:1234", "a:1:b:c"] {
-            assert!(upstreams(&pod(UPSTREAMS, wrong)).is_err_and(|error| error.contains(wrong)), "{wrong}");
+            assert!(
+                upstreams(&pod(UPSTREAMS, wrong)).is_err_and(|error| error.contains(wrong)),
+                "{wrong}"
+            );
         }
     }
 

@@ -1,7 +1,8 @@
-//! Services that pods represent. A name belongs to one ServiceAccount of one namespace, unless the cluster's spec shares it.
+//! Services that pods represent. A name belongs to one ServiceAccount of one namespace, unless the
+//! cluster's spec shares it.
 //!
-//! A pod that cannot have the name that it requests gets a private one, which contains its ServiceAccount and namespace. So each
-//! pod has an identity, and no pod affects that of another.
+//! A pod that cannot have the name that it requests gets a private one, which contains its
+//! ServiceAccount and namespace. So each pod has an identity, and no pod affects that of another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use operator_api::MeshService;
 use crate::pods::takes_part;
 
 /// Annotations with the service that a pod represents; the second one is that of consul-k8s.
-pub(crate) const SERVICE_NAMES: [&str; 2] = ["concord.dev/service-name", "consul.hashicorp.com/connect-service"];
+pub(crate) const SERVICE_NAMES: [&str; 2] =
+    ["concord.dev/service-name", "consul.hashicorp.com/connect-service"];
 /// Labels with the name of an application, for pods with the default ServiceAccount.
 const APPLICATION: [&str; 3] = ["app.kubernetes.io/name", "app", "k8s-app"];
 /// ServiceAccount of pods that name none.
@@ -31,7 +33,8 @@ const DIGEST_BYTES: usize = 16;
 /// Maximum number of names of one namespace, so that none can fill the ConfigMap with the owners.
 const NAMES_PER_NAMESPACE_MAX: usize = 500;
 
-/// Owners of names, as `NAMESPACE/ACCOUNT`, by the name in lower case. Certificates and intentions ignore case.
+/// Owners of names, as `NAMESPACE/ACCOUNT`, by the name in lower case. Certificates and intentions
+/// ignore case.
 pub type Owners = BTreeMap<String, String>;
 /// Names of services by the UID of the pod.
 pub type Services = BTreeMap<String, String>;
@@ -45,15 +48,21 @@ pub struct Identities {
     pub refusals: BTreeMap<String, String>,
 }
 
-/// Returns the name that a pod requests: the one in its annotation, its ServiceAccount, or its application.
+/// Returns the name that a pod requests: the one in its annotation, its ServiceAccount, or its
+/// application.
 #[must_use]
 pub fn requested(pod: &Pod) -> Option<&str> {
-    let annotation = SERVICE_NAMES.iter().find_map(|name| pod.annotations().get(*name)).map(String::as_str);
-    let application = || APPLICATION.iter().find_map(|name| pod.labels().get(*name)).map(String::as_str);
-    annotation.or_else(|| Some(account(pod)).filter(|account| *account != DEFAULT_ACCOUNT)).or_else(application)
+    let annotation =
+        SERVICE_NAMES.iter().find_map(|name| pod.annotations().get(*name)).map(String::as_str);
+    let application =
+        || APPLICATION.iter().find_map(|name| pod.labels().get(*name)).map(String::as_str);
+    annotation
+        .or_else(|| Some(account(pod)).filter(|account| *account != DEFAULT_ACCOUNT))
+        .or_else(application)
 }
 
-/// Assigns a service to each pod of the mesh, and updates the owners. A name without an owner goes to the oldest pod.
+/// Assigns a service to each pod of the mesh, and updates the owners. A name without an owner goes
+/// to the oldest pod.
 #[must_use]
 pub fn assign(
     pods: &[Arc<Pod>],
@@ -61,23 +70,33 @@ pub fn assign(
     shared: &[MeshService],
     owners: &mut Owners,
 ) -> Identities {
-    let is_included = |pod: &&Pod| takes_part(pod) && pod.namespace().is_some_and(|it| namespaces.contains(&it));
+    let is_included =
+        |pod: &&Pod| takes_part(pod) && pod.namespace().is_some_and(|it| namespaces.contains(&it));
     let mut pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).filter(is_included).collect();
     pods.sort_by_cached_key(|pod| (pod.creation_timestamp(), pod.uid()));
-    // Older versions have stored names as they were spelled. Those in lower case come last, and remain.
-    let stored = std::mem::take(owners).into_iter().filter(|(_, owner)| namespaces.contains(namespace_of(owner)));
+    // Older versions have stored names as they were spelled. Those in lower case come last, and
+    // remain.
+    let stored = std::mem::take(owners)
+        .into_iter()
+        .filter(|(_, owner)| namespaces.contains(namespace_of(owner)));
     owners.extend(stored.map(|(name, owner)| (name.to_ascii_lowercase(), owner)));
-    let in_use = pods.iter().filter_map(|pod| Some((requested(pod)?.to_ascii_lowercase(), owner_of(pod)))).collect();
+    let in_use = pods
+        .iter()
+        .filter_map(|pod| Some((requested(pod)?.to_ascii_lowercase(), owner_of(pod))))
+        .collect();
     let mut names = Names { shared, owners, in_use };
     let mut identities = Identities::default();
     for pod in pods {
         let uid = pod.uid().unwrap_or_default();
-        let service = match requested(pod).map(|name| (name, names.take(&name.to_ascii_lowercase(), &owner_of(pod)))) {
+        let service = match requested(pod)
+            .map(|name| (name, names.take(&name.to_ascii_lowercase(), &owner_of(pod))))
+        {
             None => private_name(pod, None),
             Some((name, Ok(()))) => name.to_owned(),
             Some((name, Err(cause))) => {
                 let private = private_name(pod, Some(name).filter(|name| is_valid(name)));
-                let message = format!("the pod is the service {private} instead of {name:?}: {cause}");
+                let message =
+                    format!("the pod is the service {private} instead of {name:?}: {cause}");
                 identities.refusals.insert(uid.clone(), message);
                 private
             }
@@ -96,7 +115,8 @@ struct Names<'a> {
 }
 
 impl Names<'_> {
-    /// Gives a name to an owner, or returns the reason against it. The reason does not disclose another namespace.
+    /// Gives a name to an owner, or returns the reason against it. The reason does not disclose
+    /// another namespace.
     fn take(&mut self, name: &str, owner: &str) -> Result<(), String> {
         if !is_valid(name) {
             return Err(format!(
@@ -113,22 +133,34 @@ impl Names<'_> {
             )
         };
         let namespace = namespace_of(owner);
-        let mut entries = self.shared.iter().filter(|service| service.name.eq_ignore_ascii_case(name)).peekable();
+        let mut entries =
+            self.shared.iter().filter(|service| service.name.eq_ignore_ascii_case(name)).peekable();
         if entries.peek().is_some() {
-            let is_listed = |account: &String| account == owner || account.strip_suffix("/*") == Some(namespace);
-            return if entries.flat_map(|it| &it.service_accounts).any(is_listed) { Ok(()) } else { Err(taken()) };
+            let is_listed = |account: &String| {
+                account == owner || account.strip_suffix("/*") == Some(namespace)
+            };
+            return if entries.flat_map(|it| &it.service_accounts).any(is_listed) {
+                Ok(())
+            } else {
+                Err(taken())
+            };
         }
-        let is_used = |name: &str, owner: &str| self.in_use.contains(&(name.to_owned(), owner.to_owned()));
+        let is_used =
+            |name: &str, owner: &str| self.in_use.contains(&(name.to_owned(), owner.to_owned()));
         match self.owners.get(name) {
             Some(present) if present == owner => return Ok(()),
             // A workload can move to another ServiceAccount of its namespace.
             Some(present) if namespace_of(present) == namespace && !is_used(name, present) => {}
             Some(_) => return Err(taken()),
             None => {
-                let mut own = self.owners.iter().filter(|(_, present)| namespace_of(present) == namespace);
+                let mut own =
+                    self.owners.iter().filter(|(_, present)| namespace_of(present) == namespace);
                 if own.clone().count() >= NAMES_PER_NAMESPACE_MAX {
-                    let unused = own.find(|(name, present)| !is_used(name, present)).map(|(name, _)| name.clone());
-                    let full = || format!("a namespace can use at most {NAMES_PER_NAMESPACE_MAX} names");
+                    let unused = own
+                        .find(|(name, present)| !is_used(name, present))
+                        .map(|(name, _)| name.clone());
+                    let full =
+                        || format!("a namespace can use at most {NAMES_PER_NAMESPACE_MAX} names");
                     self.owners.remove(&unused.ok_or_else(full)?);
                 }
             }
@@ -162,14 +194,20 @@ fn is_valid(name: &str) -> bool {
     let is_reserved = RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
     name.len() <= NAME_MAX
         && name.split('.').all(is_label)
-        && !(is_reserved || name.contains(SEPARATOR) || name.to_ascii_lowercase().ends_with("-sidecar-proxy"))
+        && !(is_reserved
+            || name.contains(SEPARATOR)
+            || name.to_ascii_lowercase().ends_with("-sidecar-proxy"))
 }
 
-/// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can contain an underscore.
+/// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can
+/// contain an underscore.
 fn private_name(pod: &Pod, requested: Option<&str>) -> String {
     let (account, namespace) = (account(pod), pod.namespace().unwrap_or_default());
-    let parts: Vec<&str> =
-        requested.filter(|name| *name != account).into_iter().chain([account, &*namespace]).collect();
+    let parts: Vec<&str> = requested
+        .filter(|name| *name != account)
+        .into_iter()
+        .chain([account, &*namespace])
+        .collect();
     let name = parts.join(SEPARATOR);
     if name.len() <= NAME_MAX {
         return name;
@@ -193,7 +231,9 @@ mod tests {
             "annotations": name.map(|name| json!({SERVICE_NAMES[0]: name})),
         });
         let spec = json!({"serviceAccountName": account, "containers": []});
-        Arc::new(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a Pod"))
+        Arc::new(
+            serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a Pod"),
+        )
     }
 
     fn services(pods: &[Arc<Pod>], shared: &[MeshService], owners: &mut Owners) -> Vec<String> {
@@ -205,11 +245,26 @@ mod tests {
     fn a_name_stays_with_its_first_owner() {
         let (mut owners, api) = (Owners::new(), pod(2, "shop/api", None));
         assert_eq!(services(std::slice::from_ref(&api), &[], &mut owners), ["api"]);
-        let pods =
-            [pod(1, "other/default", Some("api")), pod(3, "other/api", None), pod(4, "shop/job", Some("api")), api];
-        assert_eq!(services(&pods, &[], &mut owners), ["api__default__other", "api__other", "api__job__shop", "api"]);
-        assert_eq!(services(&pods[..1], &[], &mut owners), ["api__default__other"], "also while it has no pods");
-        assert_eq!(services(&pods[2..3], &[], &mut owners), ["api"], "within its namespace, it can move");
+        let pods = [
+            pod(1, "other/default", Some("api")),
+            pod(3, "other/api", None),
+            pod(4, "shop/job", Some("api")),
+            api,
+        ];
+        assert_eq!(
+            services(&pods, &[], &mut owners),
+            ["api__default__other", "api__other", "api__job__shop", "api"]
+        );
+        assert_eq!(
+            services(&pods[..1], &[], &mut owners),
+            ["api__default__other"],
+            "also while it has no pods"
+        );
+        assert_eq!(
+            services(&pods[2..3], &[], &mut owners),
+            ["api"],
+            "within its namespace, it can move"
+        );
         let found = assign(&pods[..1], &["other".to_owned()].into(), &[], &mut owners);
         assert_eq!(found.services["1"], "api", "its namespace has left the mesh");
     }
@@ -219,8 +274,9 @@ mod tests {
         let reserved = [MeshService { name: "Db".to_owned(), service_accounts: Vec::new() }];
         let mut owners = Owners::from([("Web".to_owned(), "shop/web".to_owned())]);
         let pods = ["api", "API", "dB", "web", "a-Sidecar-Proxy"].into_iter().zip(0..);
-        let pods: Vec<_> =
-            pods.map(|(name, at)| pod(at, if at == 0 { "shop/a" } else { "other/a" }, Some(name))).collect();
+        let pods: Vec<_> = pods
+            .map(|(name, at)| pod(at, if at == 0 { "shop/a" } else { "other/a" }, Some(name)))
+            .collect();
         let expected = ["api", "API__a__other", "dB__a__other", "web__a__other", "a__other"];
         assert_eq!(services(&pods, &reserved, &mut owners), expected);
     }
@@ -238,7 +294,10 @@ mod tests {
             pod(3, "other/a", Some("api")),
             pod(4, "shop/db", None),
         ];
-        assert_eq!(services(&pods, &shared, &mut Owners::new()), ["api__job__shop", "api", "api", "db__shop"]);
+        assert_eq!(
+            services(&pods, &shared, &mut Owners::new()),
+            ["api__job__shop", "api", "api", "db__shop"]
+        );
     }
 
     #[test]
@@ -259,7 +318,11 @@ mod tests {
             &long,
         ] {
             let mut owners = Owners::new();
-            assert_eq!(services(&[pod(1, "shop/default", Some(name))], &[], &mut owners), ["default__shop"], "{name}");
+            assert_eq!(
+                services(&[pod(1, "shop/default", Some(name))], &[], &mut owners),
+                ["default__shop"],
+                "{name}"
+            );
             assert!(owners.is_empty());
         }
         let pods = [pod(1, &format!("shop/{long}"), None), pod(2, &format!("other/{long}"), None)];
@@ -269,10 +332,15 @@ mod tests {
 
     #[test]
     fn a_namespace_has_a_limited_number_of_names() {
-        let pods: Vec<_> = (0..=500).map(|number| pod(number, "shop/a", Some(&format!("s{number}")))).collect();
+        let pods: Vec<_> =
+            (0..=500).map(|number| pod(number, "shop/a", Some(&format!("s{number}")))).collect();
         let mut owners = Owners::new();
         assert_eq!(services(&pods, &[], &mut owners)[500], "s500__a__shop");
-        assert_eq!(services(&pods[1..], &[], &mut owners)[499], "s500", "it replaces an unused one");
+        assert_eq!(
+            services(&pods[1..], &[], &mut owners)[499],
+            "s500",
+            "it replaces an unused one"
+        );
         assert_eq!(owners.len(), NAMES_PER_NAMESPACE_MAX);
     }
 }

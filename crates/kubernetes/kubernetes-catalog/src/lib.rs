@@ -1,4 +1,5 @@
-//! Kubernetes Services and pods as instances in Consul's catalog, and the changes to apply. Pure functions.
+//! Kubernetes Services and pods as instances in Consul's catalog, and the changes to apply. Pure
+//! functions.
 
 pub mod annotations;
 pub mod envoy;
@@ -14,7 +15,8 @@ use model::{Deregistration, HealthCheck, NodeService, Registration, ServiceKind,
 
 use envoy::Upstream;
 
-/// Metadata key of an instance with its owner. Instances with another owner or none are never changed.
+/// Metadata key of an instance with its owner. Instances with another owner or none are never
+/// changed.
 pub const OWNER: &str = "concord-owner";
 
 /// An instance in the catalog.
@@ -64,7 +66,11 @@ pub enum Step {
 }
 
 /// Returns the instances of an owner on the node, and the IDs of other instances there.
-pub fn present(services: &[&NodeService], checks: &[HealthCheck], owner: &str) -> (Instances, BTreeSet<String>) {
+pub fn present(
+    services: &[&NodeService],
+    checks: &[HealthCheck],
+    owner: &str,
+) -> (Instances, BTreeSet<String>) {
     let (mut ours, mut others) = (Instances::new(), BTreeSet::new());
     for service in services {
         let id = service.id.to_string();
@@ -93,13 +99,18 @@ pub fn present(services: &[&NodeService], checks: &[HealthCheck], owner: &str) -
     (ours, others)
 }
 
-/// Returns the changes from the present to the wanted instances. Registrations come first, so that a service that moves
-/// always has instances.
+/// Returns the changes from the present to the wanted instances. Registrations come first, so that
+/// a service that moves always has instances.
 pub fn plan(desired: &Instances, present: &Instances, others: &BTreeSet<String>) -> Vec<Step> {
-    let changed = desired.iter().filter(|(id, instance)| !others.contains(*id) && present.get(*id) != Some(*instance));
-    let mut steps: Vec<Step> =
-        changed.map(|(id, instance)| Step::Register(id.clone(), Box::new(instance.clone()))).collect();
-    steps.extend(present.keys().filter(|id| !desired.contains_key(*id)).cloned().map(Step::Deregister));
+    let changed = desired
+        .iter()
+        .filter(|(id, instance)| !others.contains(*id) && present.get(*id) != Some(*instance));
+    let mut steps: Vec<Step> = changed
+        .map(|(id, instance)| Step::Register(id.clone(), Box::new(instance.clone())))
+        .collect();
+    steps.extend(
+        present.keys().filter(|id| !desired.contains_key(*id)).cloned().map(Step::Deregister),
+    );
     steps
 }
 
@@ -120,7 +131,11 @@ fn proxy(instance: &Instance) -> NodeService {
         upstreams: upstreams.iter().map(Upstream::settings).collect(),
         ..Default::default()
     };
-    NodeService { kind: ServiceKind::ConnectProxy.into(), proxy: proxy.into(), ..NodeService::default() }
+    NodeService {
+        kind: ServiceKind::ConnectProxy.into(),
+        proxy: proxy.into(),
+        ..NodeService::default()
+    }
 }
 
 fn proxy_for(service: &NodeService) -> Option<ProxyFor> {
@@ -142,7 +157,9 @@ pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
         node: node.into(),
         // Consul requires a node address; each instance has its own address.
         address: "127.0.0.1".to_owned(),
-        node_meta: Some(node_meta.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()),
+        node_meta: Some(
+            node_meta.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        ),
         service: Some(NodeService {
             id: id.into(),
             service: instance.name.as_str().into(),
@@ -191,8 +208,8 @@ mod tests {
     }
 
     proptest! {
-        /// Checks that the changes lead to the wanted instances, do not affect instances of others, and that none
-        /// remain afterwards.
+        /// Checks that the changes lead to the wanted instances, do not affect instances of others,
+        /// and that none remain afterwards.
         #[test]
         fn the_changes_lead_to_the_wanted_instances(
             desired in instances(),

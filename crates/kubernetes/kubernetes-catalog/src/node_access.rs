@@ -1,7 +1,9 @@
-//! ACL objects that limit the node proxy of each Kubernetes node to the services of its pods. Pure functions.
+//! ACL objects that limit the node proxy of each Kubernetes node to the services of its pods. Pure
+//! functions.
 //!
-//! A node proxy logs in with the token of its ServiceAccount, in which Kubernetes names the node. Each node has a policy, and a
-//! binding rule that gives it to the proxy there. A changed policy applies to tokens that exist already.
+//! A node proxy logs in with the token of its ServiceAccount, in which Kubernetes names the node.
+//! Each node has a policy, and a binding rule that gives it to the proxy there. A changed policy
+//! applies to tokens that exist already.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +22,16 @@ const TOKEN_TTL: &str = "24h";
 /// Bytes of a digest in names and descriptions.
 const DIGEST_BYTES: usize = 10;
 
-/// Names of the services with pods on each Kubernetes node. Nodes without such pods can be included.
+/// Names of the services with pods on each Kubernetes node. Nodes without such pods can be
+/// included.
 pub type NodeServices = BTreeMap<String, BTreeSet<String>>;
 
 /// Adds the services of proxies to those of their nodes. Pods that start have only a proxy.
 pub fn add_services(all: &mut NodeServices, instances: &Instances) {
     for instance in instances.values() {
-        let node = [mesh_pod::KUBERNETES_NODE, mesh_pod::ENVOY_NODE].iter().find_map(|key| instance.meta.get(*key));
+        let node = [mesh_pod::KUBERNETES_NODE, mesh_pod::ENVOY_NODE]
+            .iter()
+            .find_map(|key| instance.meta.get(*key));
         let node = node.filter(|node| !node.is_empty());
         if let (Some(node), Some(proxied)) = (node, &instance.proxy_for) {
             all.entry(node.clone()).or_default().insert(proxied.service.clone());
@@ -45,7 +50,8 @@ pub struct ProxyAccount {
     pub audience: String,
 }
 
-/// Returns the auth method for tokens of a Kubernetes API server with this issuer and these public keys in PEM format.
+/// Returns the auth method for tokens of a Kubernetes API server with this issuer and these public
+/// keys in PEM format.
 #[must_use]
 pub fn auth_method(account: &ProxyAccount, issuer: &str, keys: &[String]) -> Json {
     json!({
@@ -67,7 +73,11 @@ pub type AclObjects = BTreeMap<String, Json>;
 
 /// Returns the policies for the nodes of a datacenter, and the binding rules.
 #[must_use]
-pub fn desired(account: &ProxyAccount, datacenter: &str, services: &NodeServices) -> (AclObjects, AclObjects) {
+pub fn desired(
+    account: &ProxyAccount,
+    datacenter: &str,
+    services: &NodeServices,
+) -> (AclObjects, AclObjects) {
     let (mut policies, mut rules) = (AclObjects::new(), AclObjects::new());
     let subject = format!("system:serviceaccount:{}:{}", account.namespace, account.name);
     for (node, services) in services {
@@ -107,8 +117,9 @@ fn digest(text: &str) -> String {
 /// Returns the policies of this module for a datacenter, from a list of all policies.
 #[must_use]
 pub fn present_policies(list: &Json, datacenter: &str) -> AclObjects {
-    let is_ours =
-        |name: &str, policy: &Json| name.starts_with(POLICY_PREFIX) && policy["Datacenters"] == json!([datacenter]);
+    let is_ours = |name: &str, policy: &Json| {
+        name.starts_with(POLICY_PREFIX) && policy["Datacenters"] == json!([datacenter])
+    };
     by_name(list, "Name", is_ours)
 }
 
@@ -120,7 +131,12 @@ pub fn present_rules(list: &Json) -> AclObjects {
 
 fn by_name(list: &Json, field: &str, is_ours: impl Fn(&str, &Json) -> bool) -> AclObjects {
     let named = |object: &Json| Some((object[field].as_str()?.to_owned(), object.clone()));
-    list.as_array().into_iter().flatten().filter_map(named).filter(|(name, object)| is_ours(name, object)).collect()
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(named)
+        .filter(|(name, object)| is_ours(name, object))
+        .collect()
 }
 
 /// A change of a policy or binding rule.
@@ -134,13 +150,17 @@ pub enum AclChange {
     Delete(String),
 }
 
-/// Returns the changes from the present to the wanted objects. Objects are the same if all fields of the wanted one are, except
-/// for rules, which lists do not contain.
+/// Returns the changes from the present to the wanted objects. Objects are the same if all fields
+/// of the wanted one are, except for rules, which lists do not contain.
 #[must_use]
 pub fn changes(desired: &AclObjects, present: &AclObjects) -> Vec<AclChange> {
     let id = |object: &Json| object["ID"].as_str().unwrap_or_default().to_owned();
     let is_same = |desired: &Json, present: &Json| {
-        desired.as_object().into_iter().flatten().all(|(field, value)| field == "Rules" || present[field] == *value)
+        desired
+            .as_object()
+            .into_iter()
+            .flatten()
+            .all(|(field, value)| field == "Rules" || present[field] == *value)
     };
     let mut changes = Vec::new();
     for (name, object) in desired {
@@ -164,11 +184,19 @@ mod tests {
     use super::*;
 
     fn account() -> ProxyAccount {
-        ProxyAccount { namespace: "default".into(), name: "consul-mesh".into(), audience: "a".into() }
+        ProxyAccount {
+            namespace: "default".into(),
+            name: "consul-mesh".into(),
+            audience: "a".into(),
+        }
     }
 
     fn services(all: &[(&str, &[&str])]) -> NodeServices {
-        all.iter().map(|(node, services)| ((*node).into(), services.iter().map(|it| (*it).into()).collect())).collect()
+        all.iter()
+            .map(|(node, services)| {
+                ((*node).into(), services.iter().map(|it| (*it).into()).collect())
+            })
+            .collect()
     }
 
     /// Returns objects as the servers list them.
@@ -184,13 +212,21 @@ mod tests {
 
     #[test]
     fn a_node_may_write_the_services_of_its_pods() {
-        let (policies, rules) = desired(&account(), "dc1", &services(&[("n1.example", &["api", "a\"b"]), ("n2", &[])]));
-        let rule = rules.values().find(|rule| rule["Selector"].to_string().contains("n1.example")).expect("a rule");
+        let (policies, rules) =
+            desired(&account(), "dc1", &services(&[("n1.example", &["api", "a\"b"]), ("n2", &[])]));
+        let rule = rules
+            .values()
+            .find(|rule| rule["Selector"].to_string().contains("n1.example"))
+            .expect("a rule");
         let selector = r#"value.node == "n1.example" and value.account == "system:serviceaccount:default:consul-mesh""#;
         assert_eq!(rule["Selector"], selector);
         let policy = &policies[rule["BindName"].as_str().expect("a name")];
-        let allowed: Json = serde_json::from_str(policy["Rules"].as_str().expect("rules")).expect("JSON");
-        assert_eq!(allowed["service"], json!({"api": {"policy": "write"}, "a\"b": {"policy": "write"}}));
+        let allowed: Json =
+            serde_json::from_str(policy["Rules"].as_str().expect("rules")).expect("JSON");
+        assert_eq!(
+            allowed["service"],
+            json!({"api": {"policy": "write"}, "a\"b": {"policy": "write"}})
+        );
         assert_eq!(allowed["service_prefix"], json!({"": {"policy": "read"}}));
     }
 
@@ -205,11 +241,17 @@ mod tests {
         let changed = changes(&after.0, &present);
         let counts = [
             changed.iter().filter(|change| matches!(change, AclChange::Create(_))).count(),
-            changed.iter().filter(|change| matches!(change, AclChange::Update(id, new) if new["ID"] == **id)).count(),
+            changed
+                .iter()
+                .filter(|change| matches!(change, AclChange::Update(id, new) if new["ID"] == **id))
+                .count(),
             changed.iter().filter(|change| matches!(change, AclChange::Delete(_))).count(),
         ];
         assert_eq!(counts, [1, 1, 1], "{changed:?}");
-        assert!(present_policies(&listed(&before.0), "dc2").is_empty(), "those of another datacenter");
+        assert!(
+            present_policies(&listed(&before.0), "dc2").is_empty(),
+            "those of another datacenter"
+        );
     }
 
     #[test]

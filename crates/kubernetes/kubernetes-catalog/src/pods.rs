@@ -1,4 +1,5 @@
-//! Catalog instances for the pods of the service mesh. Each has a proxy registration, which configures the node proxy.
+//! Catalog instances for the pods of the service mesh. Each has a proxy registration, which
+//! configures the node proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,12 +26,14 @@ pub const NODE: &str = "kubernetes-pods";
 pub const LABEL: (&str, &str) = ("concord.dev/mesh", "enabled");
 /// Annotation of mirror pods.
 const MIRROR: &str = "kubernetes.io/config.mirror";
-/// Maximum number of metadata values with addresses of Services. The node proxies do not know further addresses.
+/// Maximum number of metadata values with addresses of Services. The node proxies do not know
+/// further addresses.
 const ADDRESS_LISTS_MAX: usize = 48;
 
-/// Returns the instances of the pods that have a service and a node. A pod that starts has only a proxy, without an address yet.
-/// Two more instances name the namespaces, and their pods that stay outside of the mesh. `operator` is the namespace
-/// of the operator, whose pods must start without it.
+/// Returns the instances of the pods that have a service and a node. A pod that starts has only a
+/// proxy, without an address yet. Two more instances name the namespaces, and their pods that stay
+/// outside of the mesh. `operator` is the namespace of the operator, whose pods must start without
+/// it.
 #[must_use]
 pub fn instances(
     pods: &[Arc<Pod>],
@@ -43,19 +46,26 @@ pub fn instances(
     let mut members: BTreeSet<String> = namespaces.clone();
     members.insert([mesh_pod::OPERATOR, operator].concat());
     let mut instances = Instances::new();
-    for pod in pods.iter().filter(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace))) {
+    for pod in pods
+        .iter()
+        .filter(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)))
+    {
         let uid = pod.uid().unwrap_or_default();
         if is_excluded(pod) && !has_ended(pod) {
             members.insert(format!("{}{uid}", mesh_pod::EXCLUDED));
         }
-        let Some(found) = services.get(&uid).and_then(|service| instance(pod, service, &routes)) else { continue };
+        let Some(found) = services.get(&uid).and_then(|service| instance(pod, service, &routes))
+        else {
+            continue;
+        };
         instances.insert(proxy_id(&uid), proxy(pod, &found));
         if !found.address.is_empty() {
             instances.insert(uid, found);
         }
     }
     for (name, tags) in [(mesh_pod::NAMESPACES, namespaces), (mesh_pod::MEMBERS, &members)] {
-        let (meta, tags) = ([(OWNER.to_owned(), MESH.to_owned())].into(), tags.iter().cloned().collect());
+        let (meta, tags) =
+            ([(OWNER.to_owned(), MESH.to_owned())].into(), tags.iter().cloned().collect());
         let list = Instance {
             name: name.to_owned(),
             address: String::new(),
@@ -74,15 +84,25 @@ pub fn instances(
 pub(crate) fn takes_part(pod: &Pod) -> bool {
     let has_own_network = pod.spec.as_ref().is_some_and(|spec| spec.host_network != Some(true));
     // A node creates mirror pods for its static pods, and chooses everything about them.
-    has_own_network && !pod.annotations().contains_key(MIRROR) && !is_excluded(pod) && !has_ended(pod)
+    has_own_network
+        && !pod.annotations().contains_key(MIRROR)
+        && !is_excluded(pod)
+        && !has_ended(pod)
 }
 
 fn is_excluded(pod: &Pod) -> bool {
-    opts_out(pod) || pod.labels().get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == MANAGER)
+    opts_out(pod)
+        || pod
+            .labels()
+            .get("app.kubernetes.io/managed-by")
+            .is_some_and(|manager| manager == MANAGER)
 }
 
 fn has_ended(pod: &Pod) -> bool {
-    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
+    matches!(
+        pod.status.as_ref().and_then(|status| status.phase.as_deref()),
+        Some("Succeeded" | "Failed")
+    )
 }
 
 /// Returns the ID of a pod's proxy. With Envoy, the pod itself computes it.
@@ -113,10 +133,14 @@ fn proxy(pod: &Pod, instance: &Instance) -> Instance {
 fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
     let (spec, status, namespace) = (pod.spec.as_ref()?, pod.status.as_ref()?, pod.namespace()?);
     let address = status.pod_ip.clone().unwrap_or_default();
-    let others: Vec<&str> = status.pod_ips.iter().flatten().map(|it| &*it.ip).filter(|it| *it != address).collect();
-    let routes_to = |address: &str| routes.get(&(namespace.clone(), address.to_owned())).into_iter().flatten();
-    let routes: Vec<&Route<'_>> = [&*address].into_iter().chain(others.iter().copied()).flat_map(routes_to).collect();
-    let text = |ports: BTreeSet<i32>| ports.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let others: Vec<&str> =
+        status.pod_ips.iter().flatten().map(|it| &*it.ip).filter(|it| *it != address).collect();
+    let routes_to =
+        |address: &str| routes.get(&(namespace.clone(), address.to_owned())).into_iter().flatten();
+    let routes: Vec<&Route<'_>> =
+        [&*address].into_iter().chain(others.iter().copied()).flat_map(routes_to).collect();
+    let text =
+        |ports: BTreeSet<i32>| ports.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let plaintext = match plaintext_ports(pod) {
         Ok(PlaintextPorts::All) => mesh_pod::ALL_PORTS.to_owned(),
         Ok(PlaintextPorts::Listed(ports)) => text(ports.into_iter().collect()),
@@ -130,7 +154,8 @@ fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
             .filter_map(|route| route.entry.as_ref())
             .collect(),
     );
-    let optional = [(mesh_pod::EXCLUDED_PORTS, text(excluded)), (mesh_pod::OTHER_ADDRESSES, others.join(","))];
+    let optional =
+        [(mesh_pod::EXCLUDED_PORTS, text(excluded)), (mesh_pod::OTHER_ADDRESSES, others.join(","))];
     let meta = [
         (mesh_pod::KUBERNETES_NODE, spec.node_name.clone()?),
         (mesh_pod::POD_UID, pod.uid()?),
@@ -145,25 +170,41 @@ fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
     let meta: TextMap = meta.map(|(key, value)| (key.to_owned(), value)).chain(addresses).collect();
     let conditions = status.conditions.iter().flatten();
     let ready = pod.metadata.deletion_timestamp.is_none()
-        && conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        && conditions
+            .into_iter()
+            .any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let port = i64::from(service_port(pod, &routes).unwrap_or_default());
-    Some(Instance { name: service.to_owned(), address, port, tags: Vec::new(), meta, ready, proxy_for: None })
+    Some(Instance {
+        name: service.to_owned(),
+        address,
+        port,
+        tags: Vec::new(),
+        meta,
+        ready,
+        proxy_for: None,
+    })
 }
 
-/// Returns the port of a pod's service: that of the annotation, of the Service with the same name, of the oldest Service, or the
-/// first one of the pod. Another Service for the same pods does not change it.
+/// Returns the port of a pod's service: that of the annotation, of the Service with the same name,
+/// of the oldest Service, or the first one of the pod. Another Service for the same pods does not
+/// change it.
 fn service_port(pod: &Pod, routes: &[&Route<'_>]) -> Option<i32> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let declared = containers.flat_map(|container| container.ports.iter().flatten());
-    let declared: Vec<i32> =
-        declared.filter(|port| is_tcp(port.protocol.as_deref())).map(|port| port.container_port).collect();
+    let declared: Vec<i32> = declared
+        .filter(|port| is_tcp(port.protocol.as_deref()))
+        .map(|port| port.container_port)
+        .collect();
     let main = routes.iter().min_by_key(|route| {
         let service = route.service;
         let is_other = service.metadata.name.as_deref() != requested(pod);
         let position = declared.iter().position(|port| *port == route.target).unwrap_or(usize::MAX);
         (is_other, service.creation_timestamp(), route.position, position, service.name_any())
     });
-    envoy::service_port(pod).unwrap_or_default().or(main.map(|route| route.target)).or(declared.first().copied())
+    envoy::service_port(pod)
+        .unwrap_or_default()
+        .or(main.map(|route| route.target))
+        .or(declared.first().copied())
 }
 
 /// Returns the ports that the kubelet calls, for probes and lifecycle hooks.
@@ -173,18 +214,25 @@ fn probe_ports(spec: &PodSpec) -> BTreeSet<i32> {
         let number = |port: &IntOrString| match port {
             IntOrString::Int(number) => Some(*number),
             IntOrString::String(name) => {
-                let named = container.ports.iter().flatten().find(|port| port.name.as_ref() == Some(name));
+                let named =
+                    container.ports.iter().flatten().find(|port| port.name.as_ref() == Some(name));
                 named.map(|port| port.container_port).or_else(|| name.parse().ok())
             }
         };
         for probe in
-            [&container.startup_probe, &container.readiness_probe, &container.liveness_probe].into_iter().flatten()
+            [&container.startup_probe, &container.readiness_probe, &container.liveness_probe]
+                .into_iter()
+                .flatten()
         {
             ports.extend(probe.http_get.as_ref().and_then(|http| number(&http.port)));
             ports.extend(probe.tcp_socket.as_ref().and_then(|tcp| number(&tcp.port)));
             ports.extend(probe.grpc.as_ref().map(|grpc| grpc.port));
         }
-        let hooks = container.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]).flatten();
+        let hooks = container
+            .lifecycle
+            .iter()
+            .flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop])
+            .flatten();
         ports.extend(hooks.filter_map(|hook| number(&hook.http_get.as_ref()?.port)));
     }
     ports
@@ -217,31 +265,56 @@ struct Route<'a> {
     entry: Option<String>,
 }
 
-/// Routes by the namespace of the Service and the address of the pod. A Service cannot affect pods of other namespaces.
+/// Routes by the namespace of the Service and the address of the pod. A Service cannot affect pods
+/// of other namespaces.
 type Routes<'a> = BTreeMap<(String, String), Vec<Route<'a>>>;
 
 fn routes(list: &FullList) -> Routes<'_> {
-    let mut slices: BTreeMap<(Option<String>, Option<&String>), Vec<&EndpointSlice>> = BTreeMap::new();
+    let mut slices: BTreeMap<(Option<String>, Option<&String>), Vec<&EndpointSlice>> =
+        BTreeMap::new();
     for slice in &list.slices {
-        slices.entry((slice.namespace(), slice.labels().get("kubernetes.io/service-name"))).or_default().push(slice);
+        slices
+            .entry((slice.namespace(), slice.labels().get("kubernetes.io/service-name")))
+            .or_default()
+            .push(slice);
     }
     let mut routes = Routes::new();
-    for (service, address) in
-        list.services.iter().flat_map(|it| cluster_addresses(it).map(move |address| (&**it, address)))
+    for (service, address) in list
+        .services
+        .iter()
+        .flat_map(|it| cluster_addresses(it).map(move |address| (&**it, address)))
     {
         let Some(spec) = &service.spec else { continue };
-        let (family, address) =
-            if address.is_ipv4() { ("IPv4", address.to_string()) } else { ("IPv6", format!("[{address}]")) };
-        let slices = slices.get(&(service.namespace(), service.metadata.name.as_ref())).into_iter().flatten();
-        let slices: Vec<&EndpointSlice> = slices.copied().filter(|slice| slice.address_type == family).collect();
+        let (family, address) = if address.is_ipv4() {
+            ("IPv4", address.to_string())
+        } else {
+            ("IPv6", format!("[{address}]"))
+        };
+        let slices = slices
+            .get(&(service.namespace(), service.metadata.name.as_ref()))
+            .into_iter()
+            .flatten();
+        let slices: Vec<&EndpointSlice> =
+            slices.copied().filter(|slice| slice.address_type == family).collect();
         let is_local = spec.internal_traffic_policy.as_deref() == Some("Local");
-        let sticky = if spec.session_affinity.as_deref() == Some("ClientIP") { mesh_pod::STICKY } else { "" };
+        let sticky = if spec.session_affinity.as_deref() == Some("ClientIP") {
+            mesh_pod::STICKY
+        } else {
+            ""
+        };
         let local = if is_local { mesh_pod::LOCAL } else { "" };
-        for (position, port) in
-            spec.ports.iter().flatten().enumerate().filter(|(_, port)| is_tcp(port.protocol.as_deref()))
+        for (position, port) in spec
+            .ports
+            .iter()
+            .flatten()
+            .enumerate()
+            .filter(|(_, port)| is_tcp(port.protocol.as_deref()))
         {
-            for (pod, target, is_chosen) in endpoints(&slices, port.name.as_deref().unwrap_or_default(), is_local) {
-                let entry = is_chosen.then(|| format!("{address}:{}={target}{sticky}{local}", port.port));
+            for (pod, target, is_chosen) in
+                endpoints(&slices, port.name.as_deref().unwrap_or_default(), is_local)
+            {
+                let entry =
+                    is_chosen.then(|| format!("{address}:{}={target}{sticky}{local}", port.port));
                 let key = (service.namespace().unwrap_or_default(), pod.to_owned());
                 routes.entry(key).or_default().push(Route { service, position, target, entry });
             }
@@ -250,31 +323,49 @@ fn routes(list: &FullList) -> Routes<'_> {
     routes
 }
 
-/// Returns the addresses of a Service, one for each version of IP. Headless Services have none: their names lead to the addresses
-/// of the pods.
+/// Returns the addresses of a Service, one for each version of IP. Headless Services have none:
+/// their names lead to the addresses of the pods.
 fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
-    let all = service.spec.iter().flat_map(|spec| spec.cluster_ip.iter().chain(spec.cluster_ips.iter().flatten()));
+    let all = service
+        .spec
+        .iter()
+        .flat_map(|spec| spec.cluster_ip.iter().chain(spec.cluster_ips.iter().flatten()));
     all.filter_map(|address| address.parse().ok()).collect::<BTreeSet<_>>().into_iter()
 }
 
-/// Returns the address and port of each endpoint of a Service's port, and whether it gets new connections. As with kube-proxy,
-/// the ready ones do, or without any those that still serve while they end. With `is_local`, this is decided for each node.
-fn endpoints<'a>(slices: &[&'a EndpointSlice], port: &str, is_local: bool) -> Vec<(&'a str, i32, bool)> {
+/// Returns the address and port of each endpoint of a Service's port, and whether it gets new
+/// connections. As with kube-proxy, the ready ones do, or without any those that still serve while
+/// they end. With `is_local`, this is decided for each node.
+fn endpoints<'a>(
+    slices: &[&'a EndpointSlice],
+    port: &str,
+    is_local: bool,
+) -> Vec<(&'a str, i32, bool)> {
     let mut all = Vec::new();
     for slice in slices {
-        let target = slice.ports.iter().flatten().find(|target| target.name.as_deref().unwrap_or_default() == port);
+        let target = slice
+            .ports
+            .iter()
+            .flatten()
+            .find(|target| target.name.as_deref().unwrap_or_default() == port);
         let Some(target) = target.and_then(|target| target.port) else { continue };
         all.extend(
-            slice.endpoints.iter().map(|endpoint| (endpoint, target, endpoint.conditions.clone().unwrap_or_default())),
+            slice.endpoints.iter().map(|endpoint| {
+                (endpoint, target, endpoint.conditions.clone().unwrap_or_default())
+            }),
         );
     }
     let group = |endpoint: &'a Endpoint| endpoint.node_name.as_ref().filter(|_| is_local);
     // The API defines that an unknown state counts as ready and serving.
-    let with_ready: BTreeSet<_> =
-        all.iter().filter(|(.., state)| state.ready != Some(false)).map(|(it, ..)| group(it)).collect();
+    let with_ready: BTreeSet<_> = all
+        .iter()
+        .filter(|(.., state)| state.ready != Some(false))
+        .map(|(it, ..)| group(it))
+        .collect();
     let chosen = all.into_iter().filter_map(|(endpoint, target, state)| {
         let is_ending = state.serving != Some(false) && state.terminating == Some(true);
-        let is_chosen = state.ready != Some(false) || is_ending && !with_ready.contains(&group(endpoint));
+        let is_chosen =
+            state.ready != Some(false) || is_ending && !with_ready.contains(&group(endpoint));
         Some((endpoint.addresses.first()?.as_str(), target, is_chosen))
     });
     chosen.collect()
@@ -330,13 +421,18 @@ mod tests {
     }
 
     /// Adds a Service with one port and its EndpointSlice.
-    fn add(list: &mut FullList, (namespace, name): (&str, &str), mut spec: Value, endpoints: &Value) {
+    fn add(
+        list: &mut FullList,
+        (namespace, name): (&str, &str),
+        mut spec: Value,
+        endpoints: &Value,
+    ) {
         spec["ports"] = json!([{"port": 1}]);
         let metadata = json!({"name": name, "namespace": namespace, "labels": {"kubernetes.io/service-name": name}});
-        let slice =
-            json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints, "ports": [{"port": 9090}]});
-        list.services
-            .push(Arc::new(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a Service")));
+        let slice = json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints, "ports": [{"port": 9090}]});
+        list.services.push(Arc::new(
+            serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a Service"),
+        ));
         list.slices.push(Arc::new(serde_json::from_value(slice).expect("an EndpointSlice")));
     }
 
@@ -357,7 +453,10 @@ mod tests {
         let instance = &found_with(&pods, &list)["a"];
         assert_eq!(instance.port, 8080);
         assert_eq!(model::validate_meta(&instance.meta), Ok(()));
-        assert_eq!(instance.meta.values().map(|list| list.matches('=').count()).sum::<usize>(), 101);
+        assert_eq!(
+            instance.meta.values().map(|list| list.matches('=').count()).sum::<usize>(),
+            101
+        );
     }
 
     #[test]
@@ -376,8 +475,7 @@ mod tests {
                 {"addresses": ["10.0.0.1"], "nodeName": "n1", "conditions": own},
                 {"addresses": ["10.0.0.2"], "nodeName": "n2", "conditions": other},
             ]);
-            let spec =
-                json!({"clusterIP": "10.96.0.1", "sessionAffinity": "ClientIP", "internalTrafficPolicy": policy});
+            let spec = json!({"clusterIP": "10.96.0.1", "sessionAffinity": "ClientIP", "internalTrafficPolicy": policy});
             add(&mut list, ("shop", "api"), spec, &endpoints);
             let instance = &found_with(&[pod("a", "10.0.0.1", &json!({}))], &list)["a"];
             assert_eq!(
@@ -403,9 +501,13 @@ mod tests {
 
     #[test]
     fn services_do_not_lead_into_the_mesh_on_excluded_ports() {
-        let annotations = json!({"concord.dev/excluded-ports": "8080", "concord.dev/plaintext-ports": "*"});
-        let meta = &found(&[pod("a", "10.0.0.1", &json!({"/metadata/annotations": annotations}))])["a"].meta;
-        let keys = [mesh_pod::SERVICE_ADDRESSES, mesh_pod::EXCLUDED_PORTS, mesh_pod::PLAINTEXT_PORTS];
+        let annotations =
+            json!({"concord.dev/excluded-ports": "8080", "concord.dev/plaintext-ports": "*"});
+        let meta = &found(&[pod("a", "10.0.0.1", &json!({"/metadata/annotations": annotations}))])
+            ["a"]
+            .meta;
+        let keys =
+            [mesh_pod::SERVICE_ADDRESSES, mesh_pod::EXCLUDED_PORTS, mesh_pod::PLAINTEXT_PORTS];
         assert_eq!(keys.map(|key| &*meta[key]), ["", "8080", "*"]);
     }
 
@@ -417,8 +519,11 @@ mod tests {
             "lifecycle": {"preStop": {"httpGet": {"port": 83}}},
         }]);
         let sidecars = json!([{"name": "s", "startupProbe": {"tcpSocket": {"port": 84}}}]);
-        let found =
-            found(&[pod("a", "10.0.0.1", &json!({"/spec/containers": containers, "/spec/initContainers": sidecars}))]);
+        let found = found(&[pod(
+            "a",
+            "10.0.0.1",
+            &json!({"/spec/containers": containers, "/spec/initContainers": sidecars}),
+        )]);
         assert_eq!(found["a-sidecar-proxy"].meta[mesh_pod::PROBE_PORTS], "81,82,83,84");
     }
 
@@ -430,10 +535,18 @@ mod tests {
         assert_eq!(own.meta["concord-service-addresses"], "10.96.0.7:80=8080");
         assert_eq!((proxy.name.as_str(), proxy.port), ("api-sidecar-proxy", 15_008));
         let (service, id, address) = ("api".to_owned(), "a".to_owned(), "10.0.0.1".to_owned());
-        assert_eq!(proxy.proxy_for, Some(ProxyFor { service, id, address, port: 8080, upstreams: Vec::new() }));
+        assert_eq!(
+            proxy.proxy_for,
+            Some(ProxyFor { service, id, address, port: 8080, upstreams: Vec::new() })
+        );
         let registration = crate::registration(NODE, "a-sidecar-proxy", proxy);
-        let (service, check) = (registration.service.expect("a service"), registration.check.expect("a check"));
-        assert_eq!(crate::present(&[&service], &[check], MESH).0["a-sidecar-proxy"], *proxy, "nothing to change");
+        let (service, check) =
+            (registration.service.expect("a service"), registration.check.expect("a check"));
+        assert_eq!(
+            crate::present(&[&service], &[check], MESH).0["a-sidecar-proxy"],
+            *proxy,
+            "nothing to change"
+        );
     }
 
     #[test]
@@ -444,10 +557,14 @@ mod tests {
         let found = found(&[pod("a", "10.0.0.1", &json!({"/metadata/annotations": annotations}))]);
         let proxy = &found["a-sidecar-proxy"];
         assert_eq!((found["a"].port, proxy.port), (7000, envoy::PORT.into()));
-        assert_eq!((proxy.meta.get(mesh_pod::KUBERNETES_NODE), &*proxy.meta[mesh_pod::ENVOY_NODE]), (None, "n1"));
+        assert_eq!(
+            (proxy.meta.get(mesh_pod::KUBERNETES_NODE), &*proxy.meta[mesh_pod::ENVOY_NODE]),
+            (None, "n1")
+        );
         let registered = proxy.proxy_for.as_ref().expect("a proxy");
         assert_eq!((registered.address.as_str(), registered.port), ("127.0.0.1", 7000));
-        let service = crate::registration(NODE, "a-sidecar-proxy", proxy).service.expect("a service");
+        let service =
+            crate::registration(NODE, "a-sidecar-proxy", proxy).service.expect("a service");
         assert_eq!(crate::proxy_for(&service).as_ref(), Some(registered), "nothing to change");
         assert_eq!(registered.upstreams[0].port, 5432);
     }
@@ -460,13 +577,20 @@ mod tests {
         let annotated = json!({"/spec/serviceAccountName": "billing", "/metadata/annotations": {"concord.dev/service-name": "pay"}});
         assert_eq!(name(annotated), "pay");
         assert_eq!(name(json!({"/metadata/labels": {}})), "default__shop");
-        assert_eq!(found(&[pod("a", "10.0.0.9", &json!({}))])["a"].port, 7000, "the first port of a container");
+        assert_eq!(
+            found(&[pod("a", "10.0.0.9", &json!({}))])["a"].port,
+            7000,
+            "the first port of a container"
+        );
     }
 
     #[test]
     fn a_pod_that_starts_has_only_a_proxy() {
         let found = found(&[pod("a", "", &json!({"/status/conditions": []}))]);
-        assert_eq!(found.keys().collect::<Vec<_>>(), ["a-sidecar-proxy", "kubernetes-mesh", "kubernetes-mesh-members"]);
+        assert_eq!(
+            found.keys().collect::<Vec<_>>(),
+            ["a-sidecar-proxy", "kubernetes-mesh", "kubernetes-mesh-members"]
+        );
         assert!(!found["a-sidecar-proxy"].ready);
         assert_eq!(found["kubernetes-mesh"].tags, ["shop"]);
     }
@@ -487,13 +611,15 @@ mod tests {
                 "{more}"
             );
         }
-        let excluded = pod("a", "10.0.0.1", &json!({"/metadata/annotations": {"concord.dev/proxy": "none"}}));
+        let excluded =
+            pod("a", "10.0.0.1", &json!({"/metadata/annotations": {"concord.dev/proxy": "none"}}));
         let excluded = found(&[excluded]);
         assert_eq!(
             (excluded.len(), excluded[mesh_pod::MEMBERS].tags.join(" ")),
             (2, "excluded/a operator/system shop".to_owned())
         );
-        let ending = pod("a", "10.0.0.1", &json!({"/metadata/deletionTimestamp": "2026-01-01T00:00:00Z"}));
+        let ending =
+            pod("a", "10.0.0.1", &json!({"/metadata/deletionTimestamp": "2026-01-01T00:00:00Z"}));
         assert!(!found(&[ending])["a"].ready, "a pod that ends gets no new connections");
     }
 }

@@ -22,7 +22,9 @@ const NAME_MAX: usize = 63;
 /// Returns the names of the services to read, from those in the catalog.
 pub fn chosen<'a>(listed: impl Iterator<Item = &'a String>, options: &ToKubernetes) -> Vec<String> {
     let is_chosen = |name: &&String| {
-        options.enabled && *name != SERVERS && (options.services.is_empty() || options.services.contains(name))
+        options.enabled
+            && *name != SERVERS
+            && (options.services.is_empty() || options.services.contains(name))
     };
     listed.filter(is_chosen).cloned().collect()
 }
@@ -47,9 +49,14 @@ pub fn objects(
     sync: &str,
 ) -> Result<Option<ServiceObjects>, String> {
     let from_kubernetes = |row: &CheckServiceNode| {
-        row.service.meta.as_ref().and_then(|meta| meta.get("external-source")).is_some_and(|it| it == "kubernetes")
+        row.service
+            .meta
+            .as_ref()
+            .and_then(|meta| meta.get("external-source"))
+            .is_some_and(|it| it == "kubernetes")
     };
-    let rows: Vec<&CheckServiceNode> = instances.iter().filter(|row| !from_kubernetes(row)).collect();
+    let rows: Vec<&CheckServiceNode> =
+        instances.iter().filter(|row| !from_kubernetes(row)).collect();
     if rows.is_empty() || rows.iter().any(|row| !row.service.kind.is_empty()) {
         return Ok(None);
     }
@@ -59,13 +66,18 @@ pub fn objects(
     }
     let mut groups: BTreeMap<(bool, i64), Vec<(IpAddr, bool)>> = BTreeMap::new();
     for row in rows {
-        let address = if row.service.address.is_empty() { &row.node.address } else { &row.service.address };
+        let address =
+            if row.service.address.is_empty() { &row.node.address } else { &row.service.address };
         // EndpointSlices for proxies cannot contain host names, and a Service requires a port.
         if let Ok(address) = address.parse::<IpAddr>()
             && (1..=65535).contains(&row.service.port)
         {
-            let healthy = row.checks.iter().all(|check| check.status.as_str() != Status::Critical.as_str());
-            groups.entry((address.is_ipv6(), row.service.port)).or_default().push((address, healthy));
+            let healthy =
+                row.checks.iter().all(|check| check.status.as_str() != Status::Critical.as_str());
+            groups
+                .entry((address.is_ipv6(), row.service.port))
+                .or_default()
+                .push((address, healthy));
         }
     }
     let Some(port) = groups.keys().map(|(_, port)| *port).min() else {
@@ -135,7 +147,10 @@ mod tests {
         .expect("a row")
     }
 
-    fn objects_for(name: &str, rows: &[CheckServiceNode]) -> Result<Option<ServiceObjects>, String> {
+    fn objects_for(
+        name: &str,
+        rows: &[CheckServiceNode],
+    ) -> Result<Option<ServiceObjects>, String> {
         objects(name, rows, &ToKubernetes { enabled: true, ..ToKubernetes::default() }, "sync")
     }
 
@@ -147,12 +162,14 @@ mod tests {
             row("", 5433, "warning", ""),
             row("fd00::1", 5432, "passing", ""),
         ];
-        let ServiceObjects { service, slices } = objects_for("db", &rows).expect("fine").expect("objects");
+        let ServiceObjects { service, slices } =
+            objects_for("db", &rows).expect("fine").expect("objects");
         let typed: Service = serde_json::from_value(service).expect("a Service");
         assert_eq!(typed.spec.and_then(|spec| spec.ports).expect("ports")[0].port, 5432);
         assert_eq!(slices.len(), 3);
         for slice in &slices {
-            let typed: EndpointSlice = serde_json::from_value(slice.clone()).expect("an EndpointSlice");
+            let typed: EndpointSlice =
+                serde_json::from_value(slice.clone()).expect("an EndpointSlice");
             assert_eq!(serde_json::to_value(typed).expect("JSON")["endpoints"], slice["endpoints"]);
         }
         assert_eq!(slices[0]["endpoints"][1]["conditions"]["ready"], false);
@@ -180,7 +197,10 @@ mod tests {
         let listed = ["consul", "db", "web"].map(str::to_owned);
         let all = ToKubernetes { enabled: true, ..ToKubernetes::default() };
         assert_eq!(chosen(listed.iter(), &all), ["db", "web"]);
-        assert_eq!(chosen(listed.iter(), &ToKubernetes { services: vec!["db".to_owned()], ..all }), ["db"]);
+        assert_eq!(
+            chosen(listed.iter(), &ToKubernetes { services: vec!["db".to_owned()], ..all }),
+            ["db"]
+        );
         assert!(chosen(listed.iter(), &ToKubernetes::default()).is_empty());
     }
 }

@@ -1,6 +1,8 @@
-//! The server block in CoreDNS's configuration that forwards a cluster's domain to its DNS Service. Pure text editing.
+//! The server block in CoreDNS's configuration that forwards a cluster's domain to its DNS Service.
+//! Pure text editing.
 //!
-//! Two marker lines with the cluster's name enclose the block; everything outside them is never changed.
+//! Two marker lines with the cluster's name enclose the block; everything outside them is never
+//! changed.
 
 use thiserror::Error;
 
@@ -11,7 +13,9 @@ const BEGIN: &str = "# begin concord ";
 #[derive(Debug, Error, PartialEq)]
 pub enum CorefileError {
     /// Another server block already handles the domain.
-    #[error("CoreDNS already has a server block for {domain}; remove it, or set spec.dns.coreDNS.mode to Manual")]
+    #[error(
+        "CoreDNS already has a server block for {domain}; remove it, or set spec.dns.coreDNS.mode to Manual"
+    )]
     DomainTaken {
         /// Domain of the cluster.
         domain: String,
@@ -30,7 +34,12 @@ pub fn server_block(domain: &str, address: &str) -> String {
 }
 
 /// Returns the Corefile with the cluster's block. Returns the same text if the block is up to date.
-pub fn with_block(corefile: &str, cluster: &str, domain: &str, address: &str) -> Result<String, CorefileError> {
+pub fn with_block(
+    corefile: &str,
+    cluster: &str,
+    domain: &str,
+    address: &str,
+) -> Result<String, CorefileError> {
     let rest = without_block(corefile, cluster)?;
     if answers_for(&rest, domain) {
         return Err(CorefileError::DomainTaken { domain: domain.to_owned() });
@@ -44,7 +53,11 @@ pub fn with_block(corefile: &str, cluster: &str, domain: &str, address: &str) ->
     }
     let block = format!("{begin}\n{block}{end}\n");
     // The block keeps its position, or several clusters would move theirs to the end in turn.
-    Ok(if corefile.contains(&block) { corefile.to_owned() } else { format!("{rest}{separator}{block}") })
+    Ok(if corefile.contains(&block) {
+        corefile.to_owned()
+    } else {
+        format!("{rest}{separator}{block}")
+    })
 }
 
 /// Returns the `bind` line of the block for all other names, if it has one.
@@ -95,12 +108,20 @@ fn answers_for(corefile: &str, domain: &str) -> bool {
     let desired = domain.trim_end_matches('.');
     // A list of zones can continue after a comma at the end of a line.
     let corefile = corefile.replace(",\n", ", ");
-    corefile.lines().map(str::trim).filter(|line| line.ends_with('{') && !line.starts_with('#')).any(|line| {
-        line.trim_end_matches('{').split([' ', ',', '\t']).any(|zone| {
-            let zone = zone.strip_prefix("dns://").unwrap_or(zone);
-            zone.split(':').next().unwrap_or("").trim_end_matches('.').eq_ignore_ascii_case(desired)
+    corefile
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.ends_with('{') && !line.starts_with('#'))
+        .any(|line| {
+            line.trim_end_matches('{').split([' ', ',', '\t']).any(|zone| {
+                let zone = zone.strip_prefix("dns://").unwrap_or(zone);
+                zone.split(':')
+                    .next()
+                    .unwrap_or("")
+                    .trim_end_matches('.')
+                    .eq_ignore_ascii_case(desired)
+            })
         })
-    })
 }
 
 #[cfg(test)]
@@ -113,7 +134,10 @@ mod tests {
     fn adds_and_removes_its_own_block_only() {
         let with = with_block(PLAIN, "default/consul", "consul", "10.96.0.53").unwrap();
         assert!(with.starts_with(PLAIN), "{with}");
-        assert!(with.contains("consul:53 {\n    errors\n    cache 1\n    forward . 10.96.0.53\n}\n"), "{with}");
+        assert!(
+            with.contains("consul:53 {\n    errors\n    cache 1\n    forward . 10.96.0.53\n}\n"),
+            "{with}"
+        );
         assert_eq!(without_block(&with, "default/consul").unwrap(), PLAIN);
         assert_eq!(without_block(&with, "default/other").unwrap(), with);
     }
@@ -136,8 +160,13 @@ mod tests {
             "Consul:53 {\n}\n",
             "a,\nconsul {\n}\n",
         ] {
-            let result = with_block(&format!("{PLAIN}{block}"), "default/consul", "consul", "10.96.0.53");
-            assert_eq!(result, Err(CorefileError::DomainTaken { domain: "consul".to_owned() }), "{block}");
+            let result =
+                with_block(&format!("{PLAIN}{block}"), "default/consul", "consul", "10.96.0.53");
+            assert_eq!(
+                result,
+                Err(CorefileError::DomainTaken { domain: "consul".to_owned() }),
+                "{block}"
+            );
         }
         let two = with_block(PLAIN, "a/consul", "consul", "10.96.0.53").unwrap();
         assert!(with_block(&two, "b/consul", "consul", "10.96.0.54").is_err());
@@ -152,9 +181,13 @@ mod tests {
 
     #[test]
     fn blocks_bind_to_the_addresses_of_node_local_dns() {
-        let local = ".:53 {\n    errors\n    bind 169.254.20.10 10.96.0.10\n    forward . 10.0.0.1\n}\n";
+        let local =
+            ".:53 {\n    errors\n    bind 169.254.20.10 10.96.0.10\n    forward . 10.0.0.1\n}\n";
         let with = with_block(local, "a/consul", "consul", "10.96.0.53").unwrap();
-        assert!(with.contains("consul:53 {\n    bind 169.254.20.10 10.96.0.10\n    errors\n"), "{with}");
+        assert!(
+            with.contains("consul:53 {\n    bind 169.254.20.10 10.96.0.10\n    errors\n"),
+            "{with}"
+        );
         assert_eq!(blocks(&with), ["a/consul"]);
         assert_eq!(with_block(&with, "a/consul", "consul", "10.96.0.53").unwrap(), with);
     }
@@ -162,7 +195,10 @@ mod tests {
     #[test]
     fn reports_broken_markers() {
         for text in ["# begin concord a/b\n", "# end concord a/b\n"] {
-            assert!(matches!(without_block(text, "a/b"), Err(CorefileError::BrokenMarkers { .. })), "{text}");
+            assert!(
+                matches!(without_block(text, "a/b"), Err(CorefileError::BrokenMarkers { .. })),
+                "{text}"
+            );
         }
     }
 

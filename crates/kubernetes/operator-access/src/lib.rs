@@ -1,7 +1,9 @@
-//! Permissions of the operator and of the authors of its resources, and the objects that all namespaces share. Pure functions.
+//! Permissions of the operator and of the authors of its resources, and the objects that all
+//! namespaces share. Pure functions.
 //!
-//! `trust` decides which namespaces may affect anything outside of themselves, `authors` contains the roles and the admission
-//! policy for users, and `rules` the operator's own permissions. `mesh` and `coredns` divide the shared objects among clusters.
+//! `trust` decides which namespaces may affect anything outside of themselves, `authors` contains
+//! the roles and the admission policy for users, and `rules` the operator's own permissions. `mesh`
+//! and `coredns` divide the shared objects among clusters.
 
 pub mod authors;
 pub mod coredns;

@@ -10,31 +10,45 @@ use crate::Trust;
 /// Condition that only the cluster with the mesh has.
 pub const CONDITION: &str = "MeshSecure";
 
-/// Returns the cluster whose mesh the pods join. A cluster keeps the mesh until it turns it off, whatever others request.
-pub fn holder<'a>(trust: &Trust, clusters: impl IntoIterator<Item = &'a ConsulCluster>) -> Option<&'a ConsulCluster> {
-    let candidates = clusters
-        .into_iter()
-        .filter(|cluster| cluster.spec.mesh.enabled && trust.includes(&cluster.namespace().unwrap_or_default()));
-    candidates
-        .min_by_key(|cluster| (!has_condition(cluster), is_idle(cluster), cluster.creation_timestamp(), cluster.uid()))
+/// Returns the cluster whose mesh the pods join. A cluster keeps the mesh until it turns it off,
+/// whatever others request.
+pub fn holder<'a>(
+    trust: &Trust,
+    clusters: impl IntoIterator<Item = &'a ConsulCluster>,
+) -> Option<&'a ConsulCluster> {
+    let candidates = clusters.into_iter().filter(|cluster| {
+        cluster.spec.mesh.enabled && trust.includes(&cluster.namespace().unwrap_or_default())
+    });
+    candidates.min_by_key(|cluster| {
+        (!has_condition(cluster), is_idle(cluster), cluster.creation_timestamp(), cluster.uid())
+    })
 }
 
-/// Returns whether the status of a cluster must have [`CONDITION`], if it is the [`holder`]. A paused or hibernated cluster
-/// keeps a mesh, but does not reserve one.
+/// Returns whether the status of a cluster must have [`CONDITION`], if it is the [`holder`]. A
+/// paused or hibernated cluster keeps a mesh, but does not reserve one.
 #[must_use]
 pub fn reserves(cluster: &ConsulCluster) -> bool {
     cluster.spec.mesh.enabled && (has_condition(cluster) || !is_idle(cluster))
 }
 
-/// Returns whether the mesh of a cluster lets a namespace declare the intentions and config entries of a service. `owners` are the
-/// first users of names, as `NAMESPACE/ACCOUNT` by the name in lower case.
+/// Returns whether the mesh of a cluster lets a namespace declare the intentions and config entries
+/// of a service. `owners` are the first users of names, as `NAMESPACE/ACCOUNT` by the name in lower
+/// case.
 #[must_use]
-pub fn delegates(cluster: &ConsulCluster, owners: &BTreeMap<String, String>, namespace: &str, service: &str) -> bool {
+pub fn delegates(
+    cluster: &ConsulCluster,
+    owners: &BTreeMap<String, String>,
+    namespace: &str,
+    service: &str,
+) -> bool {
     let mesh = &cluster.spec.mesh;
-    let is_own = |account: &String| account.split_once('/').is_some_and(|(owner, _)| owner == namespace);
-    let listed: Vec<_> = mesh.services.iter().filter(|listed| listed.name.eq_ignore_ascii_case(service)).collect();
+    let is_own =
+        |account: &String| account.split_once('/').is_some_and(|(owner, _)| owner == namespace);
+    let listed: Vec<_> =
+        mesh.services.iter().filter(|listed| listed.name.eq_ignore_ascii_case(service)).collect();
     let is_listed = listed.iter().flat_map(|listed| &listed.service_accounts).any(is_own);
-    let is_first = listed.is_empty() && owners.get(&service.to_ascii_lowercase()).is_some_and(is_own);
+    let is_first =
+        listed.is_empty() && owners.get(&service.to_ascii_lowercase()).is_some_and(is_own);
     let is_delegated = match mesh.delegation {
         Delegation::None => false,
         Delegation::Listed => is_listed,
@@ -44,14 +58,19 @@ pub fn delegates(cluster: &ConsulCluster, owners: &BTreeMap<String, String>, nam
 }
 
 fn has_condition(cluster: &ConsulCluster) -> bool {
-    cluster.status.iter().flat_map(|status| &status.conditions).any(|condition| condition.type_ == CONDITION)
+    cluster
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .any(|condition| condition.type_ == CONDITION)
 }
 
 fn is_idle(cluster: &ConsulCluster) -> bool {
     cluster.spec.paused || cluster.spec.hibernate
 }
 
-/// Returns the settings that let callers bypass intentions, each with a reason and a message. The most serious comes first.
+/// Returns the settings that let callers bypass intentions, each with a reason and a message. The
+/// most serious comes first.
 #[must_use]
 pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
     let all = [
@@ -70,9 +89,16 @@ pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
             "PlaintextAllowed",
             "callers outside of the mesh are not checked: set spec.mesh.plaintext to Refused",
         ),
-        (!spec.mesh.cni.enabled, "NoPlugin", "new pods accept all callers until they join: set spec.mesh.cni.enabled"),
+        (
+            !spec.mesh.cni.enabled,
+            "NoPlugin",
+            "new pods accept all callers until they join: set spec.mesh.cni.enabled",
+        ),
     ];
-    all.into_iter().filter(|(applies, ..)| *applies).map(|(_, reason, message)| (reason, message)).collect()
+    all.into_iter()
+        .filter(|(applies, ..)| *applies)
+        .map(|(_, reason, message)| (reason, message))
+        .collect()
 }
 
 #[cfg(test)]
@@ -96,8 +122,8 @@ mod tests {
     fn older_clusters_do_not_take_a_running_mesh() {
         let trust = Trust::parse("running,older,paused", None).expect("a list");
         let mut running = cluster("running", 2026, false);
-        let [tenant, paused, older] =
-            [("tenant", false), ("paused", true), ("older", false)].map(|(name, paused)| cluster(name, 2020, paused));
+        let [tenant, paused, older] = [("tenant", false), ("paused", true), ("older", false)]
+            .map(|(name, paused)| cluster(name, 2020, paused));
         assert_eq!(holder(&trust, [&tenant]), None);
         assert_eq!(holder(&trust, [&tenant, &paused, &running]), Some(&running));
         assert!(reserves(&running) && !reserves(&paused));
@@ -113,7 +139,9 @@ mod tests {
     #[test]
     fn a_mesh_is_secure_with_acls_and_without_plain_callers() {
         let mut spec = ConsulClusterSpec::default();
-        let reasons = |spec: &ConsulClusterSpec| gaps(spec).into_iter().map(|(reason, _)| reason).collect::<Vec<_>>();
+        let reasons = |spec: &ConsulClusterSpec| {
+            gaps(spec).into_iter().map(|(reason, _)| reason).collect::<Vec<_>>()
+        };
         assert_eq!(reasons(&spec), ["NoACLs", "PlaintextAllowed"]);
         (spec.acl.enabled, spec.mesh.plaintext) = (true, Plaintext::Refused);
         assert!(reasons(&spec).is_empty());

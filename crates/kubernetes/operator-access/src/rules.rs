@@ -9,7 +9,8 @@ pub const LEASE: &str = "concord-operator";
 /// Name of the configuration of the webhook that adds Envoy to pods.
 pub const WEBHOOK: &str = "concord-sidecar-injector";
 
-/// Returns the operator's permissions on objects of clusters, in all namespaces or in the only one it watches.
+/// Returns the operator's permissions on objects of clusters, in all namespaces or in the only one
+/// it watches.
 pub fn rules() -> Value {
     let write = json!(["get", "list", "watch", "create", "patch", "delete"]);
     // Objects that are only accessed by name.
@@ -39,7 +40,8 @@ pub fn rules() -> Value {
     rules
 }
 
-/// Returns the operator's permissions on cluster-scoped objects. They are optional if it only watches one namespace.
+/// Returns the operator's permissions on cluster-scoped objects. They are optional if it only
+/// watches one namespace.
 pub fn cluster_rules() -> Value {
     let names: Vec<String> = crds::all().iter().map(ResourceExt::name_any).collect();
     json!([
@@ -78,7 +80,8 @@ pub fn lease_rules() -> Value {
 
 /// Returns the permissions to remove finalizers after the operator was uninstalled.
 pub fn release_rules() -> Value {
-    let names: Vec<String> = crds::all().into_iter().map(|definition| definition.spec.names.plural).collect();
+    let names: Vec<String> =
+        crds::all().into_iter().map(|definition| definition.spec.names.plural).collect();
     json!([{"apiGroups": ["concord.dev"], "resources": names, "verbs": ["list", "patch"]}])
 }
 
@@ -87,9 +90,11 @@ pub fn core_dns_rules() -> Value {
     json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["coredns"], "verbs": ["get", "update"]}])
 }
 
-/// Returns the permissions that the controllers of the other resources need in addition to those for clusters.
+/// Returns the permissions that the controllers of the other resources need in addition to those
+/// for clusters.
 fn other_resources() -> Vec<Value> {
-    let names: Vec<String> = crds::other_definitions().into_iter().map(|crd| crd.spec.names.plural).collect();
+    let names: Vec<String> =
+        crds::other_definitions().into_iter().map(|crd| crd.spec.names.plural).collect();
     let with = |part: &str| names.iter().map(|name| format!("{name}/{part}")).collect::<Vec<_>>();
     vec![
         json!({"apiGroups": ["concord.dev"], "resources": names, "verbs": ["get", "list", "watch", "patch"]}),
@@ -105,8 +110,8 @@ fn other_resources() -> Vec<Value> {
             "resources": ["endpointslices"],
             "verbs": ["get", "list", "watch", "create", "patch", "delete"],
         }),
-        // The UID of the namespace identifies this Kubernetes cluster in Consul's catalog, and labels say which namespaces
-        // take part in the mesh.
+        // The UID of the namespace identifies this Kubernetes cluster in Consul's catalog, and
+        // labels say which namespaces take part in the mesh.
         json!({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get", "list", "watch"]}),
     ]
 }

@@ -1,4 +1,5 @@
-//! Trusted namespaces: only their resources can make the operator act outside of their own namespace.
+//! Trusted namespaces: only their resources can make the operator act outside of their own
+//! namespace.
 
 use std::collections::BTreeSet;
 
@@ -32,16 +33,19 @@ pub struct NotPermitted {
 }
 
 impl Trust {
-    /// Parses names that are separated by commas; `*` stands for all. The operator's `own` namespace is always trusted, because
-    /// its users can take the operator's token.
+    /// Parses names that are separated by commas; `*` stands for all. The operator's `own`
+    /// namespace is always trusted, because its users can take the operator's token.
     ///
     /// # Errors
     /// Fails when an entry cannot be the name of a namespace.
     pub fn parse(list: &str, own: Option<&str>) -> Result<Self, String> {
         let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        let is_allowed =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         match names.clone().find(|name| *name != ALL && !name.bytes().all(is_allowed)) {
-            Some(name) => Err(format!("{name:?} is not the name of a namespace; list names with commas, or use {ALL}")),
+            Some(name) => Err(format!(
+                "{name:?} is not the name of a namespace; list names with commas, or use {ALL}"
+            )),
             None => Ok(Self {
                 namespaces: names.chain(own).map(str::to_owned).collect(),
                 own: own.unwrap_or_default().to_owned(),
@@ -67,8 +71,9 @@ impl Trust {
     /// Fails when it affects something outside of an untrusted namespace.
     pub fn check_cluster(&self, cluster: &ConsulCluster) -> Result<(), NotPermitted> {
         let namespace = cluster.namespace().unwrap_or_default();
-        // The pattern names all fields, so that each new one is assigned to a side. The ignored ones only configure objects and
-        // pods of the namespace, to which its Pod Security Standard, quotas and network policies apply.
+        // The pattern names all fields, so that each new one is assigned to a side. The ignored
+        // ones only configure objects and pods of the namespace, to which its Pod Security
+        // Standard, quotas and network policies apply.
         let ConsulClusterSpec {
             dns,
             federation,
@@ -103,7 +108,10 @@ impl Trust {
         let fields = [
             ("spec.dns.coreDNS.mode: Patch", dns.core_dns.mode == CoreDnsMode::Patch),
             ("spec.mesh.enabled", mesh.enabled),
-            ("spec.federation.cluster", federation.cluster.as_ref().is_some_and(|other| other.namespace != namespace)),
+            (
+                "spec.federation.cluster",
+                federation.cluster.as_ref().is_some_and(|other| other.namespace != namespace),
+            ),
             ("spec.tls.issuerRef of another kind than Issuer", has_shared_issuer),
         ];
         self.check(&namespace, &fields)
@@ -113,7 +121,11 @@ impl Trust {
     ///
     /// # Errors
     /// Fails when an untrusted namespace chooses the address.
-    pub fn check_reference(&self, namespace: &str, cluster: &ClusterRef) -> Result<(), NotPermitted> {
+    pub fn check_reference(
+        &self,
+        namespace: &str,
+        cluster: &ClusterRef,
+    ) -> Result<(), NotPermitted> {
         let ClusterRef { address, name: _, token: _ } = cluster;
         self.check(namespace, &[("spec.cluster.address", address.is_some())])
     }
@@ -126,14 +138,20 @@ impl Trust {
         let namespace = sync.namespace().unwrap_or_default();
         let ConsulCatalogSyncSpec { cluster, to_consul, to_kubernetes } = &sync.spec;
         self.check_reference(&namespace, cluster)?;
-        let reads_others = to_consul.enabled && to_consul.namespaces.iter().any(|other| *other != namespace);
-        // Kubernetes does not let editors write EndpointSlices, because they can lead an Ingress into any namespace.
-        let fields = [("spec.toConsul.namespaces", reads_others), ("spec.toKubernetes", to_kubernetes.enabled)];
+        let reads_others =
+            to_consul.enabled && to_consul.namespaces.iter().any(|other| *other != namespace);
+        // Kubernetes does not let editors write EndpointSlices, because they can lead an Ingress
+        // into any namespace.
+        let fields = [
+            ("spec.toConsul.namespaces", reads_others),
+            ("spec.toKubernetes", to_kubernetes.enabled),
+        ];
         self.check(&namespace, &fields)
     }
 
     fn check(&self, namespace: &str, fields: &[(&'static str, bool)]) -> Result<(), NotPermitted> {
-        let fields: Vec<_> = fields.iter().filter(|(_, is_used)| *is_used).map(|(field, _)| *field).collect();
+        let fields: Vec<_> =
+            fields.iter().filter(|(_, is_used)| *is_used).map(|(field, _)| *field).collect();
         if fields.is_empty() || self.includes(namespace) {
             return Ok(());
         }
@@ -155,7 +173,10 @@ mod tests {
     #[test]
     fn the_list_names_namespaces_or_all() {
         let trust = Trust::parse("a, b", Some("own")).expect("a list");
-        assert_eq!(["a", "b", "own", "c", ""].map(|name| trust.includes(name)), [true, true, true, false, false]);
+        assert_eq!(
+            ["a", "b", "own", "c", ""].map(|name| trust.includes(name)),
+            [true, true, true, false, false]
+        );
         assert!(Trust::parse("*", None).expect("all").includes("c"));
         assert!(!Trust::parse("", None).expect("none").includes(DEFAULT));
         assert!(Trust::parse("team-*", None).is_err_and(|error| error.contains("team-*")));
@@ -165,19 +186,37 @@ mod tests {
     fn clusters_of_tenants_stay_in_their_namespace() {
         let trust = Trust::parse(DEFAULT, None).expect("a list");
         let check = |namespace: &str, spec: &Value| {
-            trust.check_cluster(&serde_json::from_value(object("ConsulCluster", namespace, spec)).expect("a cluster"))
+            trust.check_cluster(
+                &serde_json::from_value(object("ConsulCluster", namespace, spec))
+                    .expect("a cluster"),
+            )
         };
         for (spec, field) in [
             (json!({"dns": {"coreDNS": {"mode": "Patch"}}}), "spec.dns.coreDNS.mode"),
             (json!({"paused": true, "mesh": {"enabled": true}}), "spec.mesh.enabled"),
-            (json!({"federation": {"cluster": {"name": "c", "namespace": "shop"}}}), "spec.federation.cluster"),
-            (json!({"tls": {"issuerRef": {"name": "i", "kind": "ClusterIssuer"}}}), "spec.tls.issuerRef"),
-            (json!({"tls": {"issuerRef": {"name": "i", "group": "other.example"}}}), "spec.tls.issuerRef"),
+            (
+                json!({"federation": {"cluster": {"name": "c", "namespace": "shop"}}}),
+                "spec.federation.cluster",
+            ),
+            (
+                json!({"tls": {"issuerRef": {"name": "i", "kind": "ClusterIssuer"}}}),
+                "spec.tls.issuerRef",
+            ),
+            (
+                json!({"tls": {"issuerRef": {"name": "i", "group": "other.example"}}}),
+                "spec.tls.issuerRef",
+            ),
         ] {
-            assert!(check("tenant", &spec).is_err_and(|error| error.to_string().contains(field)), "{spec}");
+            assert!(
+                check("tenant", &spec).is_err_and(|error| error.to_string().contains(field)),
+                "{spec}"
+            );
             assert_eq!(check(DEFAULT, &spec), Ok(()));
         }
-        assert_eq!(check("tenant", &json!({"tls": {"issuerRef": {"name": "i"}}, "join": ["10.0.0.1"]})), Ok(()));
+        assert_eq!(
+            check("tenant", &json!({"tls": {"issuerRef": {"name": "i"}}, "join": ["10.0.0.1"]})),
+            Ok(())
+        );
     }
 
     #[test]
@@ -186,13 +225,18 @@ mod tests {
             if spec["cluster"].is_null() {
                 spec["cluster"] = json!({"name": "consul"});
             }
-            let sync = serde_json::from_value(object("ConsulCatalogSync", "tenant", &spec)).expect("a sync");
+            let sync = serde_json::from_value(object("ConsulCatalogSync", "tenant", &spec))
+                .expect("a sync");
             Trust::default().check_sync(&sync).is_ok()
         };
         assert!(is_permitted(json!({"toConsul": {"enabled": true}})));
         assert!(is_permitted(json!({"toConsul": {"enabled": true, "namespaces": ["tenant"]}})));
-        assert!(!is_permitted(json!({"toConsul": {"enabled": true, "namespaces": ["tenant", "*"]}})));
+        assert!(!is_permitted(
+            json!({"toConsul": {"enabled": true, "namespaces": ["tenant", "*"]}})
+        ));
         assert!(!is_permitted(json!({"toKubernetes": {"enabled": true}})));
-        assert!(!is_permitted(json!({"cluster": {"address": "http://a"}, "toConsul": {"enabled": true}})));
+        assert!(!is_permitted(
+            json!({"cluster": {"address": "http://a"}, "toConsul": {"enabled": true}})
+        ));
     }
 }

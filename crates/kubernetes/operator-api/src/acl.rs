@@ -1,4 +1,5 @@
-//! `ConsulACLPolicy`, `ConsulACLRole` and `ConsulACLToken`: access rights, and tokens whose secrets stay in Kubernetes.
+//! `ConsulACLPolicy`, `ConsulACLRole` and `ConsulACLToken`: access rights, and tokens whose secrets
+//! stay in Kubernetes.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -121,7 +122,8 @@ pub struct ConsulACLRoleSpec {
 pub struct ConsulACLTokenSpec {
     /// Cluster.
     pub cluster: ClusterRef,
-    /// Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name of this object.
+    /// Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name
+    /// of this object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub secret_name: Option<String>,

@@ -43,7 +43,8 @@ pub struct ConsulBackupSpec {
     /// Changes to the pod template, such as the service account, node selector or tolerations.
     #[serde(default, skip_serializing_if = "PodTemplate::is_empty")]
     pub pod_template: PodTemplate,
-    /// Number of snapshots to keep at the destination. Older ones are deleted after this one is complete. 0 keeps all.
+    /// Number of snapshots to keep at the destination. Older ones are deleted after this one is
+    /// complete. 0 keeps all.
     #[serde(default)]
     #[schemars(range(min = 0, max = 10000))]
     pub keep: u32,
@@ -72,7 +73,8 @@ pub struct ConsulBackupSpec {
 pub struct ConsulBackupScheduleSpec {
     /// Cluster to back up.
     pub cluster: ClusterRef,
-    /// Destination of the snapshots. Each schedule needs its own path or prefix, because it deletes old snapshots there.
+    /// Destination of the snapshots. Each schedule needs its own path or prefix, because it deletes
+    /// old snapshots there.
     pub store: Store,
     /// Resource requests and limits of the pods.
     #[serde(default)]
@@ -80,8 +82,8 @@ pub struct ConsulBackupScheduleSpec {
     /// Changes to the pod template, such as the service account, node selector or tolerations.
     #[serde(default, skip_serializing_if = "PodTemplate::is_empty")]
     pub pod_template: PodTemplate,
-    /// Schedule with five cron fields, such as `0 2 * * *` for 2 a.m. each day, or `@hourly`, `@daily`, `@weekly`, `@monthly`
-    /// or `@yearly`.
+    /// Schedule with five cron fields, such as `0 2 * * *` for 2 a.m. each day, or `@hourly`,
+    /// `@daily`, `@weekly`, `@monthly` or `@yearly`.
     #[schemars(regex(pattern = r"^(@[a-z]+|\S+\s+\S+\s+\S+\s+\S+\s+\S+)$"))]
     pub schedule: String,
     /// Time zone of the schedule, such as `Europe/Berlin`.
@@ -207,8 +209,8 @@ pub struct Bucket {
     #[serde(default = "region_default")]
     #[schemars(length(min = 1))]
     pub region: String,
-    /// Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-    /// needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+    /// Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+    /// account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub credentials: Option<String>,
@@ -268,7 +270,8 @@ pub struct ScheduleStatus {
     /// Name of the last ConsulBackup.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_backup: String,
-    /// Last scheduled time without a backup, because the previous one was still running, in RFC 3339 format.
+    /// Last scheduled time without a backup, because the previous one was still running, in RFC
+    /// 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped_time: Option<String>,
     /// Time of the next backup, in RFC 3339 format.

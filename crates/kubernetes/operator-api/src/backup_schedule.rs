@@ -21,20 +21,31 @@ const SHORTHANDS: &[(&str, &str)] = &[
 /// Returns a message if the expression or the time zone is invalid.
 pub fn times(spec: &ConsulBackupScheduleSpec) -> Result<Crontab, String> {
     let schedule = spec.schedule.trim();
-    let fields = SHORTHANDS.iter().find(|(name, _)| *name == schedule).map_or(schedule, |(_, fields)| fields);
-    cronexpr::parse_crontab(&format!("{fields} {}", spec.time_zone)).map_err(|error| error.to_string())
+    let fields = SHORTHANDS
+        .iter()
+        .find(|(name, _)| *name == schedule)
+        .map_or(schedule, |(_, fields)| fields);
+    cronexpr::parse_crontab(&format!("{fields} {}", spec.time_zone))
+        .map_err(|error| error.to_string())
 }
 
-/// Returns the latest scheduled time after `last` that is not after `now`, and the next one. Earlier missed times are
-/// skipped, because one current backup replaces them all.
-pub fn due(times: &Crontab, last: Timestamp, now: Timestamp) -> (Option<Timestamp>, Option<Timestamp>) {
-    let after = |time: Timestamp| times.find_next(MakeTimestamp(time)).ok().map(|found| found.timestamp());
+/// Returns the latest scheduled time after `last` that is not after `now`, and the next one.
+/// Earlier missed times are skipped, because one current backup replaces them all.
+pub fn due(
+    times: &Crontab,
+    last: Timestamp,
+    now: Timestamp,
+) -> (Option<Timestamp>, Option<Timestamp>) {
+    let after =
+        |time: Timestamp| times.find_next(MakeTimestamp(time)).ok().map(|found| found.timestamp());
     let Some(mut candidate) = after(last) else { return (None, None) };
     if candidate > now {
         return (None, Some(candidate));
     }
     // After a long pause, only the most recent period is searched.
-    let recent = candidate.max(now.checked_sub(k8s_openapi::jiff::SignedDuration::from_hours(1)).unwrap_or(candidate));
+    let recent = candidate.max(
+        now.checked_sub(k8s_openapi::jiff::SignedDuration::from_hours(1)).unwrap_or(candidate),
+    );
     if let Some(found) = after(recent).filter(|found| *found <= now) {
         candidate = found;
     }
@@ -47,12 +58,16 @@ pub fn due(times: &Crontab, last: Timestamp, now: Timestamp) -> (Option<Timestam
     (Some(candidate), None)
 }
 
-/// Returns the names of the backups to delete: successful ones beyond the newest `keep`, and failed ones older than all
-/// that are kept.
+/// Returns the names of the backups to delete: successful ones beyond the newest `keep`, and failed
+/// ones older than all that are kept.
 pub fn surplus(backups: &[ConsulBackup], keep: usize) -> Vec<String> {
-    let phase = |backup: &ConsulBackup| backup.status.as_ref().map(|status| status.phase.clone()).unwrap_or_default();
+    let phase = |backup: &ConsulBackup| {
+        backup.status.as_ref().map(|status| status.phase.clone()).unwrap_or_default()
+    };
     let mut sorted: Vec<&ConsulBackup> = backups.iter().collect();
-    sorted.sort_by_key(|backup| std::cmp::Reverse(backup.metadata.creation_timestamp.as_ref().map(|time| time.0)));
+    sorted.sort_by_key(|backup| {
+        std::cmp::Reverse(backup.metadata.creation_timestamp.as_ref().map(|time| time.0))
+    });
     let mut succeeded = 0;
     let mut names = Vec::new();
     for backup in sorted {
@@ -91,7 +106,10 @@ mod tests {
         let (created, now) = (at("2026-03-01T12:00:00Z"), at("2026-03-01T13:00:00Z"));
         assert_eq!(due(&nightly, created, now), (None, Some(at("2026-03-02T02:00:00Z"))));
         let later = at("2026-03-09T02:30:00Z");
-        assert_eq!(due(&nightly, created, later), (Some(at("2026-03-09T02:00:00Z")), Some(at("2026-03-10T02:00:00Z"))));
+        assert_eq!(
+            due(&nightly, created, later),
+            (Some(at("2026-03-09T02:00:00Z")), Some(at("2026-03-10T02:00:00Z")))
+        );
         let exactly = at("2026-03-02T02:00:00Z");
         assert_eq!(due(&nightly, created, exactly).0, Some(exactly));
         assert_eq!(due(&nightly, exactly, exactly).0, None, "once is enough");
@@ -112,7 +130,8 @@ mod tests {
     #[test]
     fn names_stand_for_common_schedules_and_some_times_never_come() {
         let now = at("2026-03-01T12:00:00Z");
-        let next = |schedule: &str| due(&times(&spec(schedule, "UTC")).expect("a schedule"), now, now).1;
+        let next =
+            |schedule: &str| due(&times(&spec(schedule, "UTC")).expect("a schedule"), now, now).1;
         assert_eq!(next("@daily"), Some(at("2026-03-02T00:00:00Z")));
         assert_eq!(next("@hourly"), Some(at("2026-03-01T13:00:00Z")));
         assert_eq!(next("0 0 30 2 *"), None);

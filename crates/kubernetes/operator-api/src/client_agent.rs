@@ -50,8 +50,8 @@ pub enum ClientNetwork {
 /// Storage for the services that are registered with a client agent.
 #[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub enum ClientData {
-    /// Uses `HostPath` if the namespace allows it, otherwise `EmptyDir`. The condition `ClientDataKept`
-    /// reports which one is in use.
+    /// Uses `HostPath` if the namespace allows it, otherwise `EmptyDir`. The condition
+    /// `ClientDataKept` reports which one is in use.
     #[default]
     Auto,
     /// In the pod. Registered services are lost when the pod is replaced.
@@ -76,7 +76,10 @@ impl Default for ClientAgent {
             update_max_unavailable: Amount::Text("10%".to_owned()),
             resources: Self::default_resources(),
             node_selector: BTreeMap::new(),
-            tolerations: vec![Toleration { operator: Some("Exists".to_owned()), ..Toleration::default() }],
+            tolerations: vec![Toleration {
+                operator: Some("Exists".to_owned()),
+                ..Toleration::default()
+            }],
             extra_config: ExtraConfig::default(),
             pod_template: PodTemplate::default(),
         }

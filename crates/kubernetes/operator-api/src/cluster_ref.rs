@@ -10,7 +10,8 @@ pub const PORT_HTTP: u16 = 8500;
 /// Key of the management token in the Secret of a `ConsulCluster`.
 const TOKEN_KEY: &str = "token";
 
-/// Reference to a Consul cluster: a `ConsulCluster` in the same namespace, or the address of any other cluster.
+/// Reference to a Consul cluster: a `ConsulCluster` in the same namespace, or the address of any
+/// other cluster.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
@@ -45,8 +46,8 @@ pub struct SharedClusterRef {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1), regex(pattern = r"^[a-z0-9][a-z0-9.-]*$"))]
     pub name: Option<String>,
-    /// Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
-    /// the cluster delegates to its namespace.
+    /// Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+    /// concern services that the mesh of the cluster delegates to its namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9-]+$"))]
     pub namespace: Option<String>,

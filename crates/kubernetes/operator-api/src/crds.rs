@@ -1,14 +1,16 @@
 //! Custom resource definitions for Kubernetes, generated from the Rust types.
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, JSON};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, JSON,
+};
 use kube::CustomResourceExt;
 
 use crate::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 use crate::catalog_sync::ConsulCatalogSync;
 use crate::operation::ConsulOperation;
 use crate::{
-    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulCluster,
-    ConsulClusterSpec, ConsulConfigEntry, ConsulIntention, ConsulKV,
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
+    ConsulCluster, ConsulClusterSpec, ConsulConfigEntry, ConsulIntention, ConsulKV,
 };
 
 /// Returns all definitions in the order to apply them.
@@ -39,7 +41,8 @@ pub fn other_definitions() -> Vec<CustomResourceDefinition> {
 /// Returns the definition of `ConsulCluster`.
 ///
 /// # Panics
-/// Panics when the derived schema has no root object, which is a bug in this crate and detected by its tests.
+/// Panics when the derived schema has no root object, which is a bug in this crate and detected by
+/// its tests.
 pub fn consul_cluster() -> CustomResourceDefinition {
     let mut crd = ConsulCluster::crd();
     let schema = crd
@@ -53,8 +56,8 @@ pub fn consul_cluster() -> CustomResourceDefinition {
     schema.required = None;
     let spec = schema.properties.as_mut().and_then(|properties| properties.get_mut("spec"));
     let spec = spec.expect("a derived definition has a spec");
-    // The complete default instead of an empty object, because validation rules are evaluated on the default as written
-    // here.
+    // The complete default instead of an empty object, because validation rules are evaluated on
+    // the default as written here.
     spec.default = serde_json::to_value(ConsulClusterSpec::default()).ok().map(JSON);
     crd
 }

@@ -11,8 +11,8 @@ use crate::{Condition, SecretKey, rules};
 pub struct SyncOptions {
     /// Handling of the object in Consul when this resource is deleted.
     pub deletion: Deletion,
-    /// Takes over what Consul has under this name already, although it is different. Without it, such an object is
-    /// left alone and the condition Ready says so.
+    /// Takes over what Consul has under this name already, although it is different. Without it,
+    /// such an object is left alone and the condition Ready says so.
     pub take_over: bool,
     /// Interval in seconds at which changes made directly in Consul are reverted.
     #[schemars(range(min = 1, max = 86400))]

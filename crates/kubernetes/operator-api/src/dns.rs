@@ -16,7 +16,8 @@ pub struct Dns {
     /// Integration with the DNS server of the Kubernetes cluster.
     #[serde(rename = "coreDNS")]
     pub core_dns: CoreDns,
-    /// DNS servers to which the agents forward requests for other domains. If empty, such requests are refused.
+    /// DNS servers to which the agents forward requests for other domains. If empty, such requests
+    /// are refused.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recursors: Vec<String>,
 }
@@ -43,8 +44,9 @@ pub struct DnsService {
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct CoreDns {
-    /// `Patch` adds a marked block to CoreDNS's configuration, so that all pods can resolve the domain.
-    /// `Manual` only writes the block to the ConfigMap `<name>-coredns-snippet`. `None` does nothing.
+    /// `Patch` adds a marked block to CoreDNS's configuration, so that all pods can resolve the
+    /// domain. `Manual` only writes the block to the ConfigMap `<name>-coredns-snippet`. `None`
+    /// does nothing.
     pub mode: CoreDnsMode,
     /// Namespace of CoreDNS's ConfigMap.
     #[schemars(length(min = 1))]
@@ -74,6 +76,10 @@ impl Default for DnsService {
 
 impl Default for CoreDns {
     fn default() -> Self {
-        Self { mode: CoreDnsMode::default(), namespace: "kube-system".to_owned(), config_map: "coredns".to_owned() }
+        Self {
+            mode: CoreDnsMode::default(),
+            namespace: "kube-system".to_owned(),
+            config_map: "coredns".to_owned(),
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! `extraConfig`: any setting of an agent, but for those the operator sets itself.
 //!
-//! CEL sees only what a schema declares, so the reserved keys are declared, each with its type, and a rule
-//! says that they must be absent. Everything else is passed on as it is.
+//! CEL sees only what a schema declares, so the reserved keys are declared, each with its type, and
+//! a rule says that they must be absent. Everything else is passed on as it is.
 
 use std::borrow::Cow;
 

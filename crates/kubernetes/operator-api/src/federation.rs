@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::rules;
 
-/// Connection with other datacenters. The primary datacenter owns the gossip key, the certificate authority and the ACLs.
+/// Connection with other datacenters. The primary datacenter owns the gossip key, the certificate
+/// authority and the ACLs.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
@@ -15,8 +16,9 @@ use super::rules;
     ("has(self.primaryDatacenter) == has(oldSelf.primaryDatacenter) && (!has(self.primaryDatacenter) || self.primaryDatacenter == oldSelf.primaryDatacenter)", "spec.federation.primaryDatacenter cannot be changed: the keys would not fit"),
 ])))]
 pub struct Federation {
-    /// Namespaces whose clusters can join this one as additional datacenters. The operator copies this cluster's gossip key,
-    /// certificate authority and tokens there, so anyone who can read Secrets in these namespaces has full access.
+    /// Namespaces whose clusters can join this one as additional datacenters. The operator copies
+    /// this cluster's gossip key, certificate authority and tokens there, so anyone who can read
+    /// Secrets in these namespaces has full access.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64))]
     pub shared_with: Vec<String>,

@@ -42,12 +42,13 @@ pub struct ConsulIntentionSpec {
     /// Action for all connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<IntentionAction>,
-    /// Rules for HTTP requests, instead of an action. The first one that matches a request decides. They need Envoy in front of
-    /// the destination, whose protocol must be HTTP.
+    /// Rules for HTTP requests, instead of an action. The first one that matches a request decides.
+    /// They need Envoy in front of the destination, whose protocol must be HTTP.
     #[serde(default)]
     #[schemars(length(max = 100))]
     pub permissions: Vec<Permission>,
-    /// Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.
+    /// Denies nothing: proxies only count and log what the intention would change. Cannot be set
+    /// for an intention that is enforced.
     #[serde(default)]
     pub dry_run: bool,
     /// Description.
@@ -126,7 +127,8 @@ impl Permission {
         let header = |header: &Header| {
             let is_present = header.exact.is_none() && header.regex.is_none();
             let fields = [("Exact", &header.exact), ("Regex", &header.regex)];
-            let mut document = json!({"Name": header.name, "Present": is_present, "Invert": header.invert});
+            let mut document =
+                json!({"Name": header.name, "Present": is_present, "Invert": header.invert});
             for (name, value) in fields {
                 document[name] = value.as_deref().unwrap_or_default().into();
             }

@@ -1,4 +1,5 @@
-//! `ConsulKV`: a key of the key-value store, with its value in the spec, in a Secret or in a ConfigMap.
+//! `ConsulKV`: a key of the key-value store, with its value in the spec, in a Secret or in a
+//! ConfigMap.
 
 use kube::CustomResource;
 use schemars::JsonSchema;

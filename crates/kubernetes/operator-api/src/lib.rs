@@ -1,7 +1,8 @@
-//! The custom resources of the operator: `ConsulCluster` and the resources beside it, with defaults and validation rules.
+//! The custom resources of the operator: `ConsulCluster` and the resources beside it, with defaults
+//! and validation rules.
 //!
-//! Rules written in CEL stand beside the types and are checked by the Kubernetes API server before anything is stored. Every field here
-//! changes something; there is none that is only accepted.
+//! Rules written in CEL stand beside the types and are checked by the Kubernetes API server before
+//! anything is stored. Every field here changes something; there is none that is only accepted.
 
 pub mod acl;
 pub mod backup;
@@ -49,7 +50,9 @@ pub use extra_config::ExtraConfig;
 pub use federation::{Federation, OtherCluster};
 pub use intention::ConsulIntention;
 pub use kv::ConsulKV;
-pub use lifecycle::{DeletionPolicy, Disruption, Metrics, Monitor, Recovery, Replace, Strategy, Update};
+pub use lifecycle::{
+    DeletionPolicy, Disruption, Metrics, Monitor, Recovery, Replace, Strategy, Update,
+};
 pub use login::{ConsulACLAuthMethod, ConsulACLBindingRule};
 pub use mesh::{Cni, Delegation, Mesh, MeshService, Plaintext, pod_names};
 pub use migration::{Migration, MigrationProgress};
@@ -61,11 +64,14 @@ pub use server::{OnScaleDown, Server, Spread, Storage};
 pub use services::{ServiceType, Services};
 pub use status::{Condition, ConsulClusterStatus, DatacenterStatus, Operation, ServerStatus};
 
-/// Field manager of all objects that the operator applies, and their label `app.kubernetes.io/managed-by`.
+/// Field manager of all objects that the operator applies, and their label
+/// `app.kubernetes.io/managed-by`.
 pub const MANAGER: &str = "concord-operator";
-/// Maximum length of a cluster name. Pod and revision labels that contain it must fit in 63 characters.
+/// Maximum length of a cluster name. Pod and revision labels that contain it must fit in 63
+/// characters.
 pub const NAME_LENGTH_MAX: usize = 40;
-/// Maximum number of voting servers. More than seven reduce the write speed without a relevant gain in availability.
+/// Maximum number of voting servers. More than seven reduce the write speed without a relevant gain
+/// in availability.
 pub const SERVERS_MAX: i32 = 7;
 
 /// Consul-compatible cluster of servers, with a client agent on each node.
@@ -232,9 +238,13 @@ impl LogLevel {
     }
 }
 
-/// Validation rules of a schema, from expressions and messages. `self` is the object that the schema describes.
+/// Validation rules of a schema, from expressions and messages. `self` is the object that the
+/// schema describes.
 pub fn rules(rules: &[(&str, &str)]) -> serde_json::Value {
-    rules.iter().map(|(rule, message)| serde_json::json!({"rule": rule, "message": message})).collect()
+    rules
+        .iter()
+        .map(|(rule, message)| serde_json::json!({"rule": rule, "message": message}))
+        .collect()
 }
 
 impl Default for ConsulClusterSpec {

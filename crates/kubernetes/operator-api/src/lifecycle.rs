@@ -79,8 +79,8 @@ pub enum Day {
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Disruption {
-    /// Limits evictions to `maxUnavailable` servers at a time. Clusters of one or two servers have no limit, because it would
-    /// prevent nodes from being drained.
+    /// Limits evictions to `maxUnavailable` servers at a time. Clusters of one or two servers have
+    /// no limit, because it would prevent nodes from being drained.
     pub enabled: bool,
     /// Maximum number of unavailable servers.
     #[schemars(range(min = 1, max = 3))]
@@ -91,7 +91,8 @@ pub struct Disruption {
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Recovery {
-    /// Replaces a server that lost its volume, or its node with the volume, while the others have a majority.
+    /// Replaces a server that lost its volume, or its node with the volume, while the others have a
+    /// majority.
     pub replace_lost_server: Replace,
     /// Time to wait before a server is replaced.
     pub replace_after: Span,

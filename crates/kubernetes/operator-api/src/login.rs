@@ -1,4 +1,5 @@
-//! `ConsulACLAuthMethod` and `ConsulACLBindingRule`: logins with the credentials of other systems, and the permissions that they get.
+//! `ConsulACLAuthMethod` and `ConsulACLBindingRule`: logins with the credentials of other systems,
+//! and the permissions that they get.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -54,7 +55,8 @@ pub struct ConsulACLAuthMethodSpec {
     pub token_locality: Option<String>,
     /// Settings of the type, as in the documentation of Consul.
     pub config: Fields,
-    /// Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`, `OIDCClientSecret` for `oidc`.
+    /// Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`,
+    /// `OIDCClientSecret` for `oidc`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_from: Option<ValueFrom>,
     /// Options for the synchronization.
@@ -117,7 +119,8 @@ pub struct ConsulACLBindingRuleSpec {
     /// Description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one selects all.
+    /// Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one
+    /// selects all.
     pub selector: String,
     /// Kind of what the logins get.
     pub bind_type: BindType,

@@ -13,8 +13,8 @@ use crate::Resources;
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Mesh {
-    /// Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
-    /// intentions. Runs a privileged pod on each node. Needs a trusted namespace.
+    /// Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual
+    /// TLS, and enforces intentions. Runs a privileged pod on each node. Needs a trusted namespace.
     pub enabled: bool,
     /// Connections to these pods from outside of the mesh. They are not encrypted and not checked.
     pub plaintext: Plaintext,
@@ -22,7 +22,8 @@ pub struct Mesh {
     pub cni: Cni,
     /// Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.
     pub envoy_image: String,
-    /// Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
+    /// Owners of service names. Any other name belongs to the namespace and ServiceAccount that
+    /// uses it first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<MeshService>,
     /// Services whose namespace can declare their intentions and config entries in this cluster.
@@ -42,7 +43,8 @@ pub struct MeshService {
     /// Name of the service.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
-    /// ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty, no pod can.
+    /// ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty,
+    /// no pod can.
     #[serde(default)]
     #[schemars(inner(regex(pattern = r"^[a-z0-9-]+/([a-z0-9.-]+|\*)$")))]
     pub service_accounts: Vec<String>,
@@ -56,13 +58,15 @@ pub enum Delegation {
     /// Those in `spec.mesh.services`.
     #[default]
     Listed,
-    /// Also those whose name the namespace has used first. Reserve the names of all services outside of Kubernetes before.
+    /// Also those whose name the namespace has used first. Reserve the names of all services
+    /// outside of Kubernetes before.
     Owned,
 }
 
 impl Default for Mesh {
     fn default() -> Self {
-        let envoy_image = format!("docker.io/envoyproxy/envoy:distroless-v{}", model::ENVOY_VERSION);
+        let envoy_image =
+            format!("docker.io/envoyproxy/envoy:distroless-v{}", model::ENVOY_VERSION);
         Self {
             enabled: false,
             plaintext: Plaintext::default(),
@@ -105,7 +109,8 @@ pub enum Plaintext {
     /// They reach the pods.
     #[default]
     Allowed,
-    /// They are refused, except kubelet probes and those to the ports in the pod's annotation `concord.dev/plaintext-ports`.
+    /// They are refused, except kubelet probes and those to the ports in the pod's annotation
+    /// `concord.dev/plaintext-ports`.
     Refused,
 }
 
@@ -114,7 +119,8 @@ pub fn pod_names<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeMap<String
     let names = |pod: &Pod| {
         let status = pod.status.as_ref()?;
         let name = format!("{}/{}", pod.namespace()?, pod.name_any());
-        let addresses = status.pod_ip.iter().chain(status.pod_ips.iter().flatten().map(|address| &address.ip));
+        let addresses =
+            status.pod_ip.iter().chain(status.pod_ips.iter().flatten().map(|address| &address.ip));
         Some(addresses.map(|address| (address.clone(), name.clone())).collect::<Vec<_>>())
     };
     pods.into_iter().filter_map(names).flatten().collect()

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Migration {
-    /// HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses the certificates of
-    /// `spec.tls`.
+    /// HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses
+    /// the certificates of `spec.tls`.
     #[schemars(length(min = 1, max = 16))]
     pub addresses: Vec<String>,
     /// Name in the certificates of its servers. Defaults to the host of each address.

@@ -11,7 +11,8 @@ pub const SECRET_FILE: &str = "secret.json";
 pub use crate::MANAGER;
 /// Annotation of a pod template with the hash of the settings that require a restart.
 pub const CONFIG_HASH: &str = "concord.dev/config-hash";
-/// Annotation of the servers' pod template with the ID of the last request that restarted all servers.
+/// Annotation of the servers' pod template with the ID of the last request that restarted all
+/// servers.
 pub const RESTARTED_BY: &str = "concord.dev/restarted-by";
 /// Node metadata key of a client agent with the cluster that runs it, see [`Names::mark`].
 pub const CLUSTER_META: &str = "concord-cluster";
@@ -48,11 +49,14 @@ impl From<&OtherCluster> for Names {
 impl Names {
     /// Returns the names for a cluster.
     pub fn of(cluster: &ConsulCluster) -> Self {
-        Self { cluster: cluster.name_any(), namespace: cluster.namespace().unwrap_or_else(|| "default".to_owned()) }
+        Self {
+            cluster: cluster.name_any(),
+            namespace: cluster.namespace().unwrap_or_else(|| "default".to_owned()),
+        }
     }
 
-    /// Returns the name of the servers' StatefulSet, headless Service, ConfigMap, ServiceAccount and
-    /// PodDisruptionBudget.
+    /// Returns the name of the servers' StatefulSet, headless Service, ConfigMap, ServiceAccount
+    /// and PodDisruptionBudget.
     pub fn server(&self) -> String {
         format!("{}-server", self.cluster)
     }
@@ -92,7 +96,8 @@ impl Names {
         format!("{}-coredns-snippet", self.cluster)
     }
 
-    /// Returns the name of the Secret with the gossip keys: the current one and, during a rotation, the other one.
+    /// Returns the name of the Secret with the gossip keys: the current one and, during a rotation,
+    /// the other one.
     pub fn gossip_secret(&self) -> String {
         format!("{}-gossip", self.cluster)
     }
@@ -102,7 +107,8 @@ impl Names {
         format!("{}-ca", self.cluster)
     }
 
-    /// Returns the name of the Secret with the certificate of the agents of a component: `server` or `client`.
+    /// Returns the name of the Secret with the certificate of the agents of a component: `server`
+    /// or `client`.
     pub fn certificate_secret(&self, component: &str) -> String {
         format!("{}-{component}-tls", self.cluster)
     }

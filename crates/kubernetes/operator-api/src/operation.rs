@@ -36,8 +36,8 @@ pub struct ConsulOperationSpec {
     pub cluster: ClusterRef,
     /// Action to run.
     pub action: Action,
-    /// Name of the server or node. Without it, `TransferLeader` selects the most suitable follower, and
-    /// `Restart` restarts all servers, one after the other.
+    /// Name of the server or node. Without it, `TransferLeader` selects the most suitable follower,
+    /// and `Restart` restarts all servers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub target: Option<String>,
@@ -59,7 +59,8 @@ pub enum Action {
     RemovePeer,
     /// Marks a failed node as left.
     ForceLeave,
-    /// Restarts servers one at a time, the leader last. Each restart waits until all others are healthy.
+    /// Restarts servers one at a time, the leader last. Each restart waits until all others are
+    /// healthy.
     Restart,
 }
 

@@ -1,7 +1,7 @@
 //! `podTemplate`: any change to a pod, merged into what the operator builds.
 //!
-//! Objects are merged field by field; a list whose items have names (containers, volumes, variables) is merged by name;
-//! any other list is replaced. `null` removes a field.
+//! Objects are merged field by field; a list whose items have names (containers, volumes,
+//! variables) is merged by name; any other list is replaced. `null` removes a field.
 
 use std::borrow::Cow;
 

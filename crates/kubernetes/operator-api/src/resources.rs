@@ -19,20 +19,22 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Requests of CPU and memory, and a limit of memory; CPU is left unlimited because throttling a
-    /// consensus member causes elections.
+    /// Requests of CPU and memory, and a limit of memory; CPU is left unlimited because throttling
+    /// a consensus member causes elections.
     pub fn new(cpu: &str, memory: &str, memory_max: &str) -> Self {
         let quantity = |text: &str| Quantity(text.to_owned());
         Self {
-            requests: [("cpu".to_owned(), quantity(cpu)), ("memory".to_owned(), quantity(memory))].into(),
+            requests: [("cpu".to_owned(), quantity(cpu)), ("memory".to_owned(), quantity(memory))]
+                .into(),
             limits: [("memory".to_owned(), quantity(memory_max))].into(),
         }
     }
 
-    /// Returns these values, completed by defaults. A default that contradicts a given value is left out: Kubernetes refuses
-    /// a request above its limit.
+    /// Returns these values, completed by defaults. A default that contradicts a given value is
+    /// left out: Kubernetes refuses a request above its limit.
     pub fn or(&self, defaults: &Self) -> Self {
-        let is_above = |request: &Quantity, limit: &Quantity| quantity(&request.0) > quantity(&limit.0);
+        let is_above =
+            |request: &Quantity, limit: &Quantity| quantity(&request.0) > quantity(&limit.0);
         let mut all = self.clone();
         for (name, request) in &defaults.requests {
             if !self.limits.get(name).is_some_and(|limit| is_above(request, limit)) {
@@ -50,17 +52,22 @@ impl Resources {
     /// Returns the values that are no quantities, as paths below this object.
     pub fn problems(&self) -> Vec<String> {
         let fields = [("requests", &self.requests), ("limits", &self.limits)];
-        let all = fields.into_iter().flat_map(|(field, values)| values.iter().map(move |(name, it)| (field, name, it)));
+        let all = fields
+            .into_iter()
+            .flat_map(|(field, values)| values.iter().map(move |(name, it)| (field, name, it)));
         let wrong = all.filter(|(_, _, value)| quantity(&value.0).is_none());
         wrong
-            .map(|(field, name, value)| format!("{field}.{name} is {:?}, not a quantity such as 500m or 2Gi", value.0))
+            .map(|(field, name, value)| {
+                format!("{field}.{name} is {:?}, not a quantity such as 500m or 2Gi", value.0)
+            })
             .collect()
     }
 }
 
 /// A Kubernetes quantity: `100m`, `128Mi`, `0.5` or a bare number.
 ///
-/// The schema takes any value and the operator checks it: a schema that takes `0.5` with and without quotes does not exist.
+/// The schema takes any value and the operator checks it: a schema that takes `0.5` with and
+/// without quotes does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Quantity(pub String);
@@ -95,7 +102,8 @@ pub enum Amount {
 }
 
 impl Amount {
-    /// Converts a count or a percentage to the form that Kubernetes requires, where a number is never a string.
+    /// Converts a count or a percentage to the form that Kubernetes requires, where a number is
+    /// never a string.
     pub fn plain(&self) -> Self {
         match self {
             Self::Text(text) => text.parse().map_or_else(|_| self.clone(), Self::Number),
@@ -176,7 +184,10 @@ mod tests {
             ("1000u", "1m"),
             (".5", "0.5"),
         ] {
-            assert!(quantity(left).is_some_and(|value| Some(value) == quantity(right)), "{left} {right}");
+            assert!(
+                quantity(left).is_some_and(|value| Some(value) == quantity(right)),
+                "{left} {right}"
+            );
         }
         assert!(quantity("1G") < quantity("1Gi"));
         for wrong in ["large", "", "1 Gi", "1gi", "1e", "{}"] {
@@ -187,7 +198,8 @@ mod tests {
     #[test]
     fn one_value_keeps_the_other_defaults() {
         let defaults = Resources::new("100m", "128Mi", "512Mi");
-        let given = |text: &str| serde_yaml::from_str::<Resources>(text).expect("resources").or(&defaults);
+        let given =
+            |text: &str| serde_yaml::from_str::<Resources>(text).expect("resources").or(&defaults);
         let rendered = |resources: &Resources| serde_json::to_string(resources).expect("JSON");
         assert_eq!(given("{}"), defaults);
         let with_cpu = given("{limits: {cpu: 0.5}}");
@@ -203,7 +215,11 @@ mod tests {
 
     #[test]
     fn a_value_of_another_kind_is_a_problem_and_no_failure() {
-        let wrong: Resources = serde_yaml::from_str("{limits: {cpu: {a: 1}, memory: 1Gi}}").expect("resources");
-        assert_eq!(wrong.problems(), [r#"limits.cpu is "{\"a\":1}", not a quantity such as 500m or 2Gi"#]);
+        let wrong: Resources =
+            serde_yaml::from_str("{limits: {cpu: {a: 1}, memory: 1Gi}}").expect("resources");
+        assert_eq!(
+            wrong.problems(),
+            [r#"limits.cpu is "{\"a\":1}", not a quantity such as 500m or 2Gi"#]
+        );
     }
 }

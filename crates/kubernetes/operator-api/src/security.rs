@@ -55,7 +55,8 @@ pub struct Tls {
     pub http: HttpMode,
     /// Lifetime of certificates. They are renewed after two thirds of this time, without a restart.
     pub certificate_duration: Span,
-    /// Lifetime of the certificate authority. It is replaced after two thirds of this time, with an overlap in which both are trusted.
+    /// Lifetime of the certificate authority. It is replaced after two thirds of this time, with an
+    /// overlap in which both are trusted.
     pub authority_duration: Span,
     /// Additional DNS names in the server certificates.
     #[serde(rename = "extraDNSNames", skip_serializing_if = "Vec::is_empty")]
@@ -127,7 +128,8 @@ pub struct TlsSecrets {
     ("!oldSelf.enabled || self.enabled", "spec.acl.enabled cannot be taken back: everything would be open to everyone"),
 ])))]
 pub struct Acl {
-    /// Enables ACLs. The operator stores the initial management token in the Secret `<name>-bootstrap-acl-token`.
+    /// Enables ACLs. The operator stores the initial management token in the Secret
+    /// `<name>-bootstrap-acl-token`.
     pub enabled: bool,
     /// Policy for requests that no rule matches.
     pub default_policy: AclPolicy,

@@ -95,6 +95,11 @@ impl Default for Server {
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { size: "10Gi".to_owned(), class_name: None, ephemeral: false, on_scale_down: OnScaleDown::default() }
+        Self {
+            size: "10Gi".to_owned(),
+            class_name: None,
+            ephemeral: false,
+            on_scale_down: OnScaleDown::default(),
+        }
     }
 }

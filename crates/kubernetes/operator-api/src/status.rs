@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct ConsulClusterStatus {
     /// Generation of the spec that this status describes.
     pub observed_generation: i64,
-    /// Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering, QuorumLost, Hibernated,
-    /// Paused, Failed or Deleting.
+    /// Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering,
+    /// QuorumLost, Hibernated, Paused, Failed or Deleting.
     pub phase: String,
     /// Pod of the leader. Absent if there is no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,7 +24,8 @@ pub struct ConsulClusterStatus {
     pub replicas: i32,
     /// Label selector of the server pods.
     pub selector: String,
-    /// Reports whether the cluster was bootstrapped. After that, servers with empty disks always join it.
+    /// Reports whether the cluster was bootstrapped. After that, servers with empty disks always
+    /// join it.
     pub bootstrapped: bool,
     /// IDs of the voting servers when there last was a leader.
     #[serde(rename = "voterIDs", skip_serializing_if = "Vec::is_empty")]
@@ -71,8 +72,9 @@ pub struct ConsulClusterStatus {
     /// Result of the last one-time operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_request: Option<RequestResult>,
-    /// Ready, Available, Reconciling, Stalled, Degraded and QuorumLost, and depending on the spec DNSReady,
-    /// TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept, PrimaryReachable, Paused and Hibernated.
+    /// Ready, Available, Reconciling, Stalled, Degraded and QuorumLost, and depending on the spec
+    /// DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
+    /// PrimaryReachable, Paused and Hibernated.
     pub conditions: Vec<Condition>,
 }
 
@@ -150,7 +152,8 @@ pub struct DatacenterStatus {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MeshStatus {
-    /// Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
+    /// Number of callers from outside of the mesh in the last hour. If it is 0,
+    /// `spec.mesh.plaintext` can be `Refused`.
     pub outside_callers_count: i64,
     /// The callers with the most connections.
     pub outside_callers: Vec<OutsideCaller>,

@@ -45,13 +45,14 @@ pub struct InjectorSettings {
     pub has_acl: bool,
 }
 
-/// Returns the changes to a new pod, as a JSON patch. `object` is the pod as the API server has sent it, and `id` differs for each
-/// pod.
+/// Returns the changes to a new pod, as a JSON patch. `object` is the pod as the API server has
+/// sent it, and `id` differs for each pod.
 ///
 /// # Errors
 /// Fails when the pod cannot run Envoy; the error names the cause and the fix.
 pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Result<Json, String> {
-    let pod: Pod = serde_json::from_value(object.clone()).map_err(|error| format!("cannot read the pod: {error}"))?;
+    let pod: Pod = serde_json::from_value(object.clone())
+        .map_err(|error| format!("cannot read the pod: {error}"))?;
     check(&pod)?;
     let mut init = vec![bootstrap(settings), envoy(settings)];
     for container in &mut init {
@@ -95,15 +96,23 @@ fn check(pod: &Pod) -> Result<(), String> {
         return Err("pods with hostNetwork cannot run Envoy: remove the annotation".to_owned());
     }
     if service.contains(',') {
-        return Err(format!("the pod names several services ({service:?}): with Envoy, name only one"));
+        return Err(format!(
+            "the pod names several services ({service:?}): with Envoy, name only one"
+        ));
     }
     if pod.annotations().contains_key(PROTOCOL) {
-        return Err(format!("annotation {PROTOCOL} has no effect: write a service-defaults entry with the protocol"));
+        return Err(format!(
+            "annotation {PROTOCOL} has no effect: write a service-defaults entry with the protocol"
+        ));
     }
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let names = ["envoy-bootstrap", ENVOY];
-    if let Some(taken) = containers.map(|container| &*container.name).find(|name| names.contains(name)) {
-        return Err(format!("the pod already has a container {taken:?}: remove it or the annotation"));
+    if let Some(taken) =
+        containers.map(|container| &*container.name).find(|name| names.contains(name))
+    {
+        return Err(format!(
+            "the pod already has a container {taken:?}: remove it or the annotation"
+        ));
     }
     upstreams(pod)?;
     service_port(pod).map(drop)
@@ -133,9 +142,15 @@ fn bootstrap(settings: &InjectorSettings) -> Json {
     container["resources"] = json!({"requests": {"cpu": "10m", "memory": "16Mi"}});
     if settings.has_acl {
         let mount = json!({"name": TOKEN_VOLUME, "mountPath": TOKEN_DIR, "readOnly": true});
-        container["volumeMounts"].as_array_mut().into_iter().for_each(|mounts| mounts.push(mount.clone()));
+        container["volumeMounts"]
+            .as_array_mut()
+            .into_iter()
+            .for_each(|mounts| mounts.push(mount.clone()));
         let flag = format!("-token-file={TOKEN_DIR}/{}", tokens::KEY);
-        container["args"].as_array_mut().into_iter().for_each(|arguments| arguments.push(flag.clone().into()));
+        container["args"]
+            .as_array_mut()
+            .into_iter()
+            .for_each(|arguments| arguments.push(flag.clone().into()));
     }
     container
 }
@@ -197,8 +212,10 @@ mod tests {
     }
 
     fn settings() -> InjectorSettings {
-        let [agent_image, envoy_image, pull_policy] = ["concord:1", "envoy:1", "IfNotPresent"].map(str::to_owned);
-        let [agent, agent_grpc] = ["http://consul-agent:8500", "consul-agent:8502"].map(str::to_owned);
+        let [agent_image, envoy_image, pull_policy] =
+            ["concord:1", "envoy:1", "IfNotPresent"].map(str::to_owned);
+        let [agent, agent_grpc] =
+            ["http://consul-agent:8500", "consul-agent:8502"].map(str::to_owned);
         InjectorSettings { agent_image, envoy_image, pull_policy, agent, agent_grpc, has_acl: true }
     }
 
@@ -207,33 +224,43 @@ mod tests {
         let patch = patch(&pod(), "7", &settings()).expect("a patch");
         let value = |path: &str| {
             let operations = patch.as_array().expect("a list");
-            operations.iter().find(|operation| operation["path"] == path).expect(path)["value"].clone()
+            operations.iter().find(|operation| operation["path"] == path).expect(path)["value"]
+                .clone()
         };
         let containers = value("/spec/initContainers");
-        let names: Vec<&Json> = containers.as_array().expect("a list").iter().map(|it| &it["name"]).collect();
+        let names: Vec<&Json> =
+            containers.as_array().expect("a list").iter().map(|it| &it["name"]).collect();
         assert_eq!(names, ["envoy-bootstrap", "envoy", "migrate"]);
         assert_eq!(containers[1]["restartPolicy"], "Always");
         assert_eq!(containers[2]["futureField"], 2, "unknown fields are kept");
         assert_eq!(value("/spec/volumes")[1]["secret"]["secretName"], "concord-envoy-7");
         let without_acl =
-            super::patch(&pod(), "7", &InjectorSettings { has_acl: false, ..settings() }).expect("a patch");
+            super::patch(&pod(), "7", &InjectorSettings { has_acl: false, ..settings() })
+                .expect("a patch");
         assert!(!without_acl.to_string().contains("token"), "{without_acl}");
         let annotations = value("/metadata/annotations");
-        assert_eq!((&annotations[UPSTREAMS], &annotations[RUNS_ENVOY.0]), (&json!("api:1234"), &json!("envoy")));
+        assert_eq!(
+            (&annotations[UPSTREAMS], &annotations[RUNS_ENVOY.0]),
+            (&json!("api:1234"), &json!("envoy"))
+        );
     }
 
     #[test]
     fn annotations_set_the_resources() {
         let mut pod = pod();
-        for (name, value) in [("cpu-request", "50m"), ("cpu-limit", "1"), ("memory-limit", "32Mi")] {
-            pod["metadata"]["annotations"][format!("consul.hashicorp.com/sidecar-proxy-{name}")] = value.into();
+        for (name, value) in [("cpu-request", "50m"), ("cpu-limit", "1"), ("memory-limit", "32Mi")]
+        {
+            pod["metadata"]["annotations"][format!("consul.hashicorp.com/sidecar-proxy-{name}")] =
+                value.into();
         }
         let patch = patch(&pod, "7", &settings()).expect("a patch");
-        let expected = json!({"requests": {"cpu": "50m"}, "limits": {"cpu": "1", "memory": "32Mi"}});
+        let expected =
+            json!({"requests": {"cpu": "50m"}, "limits": {"cpu": "1", "memory": "32Mi"}});
         assert_eq!(patch[2]["value"][1]["resources"], expected);
     }
 
-    /// Checks that each field exists in the typed object, which would silently drop a misspelled one.
+    /// Checks that each field exists in the typed object, which would silently drop a misspelled
+    /// one.
     #[test]
     fn kubernetes_knows_every_field() {
         for built in [bootstrap(&settings()), envoy(&settings())] {
@@ -247,10 +274,26 @@ mod tests {
     fn pods_that_cannot_run_envoy_are_refused() {
         for (pointer, value, part) in [
             ("/spec/hostNetwork", json!(true), "hostNetwork"),
-            ("/metadata/annotations/consul.hashicorp.com~1connect-service", json!("web,admin"), "several services"),
-            ("/metadata/annotations/consul.hashicorp.com~1connect-service-protocol", json!("http"), "service-defaults"),
-            ("/metadata/annotations/consul.hashicorp.com~1connect-service-port", json!("http"), "port"),
-            ("/metadata/annotations/consul.hashicorp.com~1connect-service-upstreams", json!("api"), "SERVICE:PORT"),
+            (
+                "/metadata/annotations/consul.hashicorp.com~1connect-service",
+                json!("web,admin"),
+                "several services",
+            ),
+            (
+                "/metadata/annotations/consul.hashicorp.com~1connect-service-protocol",
+                json!("http"),
+                "service-defaults",
+            ),
+            (
+                "/metadata/annotations/consul.hashicorp.com~1connect-service-port",
+                json!("http"),
+                "port",
+            ),
+            (
+                "/metadata/annotations/consul.hashicorp.com~1connect-service-upstreams",
+                json!("api"),
+                "SERVICE:PORT",
+            ),
             ("/spec/containers", json!([{"name": "envoy"}]), "already has a container"),
         ] {
             let mut pod = pod();

@@ -40,16 +40,19 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Fails when they are invalid or do not belong together.
 pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| error.to_string())?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
+    let certificates: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
     let certificates = certificates.map_err(|error| error.to_string())?;
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let builder =
+        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder =
+        builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let config = builder.with_no_client_auth().with_single_cert(certificates, key);
     config.map(Arc::new).map_err(|error| error.to_string())
 }
 
-/// Serves admission requests at `/pods` until the program ends. `tls` are the current TLS settings, and `settings`
-/// reads those of the cluster with the mesh, or why pods cannot join it.
+/// Serves admission requests at `/pods` until the program ends. `tls` are the current TLS settings,
+/// and `settings` reads those of the cluster with the mesh, or why pods cannot join it.
 ///
 /// # Errors
 /// Fails when the server stops.
@@ -67,11 +70,14 @@ where
             Err(error) => Err(format!("invalid JSON: {error}")),
         };
         match response {
-            Ok(response) => ([(CONTENT_TYPE, "application/json")], response.to_string()).into_response(),
+            Ok(response) => {
+                ([(CONTENT_TYPE, "application/json")], response.to_string()).into_response()
+            }
             Err(cause) => (StatusCode::BAD_REQUEST, cause).into_response(),
         }
     };
-    let router = Router::new().route("/pods", post(handle)).layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX));
+    let router =
+        Router::new().route("/pods", post(handle)).layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX));
     let address = socket.local_addr()?;
     let (sender, streams) = mpsc::channel(WAITING_MAX);
     tokio::spawn(accept(socket, tls, sender));
@@ -131,14 +137,24 @@ mod tests {
     use super::*;
 
     /// Sends a question over TLS. Returns the response with its head.
-    async fn send_request(address: SocketAddr, root: CertificateDer<'static>, question: &str) -> String {
+    async fn send_request(
+        address: SocketAddr,
+        root: CertificateDer<'static>,
+        question: &str,
+    ) -> String {
         let mut roots = RootCertStore::empty();
         roots.add(root).expect("a root");
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().expect("versions");
-        let client = TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()));
+        let client = TlsConnector::from(Arc::new(
+            builder.with_root_certificates(roots).with_no_client_auth(),
+        ));
         let stream = TcpStream::connect(address).await.expect("a connection");
-        let mut stream = client.connect("localhost".try_into().expect("a name"), stream).await.expect("a handshake");
+        let mut stream = client
+            .connect("localhost".try_into().expect("a name"), stream)
+            .await
+            .expect("a handshake");
         let request = format!(
             "POST /pods HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{question}",
             question.len()
@@ -152,8 +168,10 @@ mod tests {
 
     #[tokio::test]
     async fn questions_are_answered_over_tls() {
-        let created = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-        let config = certificate(&created.cert.pem(), &created.signing_key.serialize_pem()).expect("settings");
+        let created =
+            rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+        let config = certificate(&created.cert.pem(), &created.signing_key.serialize_pem())
+            .expect("settings");
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a socket");
         let address = socket.local_addr().expect("an address");
         let (_sender, tls) = watch::channel(config);

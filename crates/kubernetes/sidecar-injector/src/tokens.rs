@@ -1,6 +1,8 @@
-//! ACL tokens of pods with Envoy. Each is valid for the service of its pod only, and ends with the pod.
+//! ACL tokens of pods with Envoy. Each is valid for the service of its pod only, and ends with the
+//! pod.
 //!
-//! The webhook chooses the name of a Secret, which the pod waits for. The operator creates it once the pod exists.
+//! The webhook chooses the name of a Secret, which the pod waits for. The operator creates it once
+//! the pod exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +30,8 @@ pub struct AclServers<'a> {
     pub primary_datacenter: &'a str,
 }
 
-/// Creates the tokens of new pods, and deletes those of pods that are gone or have another service now. Returns the UIDs of the
-/// pods whose token cannot be created, with the reasons.
+/// Creates the tokens of new pods, and deletes those of pods that are gone or have another service
+/// now. Returns the UIDs of the pods whose token cannot be created, with the reasons.
 ///
 /// # Errors
 /// Fails when the tokens cannot be listed or deleted.
@@ -40,7 +42,8 @@ pub async fn synchronize(
     services: &Services,
 ) -> Result<Vec<(String, String)>, String> {
     let dc = servers.primary_datacenter;
-    let options = QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
+    let options =
+        QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
     let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
     let list = list.map_err(|error| format!("cannot list the ACL tokens: {error}"))?;
     let (new, gone) = changes(pods, services, &list, &description(servers.datacenter));
@@ -51,7 +54,10 @@ pub async fn synchronize(
     let mut failures = Vec::new();
     for (pod, service) in new {
         if let Err(cause) = create(kube, servers, pod, service).await {
-            failures.push((pod.uid().unwrap_or_default(), format!("cannot create the ACL token for Envoy: {cause}")));
+            failures.push((
+                pod.uid().unwrap_or_default(),
+                format!("cannot create the ACL token for Envoy: {cause}"),
+            ));
         }
     }
     Ok(failures)
@@ -62,8 +68,8 @@ fn description(datacenter: &str) -> String {
     format!("Envoy in datacenter {datacenter}, pod ")
 }
 
-/// Returns the pods without a token for their service, and the accessors of other tokens. The accessor of a token is the UID of
-/// its pod.
+/// Returns the pods without a token for their service, and the accessors of other tokens. The
+/// accessor of a token is the UID of its pod.
 fn changes<'a>(
     pods: &'a [Arc<Pod>],
     services: &'a Services,
@@ -76,11 +82,16 @@ fn changes<'a>(
             new.insert(uid.as_str(), (&**pod, service.as_str()));
         }
     }
-    let is_ours = |token: &&Json| token["Description"].as_str().is_some_and(|text| text.starts_with(description));
+    let is_ours = |token: &&Json| {
+        token["Description"].as_str().is_some_and(|text| text.starts_with(description))
+    };
     let mut gone = Vec::new();
     for token in tokens.as_array().into_iter().flatten().filter(is_ours) {
         let accessor = token["AccessorID"].as_str().unwrap_or_default();
-        if new.get(accessor).is_some_and(|(_, service)| token["ServiceIdentities"][0]["ServiceName"] == *service) {
+        if new
+            .get(accessor)
+            .is_some_and(|(_, service)| token["ServiceIdentities"][0]["ServiceName"] == *service)
+        {
             new.remove(accessor);
         } else {
             gone.push(accessor.to_owned());
@@ -89,8 +100,14 @@ fn changes<'a>(
     (new.into_values().collect(), gone)
 }
 
-/// Creates the Secret, then the token. So a token always has its Secret, even if the operator was interrupted.
-async fn create(kube: &kube::Client, servers: &AclServers<'_>, pod: &Pod, service: &str) -> Result<(), String> {
+/// Creates the Secret, then the token. So a token always has its Secret, even if the operator was
+/// interrupted.
+async fn create(
+    kube: &kube::Client,
+    servers: &AclServers<'_>,
+    pod: &Pod,
+    service: &str,
+) -> Result<(), String> {
     let (name, namespace) = (&pod.annotations()[SECRET], pod.namespace().unwrap_or_default());
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
     let token = uuid::Uuid::new_v4().to_string();
@@ -103,8 +120,11 @@ async fn create(kube: &kube::Client, servers: &AclServers<'_>, pod: &Pod, servic
         Err(kube::Error::Api(status)) if status.code == 409 => {
             let secret = secrets.get(name).await.map_err(|error| error.to_string())?;
             // Others may know the token in another Secret.
-            if !secret.owner_references().iter().any(|owner| Some(&owner.uid) == pod.uid().as_ref()) {
-                return Err(format!("the Secret {name} does not belong to the pod; delete the pod"));
+            if !secret.owner_references().iter().any(|owner| Some(&owner.uid) == pod.uid().as_ref())
+            {
+                return Err(format!(
+                    "the Secret {name} does not belong to the pod; delete the pod"
+                ));
             }
             let token = secret.data.and_then(|mut data| data.remove(KEY));
             let token = token.and_then(|token| String::from_utf8(token.0).ok());
@@ -132,8 +152,13 @@ mod tests {
             let metadata = json!({"name": uid, "uid": uid, "annotations": {annotation: "s"}});
             Arc::new(serde_json::from_value::<Pod>(json!({"metadata": metadata})).expect("a Pod"))
         };
-        let pods =
-            [pod("new", SECRET), pod("old", SECRET), pod("renamed", SECRET), pod("ended", SECRET), pod("plain", "x")];
+        let pods = [
+            pod("new", SECRET),
+            pod("old", SECRET),
+            pod("renamed", SECRET),
+            pod("ended", SECRET),
+            pod("plain", "x"),
+        ];
         let services = [("new", "web"), ("old", "web"), ("renamed", "api"), ("plain", "web")];
         let services = services.map(|(uid, service)| (uid.to_owned(), service.to_owned())).into();
         let token = |accessor: &str, text: &str| json!({"AccessorID": accessor, "Description": text, "ServiceIdentities": [{"ServiceName": "web"}]});
@@ -147,7 +172,10 @@ mod tests {
             token("remote", &format!("{}shop/web", description("dc2"))),
         ]);
         let (new, gone) = changes(&pods, &services, &tokens, &description("dc1"));
-        assert_eq!(new.iter().map(|(pod, _)| pod.name_any()).collect::<Vec<_>>(), ["new", "renamed"]);
+        assert_eq!(
+            new.iter().map(|(pod, _)| pod.name_any()).collect::<Vec<_>>(),
+            ["new", "renamed"]
+        );
         assert_eq!(gone, ["renamed", "ended", "deleted"]);
     }
 }

@@ -1,4 +1,5 @@
-//! Leaf certificates that another provider signs. The servers choose their names and check the result.
+//! Leaf certificates that another provider signs. The servers choose their names and check the
+//! result.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -49,12 +50,16 @@ impl LeafNames {
 
     /// Returns the DNS names.
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
-        self.others.iter().filter_map(|name| if let SanType::DnsName(name) = name { Some(name.as_str()) } else { None })
+        self.others.iter().filter_map(|name| {
+            if let SanType::DnsName(name) = name { Some(name.as_str()) } else { None }
+        })
     }
 
     /// Returns the IP addresses.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.others.iter().filter_map(|name| if let SanType::IpAddress(address) = name { Some(*address) } else { None })
+        self.others.iter().filter_map(|name| {
+            if let SanType::IpAddress(address) = name { Some(*address) } else { None }
+        })
     }
 
     /// Creates a new key and a CSR for it, both in PEM format.
@@ -74,28 +79,43 @@ impl LeafNames {
     ///
     /// # Errors
     /// If it has other names than these, could sign others, or does not lead to the active root.
-    pub fn accept(&self, ca: &MeshCa, certificate: &str, issuer: &str) -> Result<SignedLeaf, CaError> {
+    pub fn accept(
+        &self,
+        ca: &MeshCa,
+        certificate: &str,
+        issuer: &str,
+    ) -> Result<SignedLeaf, CaError> {
         let root = ca.active_root().ok_or(CaError::NoRoot)?;
         if !is_signed_by(certificate, issuer) || !is_signed_by(issuer, &root.root_cert) {
             return Err(CaError::Foreign("does not lead to the active root"));
         }
         let block = certificate_block(certificate).ok_or(CaError::Foreign("cannot be read"))?;
         let parsed = block.parse_x509().map_err(|_| CaError::Foreign("cannot be read"))?;
-        let names = parsed.subject_alternative_name().ok().flatten().map_or(&[][..], |it| &it.value.general_names);
+        let names = parsed
+            .subject_alternative_name()
+            .ok()
+            .flatten()
+            .map_or(&[][..], |it| &it.value.general_names);
         let is_permitted = |name: &GeneralName<'_>| match name {
             GeneralName::URI(uri) => *uri == self.uri,
             GeneralName::DNSName(name) => self.hosts().any(|own| own.eq_ignore_ascii_case(name)),
-            GeneralName::IPAddress(bytes) => self.addresses().any(|own| Some(own) == leaf::address(bytes)),
+            GeneralName::IPAddress(bytes) => {
+                self.addresses().any(|own| Some(own) == leaf::address(bytes))
+            }
             _ => false,
         };
-        if parsed.is_ca() || !names.contains(&GeneralName::URI(&self.uri)) || !names.iter().all(is_permitted) {
+        if parsed.is_ca()
+            || !names.contains(&GeneralName::URI(&self.uri))
+            || !names.iter().all(is_permitted)
+        {
             return Err(CaError::Foreign("has other names or permissions than requested"));
         }
         let time = |at: x509_parser::time::ASN1Time| {
             UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or_default())
         };
-        let chain =
-            [certificate, issuer].into_iter().chain(root.intermediate_certs.iter().flatten().map(String::as_str));
+        let chain = [certificate, issuer]
+            .into_iter()
+            .chain(root.intermediate_certs.iter().flatten().map(String::as_str));
         Ok(SignedLeaf {
             chain_pem: chain.flat_map(|pem| [pem.trim(), "\n"]).collect(),
             serial: parsed.serial.to_bytes_be(),

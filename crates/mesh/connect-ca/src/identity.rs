@@ -35,7 +35,8 @@ impl Identity {
     pub fn parse(uri: &str) -> Result<Self, CaError> {
         let wrong = || CaError::Request(format!("SPIFFE ID is not in the expected format: {uri}"));
         let rest = uri.strip_prefix("spiffe://").ok_or_else(wrong)?;
-        let parts: Vec<String> = rest.split('/').map(unescape).collect::<Option<_>>().ok_or_else(wrong)?;
+        let parts: Vec<String> =
+            rest.split('/').map(unescape).collect::<Option<_>>().ok_or_else(wrong)?;
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let of = |trust_domain: &str, datacenter: &str, name: &str| {
             (trust_domain.to_lowercase(), datacenter.to_owned(), name.to_owned())
@@ -53,10 +54,13 @@ impl Identity {
         }
     }
 
-    /// Returns whether a certificate in DER format identifies a service or an agent, as all do that are signed on request.
+    /// Returns whether a certificate in DER format identifies a service or an agent, as all do that
+    /// are signed on request.
     #[must_use]
     pub fn is_in(certificate: &[u8]) -> bool {
-        let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+        let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else {
+            return false;
+        };
         let names = certificate.subject_alternative_name().ok().flatten();
         let mut names = names.iter().flat_map(|names| &names.value.general_names);
         names.any(|name| matches!(name, GeneralName::URI(uri) if Self::parse(uri).is_ok()))
@@ -67,10 +71,19 @@ impl Identity {
     pub fn uri(&self) -> String {
         match self {
             Self::Service { trust_domain, datacenter, name } => {
-                format!("{}{}{}", Self::service_prefix(trust_domain), escape(datacenter), Self::service_suffix(name))
+                format!(
+                    "{}{}{}",
+                    Self::service_prefix(trust_domain),
+                    escape(datacenter),
+                    Self::service_suffix(name)
+                )
             }
             Self::Agent { trust_domain, datacenter, name } => {
-                format!("spiffe://{trust_domain}/agent/client/dc/{}/id/{}", escape(datacenter), escape(name))
+                format!(
+                    "spiffe://{trust_domain}/agent/client/dc/{}/id/{}",
+                    escape(datacenter),
+                    escape(name)
+                )
             }
         }
     }
@@ -81,19 +94,22 @@ impl Identity {
         format!("spiffe://{trust_domain}/ns/default/dc/")
     }
 
-    /// Returns the end of the URIs of a service. Proxies ignore only the case of ASCII letters, so a name with other
-    /// characters is in lower case: the URIs of two names are then equal for proxies if the names are equal in the catalog.
+    /// Returns the end of the URIs of a service. Proxies ignore only the case of ASCII letters, so
+    /// a name with other characters is in lower case: the URIs of two names are then equal for
+    /// proxies if the names are equal in the catalog.
     #[must_use]
     pub fn service_suffix(name: &str) -> String {
-        format!("/svc/{}", if name.is_ascii() { escape(name) } else { escape(&name.to_lowercase()) })
+        format!(
+            "/svc/{}",
+            if name.is_ascii() { escape(name) } else { escape(&name.to_lowercase()) }
+        )
     }
 
     /// Returns the trust domain and the datacenter.
     pub(super) fn origin(&self) -> (&str, &str) {
         match self {
-            Self::Service { trust_domain, datacenter, .. } | Self::Agent { trust_domain, datacenter, .. } => {
-                (trust_domain, datacenter)
-            }
+            Self::Service { trust_domain, datacenter, .. }
+            | Self::Agent { trust_domain, datacenter, .. } => (trust_domain, datacenter),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Authorities of secondary datacenters. Each has its own key and an intermediate certificate that the root of the primary
-//! datacenter has signed, so that all services of the mesh trust each other.
+//! Authorities of secondary datacenters. Each has its own key and an intermediate certificate that
+//! the root of the primary datacenter has signed, so that all services of the mesh trust each
+//! other.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -7,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use model::{CaRoot, Json, MeshCa, hex};
 use rcgen::string::Ia5String;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SanType, SerialNumber,
-    SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SanType,
+    SerialNumber, SubjectPublicKeyInfo,
 };
 use serde::Deserialize;
 use state::{Command, View};
@@ -39,28 +40,36 @@ impl PrimaryRoots {
     }
 }
 
-/// Returns whether this datacenter has the roots of the primary one, and a certificate that its active root has signed and that
-/// does not have to be renewed yet.
+/// Returns whether this datacenter has the roots of the primary one, and a certificate that its
+/// active root has signed and that does not have to be renewed yet.
 #[must_use]
 pub fn is_current(view: &View, primary: &PrimaryRoots, now: SystemTime) -> bool {
     let Some(ca) = view.mesh_ca() else { return false };
     let ids = |roots: &[CaRoot]| -> BTreeSet<(String, bool)> {
         roots.iter().map(|root| (root.id.clone(), root.active)).collect()
     };
-    // The roots that it created before it was a secondary datacenter stay until their certificates have expired.
-    let adopted: Vec<CaRoot> = ca.roots.iter().filter(|root| !ca.rotated_out.contains_key(&root.id)).cloned().collect();
+    // The roots that it created before it was a secondary datacenter stay until their certificates
+    // have expired.
+    let adopted: Vec<CaRoot> =
+        ca.roots.iter().filter(|root| !ca.rotated_out.contains_key(&root.id)).cloned().collect();
     ids(&adopted) == ids(&primary.roots)
         && ca.cluster_id == primary.cluster_id()
-        && primary.active().is_some_and(|root| is_fresh(&ca.intermediate_cert, &root.root_cert, now))
+        && primary
+            .active()
+            .is_some_and(|root| is_fresh(&ca.intermediate_cert, &root.root_cert, now))
 }
 
 /// Returns whether the second certificate has signed the first one. Both are in PEM format.
 #[must_use]
 pub fn is_signed_by(certificate: &str, issuer: &str) -> bool {
-    let (Some(certificate), Some(issuer)) = (certificate_block(certificate), certificate_block(issuer)) else {
+    let (Some(certificate), Some(issuer)) =
+        (certificate_block(certificate), certificate_block(issuer))
+    else {
         return false;
     };
-    let (Ok(certificate), Ok(issuer)) = (certificate.parse_x509(), issuer.parse_x509()) else { return false };
+    let (Ok(certificate), Ok(issuer)) = (certificate.parse_x509(), issuer.parse_x509()) else {
+        return false;
+    };
     certificate.verify_signature(Some(issuer.public_key())).is_ok()
 }
 
@@ -86,7 +95,8 @@ pub fn new_intermediate(primary: &PrimaryRoots) -> Result<(String, String), CaEr
     let key = keys::generate(Some(256))?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(format!("spiffe://{}", primary.trust_domain))?)];
+    params.subject_alt_names =
+        vec![SanType::URI(Ia5String::try_from(format!("spiffe://{}", primary.trust_domain))?)];
     let request = params.serialize_request(&key)?.pem()?;
     Ok((key.serialize_pem(), request))
 }
@@ -97,12 +107,17 @@ pub fn new_intermediate(primary: &PrimaryRoots) -> Result<(String, String), CaEr
 /// If the request is invalid or of another mesh, or if this is not the primary datacenter.
 pub fn check_intermediate(ca: &MeshCa, request: &str) -> Result<SubjectPublicKeyInfo, CaError> {
     if !ca.intermediate_cert.is_empty() {
-        return Err(CaError::Request("only the primary datacenter signs the certificates of authorities".to_owned()));
+        return Err(CaError::Request(
+            "only the primary datacenter signs the certificates of authorities".to_owned(),
+        ));
     }
     let leaf::Parsed { key, uris, .. } = leaf::parse(request)?;
     let ours = format!("spiffe://{}", ca.trust_domain());
     if uris != [ours.as_str()] {
-        return Err(CaError::Request(format!("the CSR must be for {ours}, not for {}", uris.join(", "))));
+        return Err(CaError::Request(format!(
+            "the CSR must be for {ours}, not for {}",
+            uris.join(", ")
+        )));
     }
     Ok(key)
 }
@@ -111,7 +126,12 @@ pub fn check_intermediate(ca: &MeshCa, request: &str) -> Result<SubjectPublicKey
 ///
 /// # Errors
 /// See [`check_intermediate`].
-pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTime) -> Result<String, CaError> {
+pub fn sign_intermediate(
+    ca: &MeshCa,
+    request: &str,
+    serial: u64,
+    now: SystemTime,
+) -> Result<String, CaError> {
     let key = check_intermediate(ca, request)?;
     let active = ca.active_root().filter(|_| !ca.private_key.is_empty()).ok_or(CaError::NoRoot)?;
     let issuer = Issuer::from_ca_cert_pem(&active.root_cert, keys::read(&ca.private_key)?)?;
@@ -126,8 +146,9 @@ pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTim
     Ok(params.signed_by(&key, &issuer)?.pem())
 }
 
-/// Returns the command that replaces the authority of this datacenter: by the roots of the primary one, and a key with its
-/// certificate, both in PEM format. The key is empty if Vault has it. `given` is the configuration of this datacenter.
+/// Returns the command that replaces the authority of this datacenter: by the roots of the primary
+/// one, and a key with its certificate, both in PEM format. The key is empty if Vault has it.
+/// `given` is the configuration of this datacenter.
 #[must_use]
 pub fn adopt(
     view: &View,
@@ -148,7 +169,8 @@ pub fn adopt(
             ca.rotated_out.entry(root.id.clone()).or_insert_with(|| seconds(now));
         }
     }
-    let retained = ca.roots.iter().filter(|root| is_new(root) && ca.rotated_out.contains_key(&root.id));
+    let retained =
+        ca.roots.iter().filter(|root| is_new(root) && ca.rotated_out.contains_key(&root.id));
     let retained = retained.map(|root| CaRoot { active: false, ..root.clone() });
     ca.roots = primary.roots.iter().cloned().chain(retained).collect();
     ca.rotated_out.retain(|id, _| primary.roots.iter().all(|root| root.id != *id));

@@ -1,8 +1,9 @@
-//! Private keys. Accepted formats are PKCS #8 and SEC 1 (as written by `openssl ecparam -genkey`); clients expect SEC
-//! 1.
+//! Private keys. Accepted formats are PKCS #8 and SEC 1 (as written by `openssl ecparam -genkey`);
+//! clients expect SEC 1.
 
 use rcgen::{
-    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_RSA_SHA256, PublicKeyData, SignatureAlgorithm,
+    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_RSA_SHA256, PublicKeyData,
+    SignatureAlgorithm,
 };
 use ring::digest;
 
@@ -44,13 +45,17 @@ pub(super) fn read(pem: &str) -> Result<KeyPair, CaError> {
         .ok_or_else(|| wrong("no PEM-encoded data found"))?;
     let der = block.contents;
     let candidates = match block.label.as_str() {
-        "EC PRIVATE KEY" => [P256, P384].map(|curve| pkcs8(&[EC_PUBLIC_KEY, curve].concat(), &der)).to_vec(),
+        "EC PRIVATE KEY" => {
+            [P256, P384].map(|curve| pkcs8(&[EC_PUBLIC_KEY, curve].concat(), &der)).to_vec()
+        }
         "RSA PRIVATE KEY" => vec![pkcs8(RSA, &der)],
         "PRIVATE KEY" => vec![der],
         other => return Err(wrong(&format!("unknown PEM block type for signing key: {other}"))),
     };
     let found = candidates.iter().find_map(|der| KeyPair::try_from(der.as_slice()).ok());
-    found.ok_or_else(|| wrong("it must be an RSA key, or an EC key on P-256 or P-384 that has its public part"))
+    found.ok_or_else(|| {
+        wrong("it must be an RSA key, or an EC key on P-256 or P-384 that has its public part")
+    })
 }
 
 /// Encodes a key of an algorithm as PKCS #8.
@@ -81,11 +86,17 @@ pub(super) fn to_pem(key: &KeyPair) -> String {
     // The private part follows the first 32-byte header after the algorithm.
     const PRIVATE: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
     let der = key.serialized_der();
-    let offset = der.windows(PRIVATE.len()).position(|window| window == PRIVATE).map(|at| at + PRIVATE.len());
-    let private = offset.and_then(|at| der.get(at..at + 32)).filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
+    let offset = der
+        .windows(PRIVATE.len())
+        .position(|window| window == PRIVATE)
+        .map(|at| at + PRIVATE.len());
+    let private = offset
+        .and_then(|at| der.get(at..at + 32))
+        .filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
     let Some(private) = private else { return key.serialize_pem() };
     let public = tagged(BITS, &[&[0], key.public_key_raw()].concat());
-    let body = [ONE, &tagged(OCTETS, private), &tagged(0xa0, P256), &tagged(0xa1, &public)].concat();
+    let body =
+        [ONE, &tagged(OCTETS, private), &tagged(0xa0, P256), &tagged(0xa1, &public)].concat();
     let pem = pem::Pem::new("EC PRIVATE KEY", tagged(SEQUENCE, &body));
     pem::encode_config(&pem, pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF))
 }

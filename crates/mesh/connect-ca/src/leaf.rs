@@ -1,12 +1,14 @@
-//! Certificates of services and agents: creating certificate signing requests (CSRs) and signing them.
+//! Certificates of services and agents: creating certificate signing requests (CSRs) and signing
+//! them.
 
 use std::time::SystemTime;
 
 use model::{ConfigEntry, MeshCa};
 use rcgen::string::Ia5String;
 use rcgen::{
-    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, SubjectPublicKeyInfo,
+    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
 };
 use serde::{Deserialize, Serialize};
 use x509_parser::certification_request::X509CertificationRequest;
@@ -27,7 +29,8 @@ const REQUEST_BYTES_MAX: usize = 16 * 1024;
 pub struct IssuedCertificate {
     /// Serial number as colon-separated pairs of hex digits.
     pub serial_number: String,
-    /// Certificate in PEM format. After a root rotation, the cross-signed certificate of the new root follows.
+    /// Certificate in PEM format. After a root rotation, the cross-signed certificate of the new
+    /// root follows.
     #[serde(rename = "CertPEM")]
     pub cert_pem: String,
     /// Private key in PEM format. Only the agent that created it has it.
@@ -68,7 +71,8 @@ pub struct SigningRequest {
 pub struct Signing<'a> {
     /// Datacenter of the certificate authority.
     pub datacenter: &'a str,
-    /// The `ingress-gateway` entry with the name of the service, if any. Only a gateway gets host names: those in its entry.
+    /// The `ingress-gateway` entry with the name of the service, if any. Only a gateway gets host
+    /// names: those in its entry.
     pub gateway: Option<&'a ConfigEntry>,
     /// Unique random number for the serial number.
     pub serial: u64,
@@ -96,7 +100,9 @@ pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
     let block = block.ok_or_else(|| wrong("no PEM-encoded data found".to_owned()))?;
     let (_, request) = X509CertificationRequest::from_der(&block.contents)
         .map_err(|error| wrong(format!("cannot parse the CSR: {error}")))?;
-    request.verify_signature().map_err(|_| wrong("the CSR is not signed with its own key".to_owned()))?;
+    request
+        .verify_signature()
+        .map_err(|_| wrong("the CSR is not signed with its own key".to_owned()))?;
     let key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)?;
     let (mut uris, mut names) = (Vec::new(), Vec::new());
     for extension in request.requested_extensions().into_iter().flatten() {
@@ -104,8 +110,12 @@ pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
         for name in &found.general_names {
             match name {
                 GeneralName::URI(uri) => uris.push((*uri).to_owned()),
-                GeneralName::DNSName(name) => names.push(SanType::DnsName(Ia5String::try_from(*name)?)),
-                GeneralName::IPAddress(bytes) => names.extend(address(bytes).map(SanType::IpAddress)),
+                GeneralName::DNSName(name) => {
+                    names.push(SanType::DnsName(Ia5String::try_from(*name)?))
+                }
+                GeneralName::IPAddress(bytes) => {
+                    names.extend(address(bytes).map(SanType::IpAddress))
+                }
                 _ => {}
             }
         }
@@ -113,11 +123,13 @@ pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
     Ok(Parsed { key, uris, names })
 }
 
-/// Returns the certificate that signs others, and the certificates between it and the roots, in PEM format.
+/// Returns the certificate that signs others, and the certificates between it and the roots, in PEM
+/// format.
 fn issuer(ca: &MeshCa) -> Result<(Issuer<'static, KeyPair>, Vec<String>), CaError> {
     let active = ca.active_root().filter(|_| !ca.private_key.is_empty()).ok_or(CaError::NoRoot)?;
     let own = Some(&ca.intermediate_cert).filter(|pem| !pem.is_empty());
-    let issuer = Issuer::from_ca_cert_pem(own.unwrap_or(&active.root_cert), keys::read(&ca.private_key)?)?;
+    let issuer =
+        Issuer::from_ca_cert_pem(own.unwrap_or(&active.root_cert), keys::read(&ca.private_key)?)?;
     let chain = own.into_iter().chain(active.intermediate_certs.iter().flatten());
     Ok((issuer, chain.cloned().collect()))
 }
@@ -130,7 +142,10 @@ impl SigningRequest {
     pub fn read(pem: &str) -> Result<Self, CaError> {
         let Parsed { key, uris, names } = parse(pem)?;
         let [uri] = &uris[..] else {
-            return Err(CaError::Request(format!("CSR SAN contains an invalid number of URIs: {}", uris.len())));
+            return Err(CaError::Request(format!(
+                "CSR SAN contains an invalid number of URIs: {}",
+                uris.len()
+            )));
         };
         Ok(Self { identity: Identity::parse(uri)?, key, names })
     }
@@ -163,19 +178,29 @@ impl SigningRequest {
         params.key_identifier_method = KeyIdMethod::PreSpecified(keys::id(&self.key));
         let certificate = params.signed_by(&self.key, &issuer)?;
         let chain_pem = std::iter::once(certificate.pem()).chain(chain).collect();
-        let leaf = SignedLeaf { chain_pem, serial: serial.to_be_bytes().to_vec(), validity: not_before..not_after };
+        let leaf = SignedLeaf {
+            chain_pem,
+            serial: serial.to_be_bytes().to_vec(),
+            validity: not_before..not_after,
+        };
         Ok(self.issued(leaf, signing.index))
     }
 
     /// Returns the names that the certificate gets.
     ///
     /// # Errors
-    /// If the request belongs to another trust domain or datacenter, or has a name that its identity must not have.
-    pub fn permitted_names(&self, ca: &MeshCa, signing: &Signing<'_>) -> Result<LeafNames, CaError> {
+    /// If the request belongs to another trust domain or datacenter, or has a name that its
+    /// identity must not have.
+    pub fn permitted_names(
+        &self,
+        ca: &MeshCa,
+        signing: &Signing<'_>,
+    ) -> Result<LeafNames, CaError> {
         self.check_origin(ca, signing.datacenter)?;
         self.check_names(signing)?;
         let is_agent = matches!(self.identity, Identity::Agent { .. });
-        let others = self.names.iter().filter(|name| is_agent || matches!(name, SanType::DnsName(_)));
+        let others =
+            self.names.iter().filter(|name| is_agent || matches!(name, SanType::DnsName(_)));
         Ok(LeafNames { uri: self.identity.uri(), others: others.cloned().collect() })
     }
 
@@ -193,7 +218,9 @@ impl SigningRequest {
         };
         let uri = self.identity.uri();
         match &self.identity {
-            Identity::Service { name, .. } => (issued.service, issued.service_uri) = (name.clone(), uri),
+            Identity::Service { name, .. } => {
+                (issued.service, issued.service_uri) = (name.clone(), uri)
+            }
             Identity::Agent { name, .. } => (issued.agent, issued.agent_uri) = (name.clone(), uri),
         }
         issued
@@ -203,30 +230,41 @@ impl SigningRequest {
         let (trust_domain, theirs) = self.identity.origin();
         let ours = ca.trust_domain().to_lowercase();
         if trust_domain != ours {
-            let text = format!("SPIFFE ID in CSR from a different trust domain: {trust_domain}, we are {ours}");
+            let text = format!(
+                "SPIFFE ID in CSR from a different trust domain: {trust_domain}, we are {ours}"
+            );
             return Err(CaError::Request(text));
         }
         if theirs != datacenter {
-            let text = format!("SPIFFE ID in CSR from a different datacenter: {theirs}, we are {datacenter}");
+            let text = format!(
+                "SPIFFE ID in CSR from a different datacenter: {theirs}, we are {datacenter}"
+            );
             return Err(CaError::Request(text));
         }
         Ok(())
     }
 
-    /// Checks the DNS names. An agent chooses its own (`auto_encrypt.dns_san`); a service gets only those of its gateway.
+    /// Checks the DNS names. An agent chooses its own (`auto_encrypt.dns_san`); a service gets only
+    /// those of its gateway.
     fn check_names(&self, signing: &Signing<'_>) -> Result<(), CaError> {
         for name in &self.names {
             let SanType::DnsName(name) = name else { continue };
             let name = name.as_str().to_ascii_lowercase();
             let is_agent = matches!(self.identity, Identity::Agent { .. });
-            // Envoy also compares the DNS names of a caller with intentions, so none may look like a part of a URI.
-            let cause = if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte)) {
+            // Envoy also compares the DNS names of a caller with intentions, so none may look like
+            // a part of a URI.
+            let cause = if !name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte))
+            {
                 "has a DNS name that is not a host name"
             } else if is_of_server(&name, signing.datacenter) || (is_agent && name.contains('*')) {
                 "must not have the name of a server"
             } else if is_agent && name.contains(".ingress.") {
                 "must not have a name of an ingress gateway"
-            } else if !is_agent && !signing.gateway.is_some_and(|gateway| is_of_gateway(&name, gateway)) {
+            } else if !is_agent
+                && !signing.gateway.is_some_and(|gateway| is_of_gateway(&name, gateway))
+            {
                 "has a DNS name that is not in the ingress-gateway entry of its service"
             } else {
                 continue;
@@ -237,9 +275,12 @@ impl SigningRequest {
     }
 }
 
-/// Returns whether a name can match `server.DATACENTER.DOMAIN` or `server.DATACENTER.peering.TRUST_DOMAIN`.
+/// Returns whether a name can match `server.DATACENTER.DOMAIN` or
+/// `server.DATACENTER.peering.TRUST_DOMAIN`.
 fn is_of_server(name: &str, datacenter: &str) -> bool {
-    let Some(parent) = name.strip_prefix("*.") else { return name.contains('*') || name.starts_with("server.") };
+    let Some(parent) = name.strip_prefix("*.") else {
+        return name.contains('*') || name.starts_with("server.");
+    };
     match parent.trim_end_matches('.').split('.').collect::<Vec<_>>()[..] {
         _ if parent.contains('*') => true,
         [first, ..] if first.eq_ignore_ascii_case(datacenter) => true,
@@ -249,10 +290,15 @@ fn is_of_server(name: &str, datacenter: &str) -> bool {
     }
 }
 
-/// Returns whether a gateway serves a name: one of its `Hosts`, or one that DNS answers for gateways.
+/// Returns whether a gateway serves a name: one of its `Hosts`, or one that DNS answers for
+/// gateways.
 fn is_of_gateway(name: &str, entry: &ConfigEntry) -> bool {
-    let listeners = entry.get::<model::entry::IngressGateway>().into_iter().flat_map(|gateway| &gateway.listeners);
-    let mut hosts = listeners.flat_map(|listener| &listener.services).flat_map(|service| &service.hosts);
+    let listeners = entry
+        .get::<model::entry::IngressGateway>()
+        .into_iter()
+        .flat_map(|gateway| &gateway.listeners);
+    let mut hosts =
+        listeners.flat_map(|listener| &listener.services).flat_map(|service| &service.hosts);
     name.starts_with("*.ingress.")
         || hosts.any(|host| host.split(':').next().is_some_and(|it| it.eq_ignore_ascii_case(name)))
 }
@@ -271,11 +317,18 @@ pub struct ServerCertificate {
 ///
 /// # Errors
 /// If there is no active root, or the name cannot be encoded.
-pub fn server_certificate(ca: &MeshCa, name: &str, serial: u64, now: SystemTime) -> Result<ServerCertificate, CaError> {
+pub fn server_certificate(
+    ca: &MeshCa,
+    name: &str,
+    serial: u64,
+    now: SystemTime,
+) -> Result<ServerCertificate, CaError> {
     let (issuer, chain) = issuer(ca)?;
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let mut params =
-        params(&format!("server.{}", domain_name(&ca.cluster_id)), &format!("spiffe://{}", ca.trust_domain()))?;
+    let mut params = params(
+        &format!("server.{}", domain_name(&ca.cluster_id)),
+        &format!("spiffe://{}", ca.trust_domain()),
+    )?;
     params.subject_alt_names.push(SanType::DnsName(Ia5String::try_from(name)?));
     params.serial_number = Some(SerialNumber::from(serial >> 1 | 1 << 62));
     let life = CaSettings::read(&ca.config).unwrap_or_default().leaf_ttl;
@@ -306,12 +359,14 @@ fn params(name: &str, uri: &str) -> Result<CertificateParams, CaError> {
         KeyUsagePurpose::DataEncipherment,
         KeyUsagePurpose::KeyAgreement,
     ];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }
 
-/// Creates a new key and a CSR for it, both in PEM format. Agents pass additional names and addresses.
+/// Creates a new key and a CSR for it, both in PEM format. Agents pass additional names and
+/// addresses.
 ///
 /// # Errors
 /// If the identity or a name cannot be encoded.
@@ -321,7 +376,8 @@ pub fn new_request(
     addresses: &[std::net::IpAddr],
 ) -> Result<(String, String), CaError> {
     let names = names.iter().map(|name| Ok(SanType::DnsName(Ia5String::try_from(name.as_str())?)));
-    let others =
-        names.chain(addresses.iter().copied().map(SanType::IpAddress).map(Ok)).collect::<Result<_, CaError>>()?;
+    let others = names
+        .chain(addresses.iter().copied().map(SanType::IpAddress).map(Ok))
+        .collect::<Result<_, CaError>>()?;
     LeafNames { uri: identity.uri(), others }.new_request()
 }

@@ -1,9 +1,11 @@
-//! Certificate authority of the service mesh (Connect CA). It creates roots, cross-signs new ones with the old one, and
-//! signs the certificates of services and agents. It has no state: its results are stored in the replicated state.
+//! Certificate authority of the service mesh (Connect CA). It creates roots, cross-signs new ones
+//! with the old one, and signs the certificates of services and agents. It has no state: its
+//! results are stored in the replicated state.
 //!
-//! `settings` parses the configuration, `keys` handles private keys, `root` creates roots, `identity` contains the
-//! subject of a certificate, `leaf` creates and signs certificate signing requests, and `intermediate` is the authority of
-//! secondary datacenters. `external` checks the certificates that Vault signs.
+//! `settings` parses the configuration, `keys` handles private keys, `root` creates roots,
+//! `identity` contains the subject of a certificate, `leaf` creates and signs certificate signing
+//! requests, and `intermediate` is the authority of secondary datacenters. `external` checks the
+//! certificates that Vault signs.
 
 mod external;
 mod identity;
@@ -22,10 +24,15 @@ use state::{Command, PutMeshCa, View};
 pub use external::{LeafNames, SignedLeaf};
 pub use identity::Identity;
 pub use intermediate::{
-    PrimaryRoots, adopt, check_intermediate, is_current, is_fresh, is_signed_by, new_intermediate, sign_intermediate,
+    PrimaryRoots, adopt, check_intermediate, is_current, is_fresh, is_signed_by, new_intermediate,
+    sign_intermediate,
 };
-pub use leaf::{IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate};
-pub use root::{activate, check_pair, cross_sign, external_root, first_certificate, own_root, seconds_left};
+pub use leaf::{
+    IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate,
+};
+pub use root::{
+    activate, check_pair, cross_sign, external_root, first_certificate, own_root, seconds_left,
+};
 pub use settings::{CaChange, CaSettings, default_config, with_defaults};
 
 /// Error for requests if the certificate authority is disabled.
@@ -37,11 +44,12 @@ pub const PROVIDER: &str = "consul";
 /// Interval by which certificates are backdated, for clocks that are behind.
 const BACKDATE: Duration = Duration::from_mins(1);
 
-/// Lifetimes of a leaf certificate for which an inactive root stays published, so that all certificates signed by it
-/// have expired before.
+/// Lifetimes of a leaf certificate for which an inactive root stays published, so that all
+/// certificates signed by it have expired before.
 const OLD_ROOT_LIVES: u32 = 2;
 
-/// Error of the certificate authority. `Display` is shown to the client, in Consul's wording if Consul has one.
+/// Error of the certificate authority. `Display` is shown to the client, in Consul's wording if
+/// Consul has one.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// Creating or signing a certificate failed.
@@ -54,7 +62,9 @@ pub enum CaError {
     #[error("{0}")]
     Request(String),
     /// The provider state is read-only.
-    #[error("Bad request: Provider State is read-only. It must be omitted or identical to the current value")]
+    #[error(
+        "Bad request: Provider State is read-only. It must be omitted or identical to the current value"
+    )]
     ReadOnly,
     /// Another provider has returned a certificate that must not be used.
     #[error("the certificate from the provider {0}")]
@@ -64,8 +74,9 @@ pub enum CaError {
     NoRoot,
 }
 
-/// Returns the command that a new leader uses to initialize the certificate authority from its configuration, or `None`
-/// if it is initialized. `new_cluster_id` is the cluster's UUID if the configuration has none.
+/// Returns the command that a new leader uses to initialize the certificate authority from its
+/// configuration, or `None` if it is initialized. `new_cluster_id` is the cluster's UUID if the
+/// configuration has none.
 ///
 /// # Errors
 /// If the configuration is invalid.
@@ -75,16 +86,23 @@ pub fn initialize(
     new_cluster_id: String,
     now: SystemTime,
 ) -> Result<Option<Command>, CaError> {
-    let Some((mut ca, settings)) = first_state(view, given, new_cluster_id)? else { return Ok(None) };
+    let Some((mut ca, settings)) = first_state(view, given, new_cluster_id)? else {
+        return Ok(None);
+    };
     root::add(&mut ca, &settings, true, now)?;
     Ok(Some(put(ca.modify_index, ca)))
 }
 
-/// Returns the state to which a provider adds the first root of a primary datacenter; `None` if it has one.
+/// Returns the state to which a provider adds the first root of a primary datacenter; `None` if it
+/// has one.
 ///
 /// # Errors
 /// If the configuration is invalid.
-pub fn first_state(view: &View, given: &Json, new_cluster_id: String) -> Result<Option<(MeshCa, CaSettings)>, CaError> {
+pub fn first_state(
+    view: &View,
+    given: &Json,
+    new_cluster_id: String,
+) -> Result<Option<(MeshCa, CaSettings)>, CaError> {
     let old = view.mesh_ca();
     if old.is_some_and(|ca| ca.active_root().is_some() && !ca.is_secondary()) {
         return Ok(None);
@@ -104,35 +122,42 @@ pub fn first_state(view: &View, given: &Json, new_cluster_id: String) -> Result<
     Ok(Some((ca, settings)))
 }
 
-/// Returns the command that changes the configuration. A different private key or root certificate rotates the root.
+/// Returns the command that changes the configuration. A different private key or root certificate
+/// rotates the root.
 ///
 /// # Errors
 /// If the change is invalid.
 pub fn change(view: &View, change: &CaChange, now: SystemTime) -> Result<Command, CaError> {
     let old = view.mesh_ca().ok_or(CaError::NoRoot)?;
     if needs_vault(old, change) {
-        return Err(CaError::Settings("the provider was changed by another request meanwhile; try again".to_owned()));
+        return Err(CaError::Settings(
+            "the provider was changed by another request meanwhile; try again".to_owned(),
+        ));
     }
     let (mut ca, settings) = reconfigured(old, change)?;
     let before = CaSettings::read(&old.config).unwrap_or_default();
     if !old.intermediate_cert.is_empty() {
         if !settings.private_key.is_empty() || !settings.root_cert.is_empty() {
-            let text = "the root belongs to the primary datacenter: change PrivateKey and RootCert there";
+            let text =
+                "the root belongs to the primary datacenter: change PrivateKey and RootCert there";
             return Err(CaError::Settings(text.to_owned()));
         }
         return Ok(put(old.modify_index, ca));
     }
-    let is_same = (&before.private_key, &before.root_cert) == (&settings.private_key, &settings.root_cert);
+    let is_same =
+        (&before.private_key, &before.root_cert) == (&settings.private_key, &settings.root_cert);
     if !is_same || ca.active_root().is_none() {
         root::add(&mut ca, &settings, !change.force_without_cross_signing, now)?;
     }
     Ok(put(old.modify_index, ca))
 }
 
-/// Returns whether Vault is the provider before or after a change, so that [`change`] cannot make it.
+/// Returns whether Vault is the provider before or after a change, so that [`change`] cannot make
+/// it.
 #[must_use]
 pub fn needs_vault(old: &MeshCa, change: &CaChange) -> bool {
-    old.provider() == CaProvider::Vault || CaProvider::named(&change.provider) == Some(CaProvider::Vault)
+    old.provider() == CaProvider::Vault
+        || CaProvider::named(&change.provider) == Some(CaProvider::Vault)
 }
 
 /// Returns the state with a new configuration and its old roots.
@@ -158,8 +183,9 @@ pub fn prune(view: &View, now: SystemTime) -> Option<Command> {
     let old = view.mesh_ca()?;
     let retention = CaSettings::read(&old.config).unwrap_or_default().leaf_ttl * OLD_ROOT_LIVES;
     let now = seconds(now);
-    let is_old =
-        |id: &String| old.rotated_out.get(id).is_some_and(|since| since.saturating_add(retention.as_secs()) < now);
+    let is_old = |id: &String| {
+        old.rotated_out.get(id).is_some_and(|since| since.saturating_add(retention.as_secs()) < now)
+    };
     if !old.roots.iter().any(|root| !root.active && is_old(&root.id)) {
         return None;
     }
@@ -175,7 +201,9 @@ fn check_provider(name: &str) -> Result<(), CaError> {
         "aws-pca" => Err(CaError::Settings(format!(
             "could not initialize provider: the CA provider {name:?} is not supported: use \"consul\" or \"vault\""
         ))),
-        other => Err(CaError::Settings(format!("could not initialize provider: unknown CA provider {other:?}"))),
+        other => Err(CaError::Settings(format!(
+            "could not initialize provider: unknown CA provider {other:?}"
+        ))),
     }
 }
 

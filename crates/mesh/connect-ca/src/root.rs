@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use model::{CaRoot, MeshCa, hex};
 use rcgen::string::{Ia5String, PrintableString, TeletexString};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer, KeyIdMethod, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType, SerialNumber, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
 };
 use ring::digest;
 use x509_parser::asn1_rs::Tag;
@@ -21,10 +22,19 @@ use super::{BACKDATE, CaError, colons, domain_name, keys, rfc3339, seconds, set_
 /// Validity of the cross-signed certificate of a new root.
 const CROSS_VALIDITY: Duration = Duration::from_hours(7 * 24);
 
-/// Adds a root, which becomes the active one. If `crossed` is set, the previous root cross-signs it.
-pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: SystemTime) -> Result<(), CaError> {
+/// Adds a root, which becomes the active one. If `crossed` is set, the previous root cross-signs
+/// it.
+pub(super) fn add(
+    ca: &mut MeshCa,
+    settings: &CaSettings,
+    crossed: bool,
+    now: SystemTime,
+) -> Result<(), CaError> {
     let (mut root, key) = own_root(ca, settings, now)?;
-    if crossed && !ca.private_key.is_empty() && ca.active_root().is_some_and(|active| active.id != root.id) {
+    if crossed
+        && !ca.private_key.is_empty()
+        && ca.active_root().is_some_and(|active| active.id != root.id)
+    {
         root.intermediate_certs = Some(vec![cross_sign(ca, &root, now)?]);
     }
     activate(ca, root, key, now);
@@ -35,7 +45,11 @@ pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: Sy
 ///
 /// # Errors
 /// If the configured key or certificate is invalid.
-pub fn own_root(ca: &mut MeshCa, settings: &CaSettings, now: SystemTime) -> Result<(CaRoot, String), CaError> {
+pub fn own_root(
+    ca: &mut MeshCa,
+    settings: &CaSettings,
+    now: SystemTime,
+) -> Result<(CaRoot, String), CaError> {
     let key = match settings.private_key.as_str() {
         "" => keys::generate(settings.curve_bits)?,
         pem => keys::read(pem)?,
@@ -69,7 +83,12 @@ pub fn activate(ca: &mut MeshCa, root: CaRoot, private_key: String, now: SystemT
 }
 
 /// Creates a self-signed root for a key.
-fn self_signed(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Result<CaRoot, CaError> {
+fn self_signed(
+    ca: &mut MeshCa,
+    key: &KeyPair,
+    now: SystemTime,
+    ttl: Duration,
+) -> Result<CaRoot, CaError> {
     ca.last_serial += 1;
     let serial = ca.last_serial;
     let id = keys::id(key);
@@ -81,7 +100,14 @@ fn self_signed(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -
     set_validity(&mut params, now, now + ttl);
     let certificate = params.self_signed(key)?;
     let validity = rfc3339(now)..rfc3339(now + ttl);
-    let root = to_root(&ca.cluster_id, keys::kind(key), certificate.der(), certificate.pem(), serial, validity);
+    let root = to_root(
+        &ca.cluster_id,
+        keys::kind(key),
+        certificate.der(),
+        certificate.pem(),
+        serial,
+        validity,
+    );
     Ok(CaRoot { signing_key_id: colons(&keys::id(key)), ..root })
 }
 
@@ -89,24 +115,28 @@ fn self_signed(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -
 fn from_config(cluster_id: &str, key: Option<&KeyPair>, pem: &str) -> Result<CaRoot, CaError> {
     let wrong = |text: &str| CaError::Settings(format!("error parsing root fingerprint: {text}"));
     let block = certificate_block(pem).ok_or_else(|| wrong("no PEM-encoded data found"))?;
-    let parsed = block.parse_x509().map_err(|error| wrong(&format!("it is no certificate: {error}")))?;
+    let parsed =
+        block.parse_x509().map_err(|error| wrong(&format!("it is no certificate: {error}")))?;
     if !parsed.is_ca() {
         return Err(wrong("the RootCert is not the certificate of an authority (CA:TRUE)"));
     }
     if key.is_some_and(|key| parsed.public_key().raw != key.subject_public_key_info()) {
         return Err(wrong("the RootCert is of another key than the PrivateKey"));
     }
-    if parsed.subject().iter().any(|part| part.iter().next().is_none()) || key_id(&parsed).is_none() {
+    if parsed.subject().iter().any(|part| part.iter().next().is_none()) || key_id(&parsed).is_none()
+    {
         return Err(wrong("the RootCert must have a subject and a subject key identifier"));
     }
     let bytes = parsed.serial.to_bytes_be();
-    let serial = bytes.iter().rev().take(8).rev().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
+    let serial =
+        bytes.iter().rev().take(8).rev().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
     let time = |at: x509_parser::time::ASN1Time| {
         rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or_default()))
     };
     let validity = time(parsed.validity().not_before)..time(parsed.validity().not_after);
     let kind = key.map_or_else(|| public_kind(&parsed), keys::kind);
-    let mut root = to_root(cluster_id, kind, &block.contents, pem.trim().to_owned() + "\n", serial, validity);
+    let mut root =
+        to_root(cluster_id, kind, &block.contents, pem.trim().to_owned() + "\n", serial, validity);
     root.signing_key_id = key_id(&parsed).map(colons).unwrap_or_default();
     Ok(root)
 }
@@ -122,9 +152,12 @@ fn public_kind(certificate: &X509Certificate<'_>) -> (&'static str, u32) {
 
 /// Checks that a certificate and a private key, both in PEM format, match.
 pub fn check_pair(certificate: &str, private_key: &str) -> Result<(), String> {
-    let block = certificate_block(certificate).ok_or("failed to parse certificate PEM: Certificate must hold one")?;
-    let parsed = block.parse_x509().map_err(|error| format!("failed to parse certificate: {error}"))?;
-    let unreadable = "failed to parse private key PEM: it must be an RSA key, or an EC key on P-256 or P-384";
+    let block = certificate_block(certificate)
+        .ok_or("failed to parse certificate PEM: Certificate must hold one")?;
+    let parsed =
+        block.parse_x509().map_err(|error| format!("failed to parse certificate: {error}"))?;
+    let unreadable =
+        "failed to parse private key PEM: it must be an RSA key, or an EC key on P-256 or P-384";
     let key = keys::read(private_key).map_err(|_| unreadable)?;
     if parsed.public_key().raw != key.subject_public_key_info() {
         return Err("the Certificate is of another key than the PrivateKey".to_owned());
@@ -139,7 +172,8 @@ pub fn seconds_left(pem: &str, now: std::time::SystemTime) -> Option<i64> {
     Some(end - i64::try_from(super::seconds(now)).ok()?)
 }
 
-/// Returns the first certificate in a text in PEM format, and nothing else; `None` if there is no valid one.
+/// Returns the first certificate in a text in PEM format, and nothing else; `None` if there is no
+/// valid one.
 #[must_use]
 pub fn first_certificate(text: &str) -> Option<String> {
     let block = certificate_block(text).filter(|block| block.parse_x509().is_ok())?;
@@ -148,7 +182,9 @@ pub fn first_certificate(text: &str) -> Option<String> {
 }
 
 pub(super) fn certificate_block(pem: &str) -> Option<Pem> {
-    Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok).find(|block| block.label == "CERTIFICATE")
+    Pem::iter_from_buffer(pem.as_bytes())
+        .filter_map(Result::ok)
+        .find(|block| block.label == "CERTIFICATE")
 }
 
 fn key_id<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
@@ -183,7 +219,8 @@ fn to_root(
     }
 }
 
-/// Cross-signs a new root with the active one of the built-in provider. Returns the certificate in PEM format.
+/// Cross-signs a new root with the active one of the built-in provider. Returns the certificate in
+/// PEM format.
 ///
 /// # Errors
 /// If there is no such root, or the new one cannot be read.
@@ -201,9 +238,12 @@ pub fn cross_sign(ca: &mut MeshCa, root: &CaRoot, now: SystemTime) -> Result<Str
     Ok(params.signed_by(&SubjectPublicKeyInfo::from_der(parsed.public_key().raw)?, &old)?.pem())
 }
 
-/// Returns the subject of a certificate in its original encoding, because names are compared byte by byte.
+/// Returns the subject of a certificate in its original encoding, because names are compared byte
+/// by byte.
 fn subject(certificate: &X509Certificate<'_>) -> Result<DistinguishedName, CaError> {
-    let wrong = || CaError::Settings("the subject of the RootCert has a form that is not supported".to_owned());
+    let wrong = || {
+        CaError::Settings("the subject of the RootCert has a form that is not supported".to_owned())
+    };
     let mut name = DistinguishedName::new();
     for part in certificate.subject().iter() {
         let [attribute] = part.iter().collect::<Vec<_>>()[..] else { return Err(wrong()) };
@@ -229,9 +269,14 @@ pub(super) fn authority_params(
 ) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
-    params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(format!("spiffe://{cluster_id}.consul"))?)];
+    params.subject_alt_names =
+        vec![SanType::URI(Ia5String::try_from(format!("spiffe://{cluster_id}.consul"))?)];
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.key_usages = vec![
+        KeyUsagePurpose::DigitalSignature,
+        KeyUsagePurpose::KeyCertSign,
+        KeyUsagePurpose::CrlSign,
+    ];
     params.use_authority_key_identifier_extension = true;
     params.key_identifier_method = KeyIdMethod::PreSpecified(id);
     Ok(params)

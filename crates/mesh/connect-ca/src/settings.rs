@@ -1,5 +1,5 @@
-//! Configuration of the certificate authority: case-insensitive keys, with Consul's defaults, limits and error
-//! messages.
+//! Configuration of the certificate authority: case-insensitive keys, with Consul's defaults,
+//! limits and error messages.
 
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ pub struct CaSettings {
     pub requests_per_second: f64,
     /// Maximum number of concurrent signatures; 0 disables the limit.
     pub requests_at_once: i64,
-    /// Size of the elliptic curve for generated keys, or `None` for key types that cannot be generated.
+    /// Size of the elliptic curve for generated keys, or `None` for key types that cannot be
+    /// generated.
     pub curve_bits: Option<u32>,
     /// State of the provider: only the value of `test_state`, which client tests expect.
     pub state: Json,
@@ -105,11 +106,15 @@ impl CaSettings {
             root_ttl: root_ttl.unwrap_or(defaults.root_ttl),
             private_key: fields.text("PrivateKey"),
             root_cert: fields.text("RootCert"),
-            requests_per_second: fields.number("CSRMaxPerSecond").unwrap_or(defaults.requests_per_second),
+            requests_per_second: fields
+                .number("CSRMaxPerSecond")
+                .unwrap_or(defaults.requests_per_second),
             requests_at_once: fields.number("CSRMaxConcurrent").map_or(0, |number| number as i64),
             curve_bits: None,
             state: fields.find("test_state").cloned().unwrap_or_default(),
-            intermediate_ttl: fields.duration("IntermediateCertTTL").unwrap_or(defaults.intermediate_ttl),
+            intermediate_ttl: fields
+                .duration("IntermediateCertTTL")
+                .unwrap_or(defaults.intermediate_ttl),
         };
         let intermediate_ttl = settings.intermediate_ttl;
         let kind = fields.text("PrivateKeyType");
@@ -117,7 +122,8 @@ impl CaSettings {
         fields.duration("RotationPeriod");
         let skips = fields.find("SkipValidate").and_then(Value::as_bool).unwrap_or_default();
         fields.finish()?;
-        let wrong = |text: &str| Err(CaError::Settings(format!("error configuring provider: {text}")));
+        let wrong =
+            |text: &str| Err(CaError::Settings(format!("error configuring provider: {text}")));
         if settings.private_key.is_empty() && !settings.root_cert.is_empty() {
             return wrong("must provide a private key when providing a root cert");
         }
@@ -136,7 +142,9 @@ impl CaSettings {
         }
         match (kind.as_str(), bits) {
             ("" | "ec", 224 | 256 | 384 | 521) | ("rsa", 2048 | 4096) => {}
-            ("" | "ec", _) => return wrong("EC key length must be one of (224, 256, 384, 521) bits"),
+            ("" | "ec", _) => {
+                return wrong("EC key length must be one of (224, 256, 384, 521) bits");
+            }
             ("rsa", _) => return wrong("RSA key length must be 2048 or 4096 bits"),
             _ => return wrong("private key type must be either 'ec' or 'rsa'"),
         }
@@ -150,7 +158,8 @@ impl CaSettings {
     }
 }
 
-/// Case-insensitive access to the fields of a configuration. Records the fields that cannot be parsed.
+/// Case-insensitive access to the fields of a configuration. Records the fields that cannot be
+/// parsed.
 struct Fields<'a> {
     config: &'a Json,
     problems: Vec<String>,
@@ -171,7 +180,8 @@ impl<'a> Fields<'a> {
             None => String::new(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => {
-                self.problems.push(format!("'{name}' expected type 'string', got '{}'", kind(other)));
+                self.problems
+                    .push(format!("'{name}' expected type 'string', got '{}'", kind(other)));
                 String::new()
             }
         }
@@ -181,7 +191,9 @@ impl<'a> Fields<'a> {
     fn duration(&mut self, name: &'static str) -> Option<Duration> {
         let nanos = match self.find(name)? {
             Value::String(text) => parse_nanos(text).map_err(|error| error.to_string()),
-            Value::Number(number) => Ok(number.as_i64().unwrap_or_else(|| number.as_f64().unwrap_or_default() as i64)),
+            Value::Number(number) => {
+                Ok(number.as_i64().unwrap_or_else(|| number.as_f64().unwrap_or_default() as i64))
+            }
             other => Err(format!("expected a duration, got '{}'", kind(other))),
         };
         match nanos {
@@ -205,7 +217,8 @@ impl<'a> Fields<'a> {
                 number
             }
             other => {
-                self.problems.push(format!("'{name}' expected type 'float32', got '{}'", kind(other)));
+                self.problems
+                    .push(format!("'{name}' expected type 'float32', got '{}'", kind(other)));
                 None
             }
         }
@@ -217,7 +230,9 @@ impl<'a> Fields<'a> {
         }
         let list: String = self.problems.iter().map(|problem| format!("\n* {problem}")).collect();
         let count = self.problems.len();
-        let text = format!("error configuring provider: error decoding config: {count} error(s) decoding:\n{list}");
+        let text = format!(
+            "error configuring provider: error decoding config: {count} error(s) decoding:\n{list}"
+        );
         Err(CaError::Settings(text))
     }
 }

@@ -19,29 +19,36 @@ fn apply(store: &mut Store, index: u64, command: &Command) -> MeshCa {
 fn begin() -> (Store, MeshCa) {
     let mut store = Store::new();
     let given = json!({"cluster_id": "11111111-2222-3333-4444-555555555555"});
-    let command = initialize(&store.reader().view(), &given, String::new(), SystemTime::now()).expect("good settings");
+    let command = initialize(&store.reader().view(), &given, String::new(), SystemTime::now())
+        .expect("good settings");
     let ca = apply(&mut store, 1, &command.expect("there was no authority"));
     (store, ca)
 }
 
 fn changed(store: &mut Store, index: u64, config: Value) -> MeshCa {
     let wanted = CaChange { provider: PROVIDER.to_owned(), config, ..CaChange::default() };
-    let command = change(&store.reader().view(), &wanted, SystemTime::now()).expect("a good change");
+    let command =
+        change(&store.reader().view(), &wanted, SystemTime::now()).expect("a good change");
     apply(store, index, &command)
 }
 
 fn service(ca: &MeshCa, name: &str) -> Identity {
-    Identity::Service { trust_domain: ca.trust_domain(), datacenter: "dc1".to_owned(), name: name.to_owned() }
+    Identity::Service {
+        trust_domain: ca.trust_domain(),
+        datacenter: "dc1".to_owned(),
+        name: name.to_owned(),
+    }
 }
 
 fn sign(ca: &MeshCa, identity: &Identity, names: &[&str]) -> Result<IssuedCertificate, CaError> {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let (_, request) = new_request(identity, &names, &[[127, 0, 0, 1].into()])?;
-    let hosts =
-        json!({"Listeners": [{"Services": [{"Hosts": ["Shop.example.com:8443", "*.dc2.consul", "a:/svc/db"]}]}]});
-    let entry = model::ConfigEntry::from_fields(model::EntryKind::IngressGateway, "edge", &hosts).expect("an entry");
+    let hosts = json!({"Listeners": [{"Services": [{"Hosts": ["Shop.example.com:8443", "*.dc2.consul", "a:/svc/db"]}]}]});
+    let entry = model::ConfigEntry::from_fields(model::EntryKind::IngressGateway, "edge", &hosts)
+        .expect("an entry");
     let gateway = Some(&entry).filter(|_| *identity == service(ca, "edge"));
-    let signing = Signing { datacenter: "dc1", gateway, serial: 7, index: 9, now: SystemTime::now() };
+    let signing =
+        Signing { datacenter: "dc1", gateway, serial: 7, index: 9, now: SystemTime::now() };
     SigningRequest::read(&request)?.sign(ca, &signing)
 }
 
@@ -52,7 +59,8 @@ fn is_chain(pems: &[&str]) -> bool {
         .flat_map(|pem| x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()))
         .map(|block| block.expect("PEM"))
         .collect();
-    let chain: Vec<_> = blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
+    let chain: Vec<_> =
+        blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
     chain.windows(2).all(|pair| {
         pair[0].issuer().as_raw() == pair[1].subject().as_raw()
             && pair[0].verify_signature(Some(pair[1].public_key())).is_ok()
@@ -63,17 +71,26 @@ fn is_chain(pems: &[&str]) -> bool {
 fn a_root_signs_services_and_agents() {
     let (store, ca) = begin();
     assert!(
-        initialize(&store.reader().view(), &json!({}), String::new(), SystemTime::now()).expect("settings").is_none()
+        initialize(&store.reader().view(), &json!({}), String::new(), SystemTime::now())
+            .expect("settings")
+            .is_none()
     );
     let root = ca.active_root().expect("a root");
-    assert_eq!((root.private_key_type.as_str(), root.private_key_bits, root.serial_number), ("ec", 256, 1));
+    assert_eq!(
+        (root.private_key_type.as_str(), root.private_key_bits, root.serial_number),
+        ("ec", 256, 1)
+    );
     let leaf = sign(&ca, &service(&ca, "web api"), &[]).expect("signed");
     assert_eq!(
         leaf.service_uri,
         "spiffe://11111111-2222-3333-4444-555555555555.consul/ns/default/dc/dc1/svc/web%20api"
     );
     assert!(is_chain(&[&leaf.cert_pem, &root.root_cert]));
-    let agent = Identity::Agent { trust_domain: ca.trust_domain(), datacenter: "dc1".into(), name: "n1".into() };
+    let agent = Identity::Agent {
+        trust_domain: ca.trust_domain(),
+        datacenter: "dc1".into(),
+        name: "n1".into(),
+    };
     let agent = sign(&ca, &agent, &["localhost"]).expect("signed");
     assert!(is_chain(&[&agent.cert_pem, &root.root_cert]));
     assert_eq!((agent.agent.as_str(), agent.service.as_str(), agent.modify_index), ("n1", "", 9));
@@ -82,18 +99,31 @@ fn a_root_signs_services_and_agents() {
 #[test]
 fn requests_for_other_domains_and_datacenters_are_rejected() {
     let (_, ca) = begin();
-    let text = |identity: &Identity, names: &[&str]| sign(&ca, identity, names).map(|_| ()).unwrap_err().to_string();
+    let text = |identity: &Identity, names: &[&str]| {
+        sign(&ca, identity, names).map(|_| ()).unwrap_err().to_string()
+    };
     let elsewhere = Identity::Service {
         trust_domain: "22222222-2222-3333-4444-555555555555.consul".into(),
         datacenter: "dc1".into(),
         name: "web".into(),
     };
     assert!(text(&elsewhere, &[]).contains("different trust domain"));
-    let far = Identity::Service { trust_domain: ca.trust_domain(), datacenter: "dc2".into(), name: "web".into() };
+    let far = Identity::Service {
+        trust_domain: ca.trust_domain(),
+        datacenter: "dc2".into(),
+        name: "web".into(),
+    };
     assert!(text(&far, &[]).contains("different datacenter"));
-    let agent = Identity::Agent { trust_domain: ca.trust_domain(), datacenter: "dc1".into(), name: "n1".into() };
+    let agent = Identity::Agent {
+        trust_domain: ca.trust_domain(),
+        datacenter: "dc1".into(),
+        name: "n1".into(),
+    };
     assert!(text(&agent, &["Server.dc1.consul"]).contains("name of a server"));
-    assert!(text(&agent, &["*.dc1.consul"]).contains("name of a server"), "which a wildcard stands for as well");
+    assert!(
+        text(&agent, &["*.dc1.consul"]).contains("name of a server"),
+        "which a wildcard stands for as well"
+    );
     let gateway = service(&ca, "edge");
     assert!(sign(&ca, &gateway, &["*.ingress.dc1.consul", "shop.example.com"]).is_ok());
     for name in ["server.dc1.consul", "*.DC1.consul", "*.*.consul", "s*.dc1.consul"] {
@@ -110,8 +140,13 @@ fn requests_for_other_domains_and_datacenters_are_rejected() {
 #[test]
 fn only_authorized_names_are_signed() {
     let (_, ca) = begin();
-    let agent = Identity::Agent { trust_domain: ca.trust_domain(), datacenter: "dc1".into(), name: "n1".into() };
-    let (web, edge, admin) = (service(&ca, "web"), service(&ca, "edge"), service(&ca, "admin").uri());
+    let agent = Identity::Agent {
+        trust_domain: ca.trust_domain(),
+        datacenter: "dc1".into(),
+        name: "n1".into(),
+    };
+    let (web, edge, admin) =
+        (service(&ca, "web"), service(&ca, "edge"), service(&ca, "admin").uri());
     let peering = format!("*.dc2.peering.{}", ca.trust_domain());
     for (identity, name) in [
         (&web, "shop.example.com"),
@@ -125,7 +160,11 @@ fn only_authorized_names_are_signed() {
     ] {
         assert!(sign(&ca, identity, &[name]).is_err(), "{name} for {identity:?}");
     }
-    assert_eq!(service(&ca, "\u{212a}É").uri(), service(&ca, "ké").uri(), "the catalog takes them for one name");
+    assert_eq!(
+        service(&ca, "\u{212a}É").uri(),
+        service(&ca, "ké").uri(),
+        "the catalog takes them for one name"
+    );
 }
 
 #[test]
@@ -141,11 +180,19 @@ fn a_rotation_is_cross_signed_and_old_roots_are_removed() {
     let ca = changed(&mut store, 3, config.clone());
     let root = ca.active_root().expect("a root").clone();
     assert_eq!((root.private_key_bits, ca.roots.len()), (384, 2));
-    let crossed = root.intermediate_certs.as_ref().and_then(|certificates| certificates.first()).expect("crossed");
+    let crossed = root
+        .intermediate_certs
+        .as_ref()
+        .and_then(|certificates| certificates.first())
+        .expect("crossed");
     assert!(is_chain(&[crossed, &before.root_cert]));
     let leaf = sign(&ca, &service(&ca, "web"), &[]).expect("signed");
-    assert!(is_chain(&[&leaf.cert_pem, &before.root_cert]), "the leaf brings the way to the root before");
-    let leaf_alone = leaf.cert_pem.split_inclusive("-----END CERTIFICATE-----\n").next().expect("a certificate");
+    assert!(
+        is_chain(&[&leaf.cert_pem, &before.root_cert]),
+        "the leaf brings the way to the root before"
+    );
+    let leaf_alone =
+        leaf.cert_pem.split_inclusive("-----END CERTIFICATE-----\n").next().expect("a certificate");
     assert!(is_chain(&[leaf_alone, &root.root_cert]));
     assert_eq!(changed(&mut store, 4, config).roots.len(), 2, "the same key is the same root");
     let view = store.reader().view();
@@ -158,7 +205,10 @@ fn a_rotation_is_cross_signed_and_old_roots_are_removed() {
 #[test]
 fn a_change_from_an_old_view_is_not_applied() {
     let (mut store, ca) = begin();
-    let stale = Command::PutMeshCa(PutMeshCa { ca: MeshCa::default(), expected_index: ca.modify_index + 1 });
+    let stale = Command::PutMeshCa(PutMeshCa {
+        ca: MeshCa::default(),
+        expected_index: ca.modify_index + 1,
+    });
     assert_eq!(apply(&mut store, 2, &stale), ca);
 }
 
@@ -172,21 +222,36 @@ fn wrong_settings_are_refused() {
     for (config, text) in [
         (json!({"LeafCertTTL": "1m"}), "leaf cert TTL must be greater or equal than 1h0m0s"),
         (json!({"LeafCertTTL": "8761h"}), "leaf cert TTL must be less than 8760h0m0s"),
-        (json!({"leafcertttl": "zz"}), "error decoding 'LeafCertTTL': time: invalid duration \"zz\""),
+        (
+            json!({"leafcertttl": "zz"}),
+            "error decoding 'LeafCertTTL': time: invalid duration \"zz\"",
+        ),
         (json!({"CSRMaxPerSecond": "x"}), "cannot parse 'CSRMaxPerSecond' as float"),
         (json!({"RootCert": "x"}), "must provide a private key when providing a root cert"),
         (json!({"PrivateKeyBits": 1024}), "EC key length must be one of (224, 256, 384, 521) bits"),
         (json!({"PrivateKeyType": "zz"}), "private key type must be either 'ec' or 'rsa'"),
-        (json!({"IntermediateCertTTL": "1h"}), "Intermediate Cert TTL must be greater or equal than 3h"),
+        (
+            json!({"IntermediateCertTTL": "1h"}),
+            "Intermediate Cert TTL must be greater or equal than 3h",
+        ),
         (json!({"PrivateKey": "zz"}), "no PEM-encoded data found"),
         (json!({"PrivateKey": true}), "'PrivateKey' expected type 'string', got 'bool'"),
     ] {
         let message = refused(PROVIDER, config);
         assert!(message.contains(text), "{message}");
     }
-    assert_eq!(refused("bogus", json!({})), "could not initialize provider: unknown CA provider \"bogus\"");
+    assert_eq!(
+        refused("bogus", json!({})),
+        "could not initialize provider: unknown CA provider \"bogus\""
+    );
     let key = keys::generate(Some(256)).expect("a key").serialize_pem();
-    let other = store.reader().view().mesh_ca().and_then(|ca| ca.active_root().cloned()).expect("a root").root_cert;
+    let other = store
+        .reader()
+        .view()
+        .mesh_ca()
+        .and_then(|ca| ca.active_root().cloned())
+        .expect("a root")
+        .root_cert;
     let message = refused(PROVIDER, json!({"PrivateKey": key, "RootCert": other}));
     assert!(message.contains("of another key"), "{message}");
     assert!(
@@ -205,7 +270,10 @@ fn keys_are_written_and_read_as_sec1() {
     assert!(text.starts_with("-----BEGIN EC PRIVATE KEY-----\n"), "{text}");
     assert_eq!(keys::read(&text).expect("readable").public_key_raw(), key.public_key_raw());
     let large = keys::generate(Some(384)).expect("a key");
-    assert_eq!(keys::read(&keys::to_pem(&large)).expect("readable").public_key_raw(), large.public_key_raw());
+    assert_eq!(
+        keys::read(&keys::to_pem(&large)).expect("readable").public_key_raw(),
+        large.public_key_raw()
+    );
 }
 
 #[test]
@@ -221,7 +289,10 @@ fn a_request_with_several_identities_is_refused() {
     };
     assert!(SigningRequest::read(&request(&["web"])).is_ok());
     for (services, count) in [(&["web", "db"][..], 2), (&[], 0)] {
-        let error = SigningRequest::read(&request(services)).map(|_| ()).expect_err("one is allowed").to_string();
+        let error = SigningRequest::read(&request(services))
+            .map(|_| ())
+            .expect_err("one is allowed")
+            .to_string();
         assert!(error.contains(&format!("invalid number of URIs: {count}")), "{error}");
     }
 }
@@ -233,10 +304,14 @@ fn join(primary: &MeshCa, store: &mut Store, index: u64) -> MeshCa {
     assert!(!is_current(&store.reader().view(), &roots, now));
     let (key, request) = new_intermediate(&roots).expect("a request");
     let certificate = sign_intermediate(primary, &request, 5, now).expect("signed");
-    let command = adopt(&store.reader().view(), &roots, key, certificate, &json!({"LeafCertTTL": "1h"}), now);
+    let command =
+        adopt(&store.reader().view(), &roots, key, certificate, &json!({"LeafCertTTL": "1h"}), now);
     let ca = apply(store, index, &command);
     assert!(is_current(&store.reader().view(), &roots, now));
-    assert!(!is_current(&store.reader().view(), &roots, now + DAY * 200), "it must be renewed in time");
+    assert!(
+        !is_current(&store.reader().view(), &roots, now + DAY * 200),
+        "it must be renewed in time"
+    );
     ca
 }
 
@@ -248,20 +323,42 @@ fn services_of_a_secondary_datacenter_have_certificates_of_the_primary_root() {
     assert_eq!((ca.trust_domain(), &ca.roots), (first.trust_domain(), &first.roots));
     let leaf = sign(&ca, &service(&ca, "web"), &[]).expect("signed");
     assert!(is_chain(&[&leaf.cert_pem, &first.active_root().expect("a root").root_cert]));
-    assert_eq!(leaf.cert_pem.matches("BEGIN CERTIFICATE").count(), 2, "with the intermediate certificate");
+    assert_eq!(
+        leaf.cert_pem.matches("BEGIN CERTIFICATE").count(),
+        2,
+        "with the intermediate certificate"
+    );
 
     let key = keys::generate(Some(256)).expect("a key").serialize_pem();
     let rotated = changed(&mut store, 2, json!({"PrivateKey": key}));
     let ca = join(&rotated, &mut secondary, 2);
     let leaf = sign(&ca, &service(&ca, "web"), &[]).expect("signed");
-    assert!(is_chain(&[&leaf.cert_pem, &first.active_root().expect("a root").root_cert]), "for those that lag behind");
+    assert!(
+        is_chain(&[&leaf.cert_pem, &first.active_root().expect("a root").root_cert]),
+        "for those that lag behind"
+    );
 
     let view = secondary.reader().view();
-    let wanted = CaChange { provider: PROVIDER.to_owned(), config: json!({"PrivateKey": key}), ..CaChange::default() };
-    assert!(change(&view, &wanted, SystemTime::now()).unwrap_err().to_string().contains("primary datacenter"));
-    let (_, request) = new_intermediate(&PrimaryRoots { trust_domain: ca.trust_domain(), roots: ca.roots.clone() })
-        .expect("a request");
-    assert!(sign_intermediate(&ca, &request, 1, SystemTime::now()).is_err(), "only the primary one signs");
+    let wanted = CaChange {
+        provider: PROVIDER.to_owned(),
+        config: json!({"PrivateKey": key}),
+        ..CaChange::default()
+    };
+    assert!(
+        change(&view, &wanted, SystemTime::now())
+            .unwrap_err()
+            .to_string()
+            .contains("primary datacenter")
+    );
+    let (_, request) = new_intermediate(&PrimaryRoots {
+        trust_domain: ca.trust_domain(),
+        roots: ca.roots.clone(),
+    })
+    .expect("a request");
+    assert!(
+        sign_intermediate(&ca, &request, 1, SystemTime::now()).is_err(),
+        "only the primary one signs"
+    );
     assert!(
         sign_intermediate(
             &rotated,
@@ -291,9 +388,13 @@ fn a_datacenter_changes_between_primary_and_secondary() {
     let pruned = prune(&store.reader().view(), later).expect("the old root is not needed any more");
     let ids = |ca: &MeshCa| ca.roots.iter().map(|root| root.id.clone()).collect::<Vec<_>>();
     assert_eq!(ids(&apply(&mut store, 3, &pruned)), ids(&first));
-    let alone = initialize(&store.reader().view(), &json!({}), String::new(), later).expect("settings");
+    let alone =
+        initialize(&store.reader().view(), &json!({}), String::new(), later).expect("settings");
     let ca = apply(&mut store, 4, &alone.expect("its own root"));
-    assert!(ca.active_root().is_some_and(|root| root.id != before.roots[0].id && root.id != first.roots[0].id));
+    assert!(
+        ca.active_root()
+            .is_some_and(|root| root.id != before.roots[0].id && root.id != first.roots[0].id)
+    );
     assert!(sign(&ca, &service(&ca, "web"), &[]).is_ok());
 }
 
@@ -306,7 +407,11 @@ fn validity_and_serial(pem: &str) -> (i64, i64, String) {
     let der = der(pem);
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).expect("a certificate");
     let validity = certificate.validity();
-    (validity.not_before.timestamp(), validity.not_after.timestamp(), certificate.raw_serial_as_string())
+    (
+        validity.not_before.timestamp(),
+        validity.not_after.timestamp(),
+        certificate.raw_serial_as_string(),
+    )
 }
 
 #[test]
@@ -314,13 +419,23 @@ fn certificates_have_their_validity_and_a_positive_serial_number() {
     let (_, ca) = begin();
     let (start, life, serial) = (2_000_000_000, 72 * 3600, 0x8000_0000_0000_0102);
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(start);
-    let (start, expected_serial) = (i64::try_from(start).unwrap(), "40:00:00:00:00:00:00:81".to_owned());
+    let (start, expected_serial) =
+        (i64::try_from(start).unwrap(), "40:00:00:00:00:00:00:81".to_owned());
     let (_, request) = new_request(&service(&ca, "web"), &[], &[]).unwrap();
     let signing = Signing { datacenter: "dc1", gateway: None, serial, index: 9, now };
     let leaf = SigningRequest::read(&request).unwrap().sign(&ca, &signing).unwrap();
-    assert_eq!(validity_and_serial(&leaf.cert_pem), (start - 60, start - 60 + life, expected_serial.clone()));
-    assert_eq!((&*leaf.valid_after, &*leaf.valid_before), ("2033-05-18T03:32:20Z", "2033-05-21T03:32:20Z"));
-    assert_eq!((&leaf.serial_number, leaf.create_index, leaf.modify_index), (&expected_serial, 9, 9));
+    assert_eq!(
+        validity_and_serial(&leaf.cert_pem),
+        (start - 60, start - 60 + life, expected_serial.clone())
+    );
+    assert_eq!(
+        (&*leaf.valid_after, &*leaf.valid_before),
+        ("2033-05-18T03:32:20Z", "2033-05-21T03:32:20Z")
+    );
+    assert_eq!(
+        (&leaf.serial_number, leaf.create_index, leaf.modify_index),
+        (&expected_serial, 9, 9)
+    );
     let server = server_certificate(&ca, "server.dc1.peering.x.consul", serial, now).unwrap();
     assert_eq!(validity_and_serial(&server.chain_pem), (start - 60, start + life, expected_serial));
     assert_eq!(server.renew_at, now + DAY * 3 / 2);
@@ -330,7 +445,11 @@ fn certificates_have_their_validity_and_a_positive_serial_number() {
 #[test]
 fn only_agents_get_addresses_and_gateways_get_their_hosts() {
     let (_, ca) = begin();
-    let agent = Identity::Agent { trust_domain: ca.trust_domain(), datacenter: "dc1".into(), name: "n1".into() };
+    let agent = Identity::Agent {
+        trust_domain: ca.trust_domain(),
+        datacenter: "dc1".into(),
+        name: "n1".into(),
+    };
     for (identity, expected) in [(agent, 3), (service(&ca, "edge"), 2)] {
         let der = der(&sign(&ca, &identity, &["shop.example.com"]).unwrap().cert_pem);
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
@@ -350,7 +469,9 @@ fn no_wildcard_covers_a_server() {
 
 #[test]
 fn empty_names_and_long_requests_are_refused() {
-    for uri in ["spiffe://x.consul/ns/default/dc/dc1/svc/", "spiffe://x.consul/agent/client/dc/dc1/id/"] {
+    for uri in
+        ["spiffe://x.consul/ns/default/dc/dc1/svc/", "spiffe://x.consul/agent/client/dc/dc1/id/"]
+    {
         assert!(Identity::parse(uri).is_err(), "{uri}");
     }
     let (_, request) = new_request(&service(&begin().1, "web"), &[], &[]).unwrap();
@@ -362,5 +483,8 @@ fn empty_names_and_long_requests_are_refused() {
 fn only_an_authority_in_vault_needs_a_newer_feature_level() {
     let (_, ca) = begin();
     assert_eq!(put(0, ca.clone()).level(), state::Level::FIRST);
-    assert_eq!(put(0, MeshCa { vault_cert: "pem".to_owned(), ..ca }).level(), state::Level::VAULT_CA);
+    assert_eq!(
+        put(0, MeshCa { vault_cert: "pem".to_owned(), ..ca }).level(),
+        state::Level::VAULT_CA
+    );
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use connect_ca::Identity;
 use model::{
-    CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, NodeService, Open, PeerMeta,
-    ProxySettings, ServiceKind, ServiceName, Status,
+    CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, NodeService,
+    Open, PeerMeta, ProxySettings, ServiceKind, ServiceName, Status,
 };
 
 use state::{Instance, Source, View};
@@ -31,46 +31,68 @@ impl<'a> Exporter<'a> {
     #[must_use]
     pub fn new(view: &'a View, peer: &'a str, datacenter: &'a str) -> Self {
         let gateways: Vec<_> = mesh_gateways(view).collect();
-        let gateway_indexes = gateways.iter().map(|it| view.index_of(Source::Service(&it.service.service))).collect();
+        let gateway_indexes =
+            gateways.iter().map(|it| view.index_of(Source::Service(&it.service.service))).collect();
         let trust_domain = view.mesh_ca().map(|ca| ca.trust_domain()).unwrap_or_default();
         Self { view, peer, datacenter, trust_domain, gateways, gateway_indexes }
     }
 
     /// Returns the instances that accept connections of the mesh for a service.
     fn proxies(&self, service: &str) -> impl Iterator<Item = &'a Arc<Instance>> {
-        self.view.mesh_instances_of(service).chain(self.view.gateway_instances(EntryKind::TerminatingGateway, service))
+        self.view
+            .mesh_instances_of(service)
+            .chain(self.view.gateway_instances(EntryKind::TerminatingGateway, service))
     }
 
     /// Returns a version that changes whenever the result of [`Exporter::service`] does.
     #[must_use]
     pub fn version(&self, service: &ServiceName, protocol: &str) -> ExportVersion {
         let of_mesh = self.proxies(service).next().map_or(0, |_| {
-            let parts =
-                (self.view.index_of(Source::Mesh(service)), &self.gateway_indexes, protocol, &self.trust_domain);
+            let parts = (
+                self.view.index_of(Source::Mesh(service)),
+                &self.gateway_indexes,
+                protocol,
+                &self.trust_domain,
+            );
             let digest = model::digest::sha256(serde_json::to_string(&parts).unwrap_or_default());
             digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
         });
         ExportVersion(self.view.index_of(Source::Service(service)), of_mesh)
     }
 
-    /// Returns a service with at most `rows_max` instances, and as many mesh endpoints. These are the mesh gateways, or
-    /// without any the proxies of the service.
+    /// Returns a service with at most `rows_max` instances, and as many mesh endpoints. These are
+    /// the mesh gateways, or without any the proxies of the service.
     #[must_use]
-    pub fn service(&self, service: &ServiceName, protocol: &str, rows_max: usize) -> ImportedService {
+    pub fn service(
+        &self,
+        service: &ServiceName,
+        protocol: &str,
+        rows_max: usize,
+    ) -> ImportedService {
         let proxies: Vec<_> = self.proxies(service).collect();
         let mut mesh_instances: Vec<_> = if self.gateways.is_empty() || proxies.is_empty() {
             proxies.into_iter().take(rows_max).map(|proxy| row(proxy)).collect()
         } else {
-            let is_healthy = |instance: &Arc<Instance>| !instance.checks.iter().any(|check| check.is_critical());
+            let is_healthy =
+                |instance: &Arc<Instance>| !instance.checks.iter().any(|check| check.is_critical());
             // A terminating gateway is healthy whatever is behind it.
             let has_instance = self.view.instances_of(service).any(is_healthy);
-            let is_up = proxies.iter().any(|it| is_healthy(it) && (has_instance || !it.service.is_gateway()));
-            self.gateways.iter().take(rows_max).map(|gateway| in_front_of(service, gateway, is_up)).collect()
+            let is_up = proxies
+                .iter()
+                .any(|it| is_healthy(it) && (has_instance || !it.service.is_gateway()));
+            self.gateways
+                .iter()
+                .take(rows_max)
+                .map(|gateway| in_front_of(service, gateway, is_up))
+                .collect()
         };
-        let (trust_domain, datacenter) = (self.trust_domain.to_lowercase(), self.datacenter.to_owned());
+        let (trust_domain, datacenter) =
+            (self.trust_domain.to_lowercase(), self.datacenter.to_owned());
         let meta = PeerMeta {
             server_names: vec![PeerMeta::server_name(service, self.peer, &trust_domain)],
-            uris: vec![Identity::Service { trust_domain, datacenter, name: service.to_string() }.uri()],
+            uris: vec![
+                Identity::Service { trust_domain, datacenter, name: service.to_string() }.uri(),
+            ],
             protocol: protocol.to_owned(),
         };
         for row in &mut mesh_instances {
@@ -79,7 +101,12 @@ impl<'a> Exporter<'a> {
         ImportedService {
             service: service.clone(),
             version: self.version(service, protocol),
-            instances: self.view.instances_of(service).take(rows_max).map(|instance| row(instance)).collect(),
+            instances: self
+                .view
+                .instances_of(service)
+                .take(rows_max)
+                .map(|instance| row(instance))
+                .collect(),
             mesh_instances,
             ..ImportedService::default()
         }
@@ -88,10 +115,15 @@ impl<'a> Exporter<'a> {
 
 fn row(instance: &Instance) -> CheckServiceNode {
     let (node, service) = (Arc::clone(&instance.node), Arc::clone(&instance.service));
-    CheckServiceNode { node, service, checks: overall_check(instance).into_iter().map(Arc::new).collect() }
+    CheckServiceNode {
+        node,
+        service,
+        checks: overall_check(instance).into_iter().map(Arc::new).collect(),
+    }
 }
 
-/// Returns a gateway as a proxy of a service. It is critical unless the service is up, so that callers fail over.
+/// Returns a gateway as a proxy of a service. It is critical unless the service is up, so that
+/// callers fail over.
 fn in_front_of(service: &ServiceName, gateway: &Instance, is_up: bool) -> CheckServiceNode {
     let own = row(gateway);
     let (address, port) = own.address(true).unwrap_or_default();
@@ -102,16 +134,22 @@ fn in_front_of(service: &ServiceName, gateway: &Instance, is_up: bool) -> CheckS
         address: address.to_owned(),
         port,
         weights: gateway.service.weights,
-        proxy: ProxySettings { destination_service_name: service.to_string(), ..ProxySettings::default() }.into(),
+        proxy: ProxySettings {
+            destination_service_name: service.to_string(),
+            ..ProxySettings::default()
+        }
+        .into(),
         ..NodeService::default()
     };
-    let of_gateway = own.checks.first().map_or(Status::Passing.into(), |check| check.status.clone());
+    let of_gateway =
+        own.checks.first().map_or(Status::Passing.into(), |check| check.status.clone());
     let status = if is_up { of_gateway } else { Status::Critical.into() };
     let checks = vec![Arc::new(check_of(gateway, &proxy, status))];
     CheckServiceNode { node: Arc::clone(&gateway.node), service: Arc::new(proxy), checks }
 }
 
-/// Combines the checks of an instance into one with the worst status. As in Consul, peers do not see the single checks.
+/// Combines the checks of an instance into one with the worst status. As in Consul, peers do not
+/// see the single checks.
 fn overall_check(instance: &Instance) -> Option<HealthCheck> {
     let rank = |status: &Open<Status>| match status.known() {
         Some(Status::Passing) => 0,

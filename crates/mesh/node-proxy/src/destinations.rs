@@ -1,5 +1,6 @@
-//! The destinations to which connections are redirected. Each pod has a copy in the kernel, so that its other connections do not
-//! depend on the proxy. While this copy may be incomplete, all connections are redirected.
+//! The destinations to which connections are redirected. Each pod has a copy in the kernel, so that
+//! its other connections do not depend on the proxy. While this copy may be incomplete, all
+//! connections are redirected.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -47,10 +48,14 @@ pub(crate) struct Change {
 
 /// Follows whether the `mesh` entry allows destinations outside of the mesh. Never ends.
 pub(crate) async fn follow_entry(node: &NodeProxy) {
-    let resource = Resource { path: "/v1/config/mesh", name: "mesh", parameters: &[], datacenter: "" };
+    let resource =
+        Resource { path: "/v1/config/mesh", name: "mesh", parameters: &[], datacenter: "" };
     follow(&node.client, resource, |entry| {
-        let allows = model::protection::Destinations::of(&entry) == model::protection::Destinations::Any;
-        node.destinations.send_if_modified(|known| std::mem::replace(&mut known.allows_others, allows) != allows);
+        let allows =
+            model::protection::Destinations::of(&entry) == model::protection::Destinations::Any;
+        node.destinations.send_if_modified(|known| {
+            std::mem::replace(&mut known.allows_others, allows) != allows
+        });
     })
     .await;
 }
@@ -70,10 +75,12 @@ impl<'a> PodDestinations<'a> {
         Self { node, uid, redirection, known: None }
     }
 
-    /// Keeps the copy current until `stop` is canceled. `tried` is called after the first attempt. No request to the helper is in
-    /// progress when it returns, because that could restore a redirection that is removed.
+    /// Keeps the copy current until `stop` is canceled. `tried` is called after the first attempt.
+    /// No request to the helper is in progress when it returns, because that could restore a
+    /// redirection that is removed.
     pub(crate) async fn follow(mut self, stop: &CancellationToken, tried: impl FnOnce()) {
-        let (mut changes, mut tried, mut failures) = (self.node.destinations.subscribe(), Some(tried), 0);
+        let (mut changes, mut tried, mut failures) =
+            (self.node.destinations.subscribe(), Some(tried), 0);
         while !stop.is_cancelled() {
             let wanted = changes.borrow_and_update().clone();
             let updated = self.update(wanted).await;
@@ -105,7 +112,12 @@ impl<'a> PodDestinations<'a> {
             return Ok(());
         }
         for change in changes(known.as_deref(), &wanted.addresses) {
-            helper.change_destinations(self.uid, Change { has_ipv6: self.redirection.has_ipv6, ..change }).await?;
+            helper
+                .change_destinations(
+                    self.uid,
+                    Change { has_ipv6: self.redirection.has_ipv6, ..change },
+                )
+                .await?;
         }
         if !std::mem::replace(&mut self.redirection.is_selective, true) {
             helper.redirect(self.uid, self.redirection.clone()).await?;
@@ -120,10 +132,14 @@ fn changes(known: Option<&BTreeSet<IpAddr>>, wanted: &BTreeSet<IpAddr>) -> Vec<C
     let clear = known.is_none().then(|| Change { clears: true, ..Change::default() });
     let none = BTreeSet::new();
     let known = known.unwrap_or(&none);
-    let [added, removed] =
-        [wanted.difference(known), known.difference(wanted)].map(|it| it.copied().collect::<Vec<_>>());
-    let added = added.chunks(ADDRESSES_PER_MESSAGE).map(|it| Change { added: it.to_vec(), ..Change::default() });
-    let removed = removed.chunks(ADDRESSES_PER_MESSAGE).map(|it| Change { removed: it.to_vec(), ..Change::default() });
+    let [added, removed] = [wanted.difference(known), known.difference(wanted)]
+        .map(|it| it.copied().collect::<Vec<_>>());
+    let added = added
+        .chunks(ADDRESSES_PER_MESSAGE)
+        .map(|it| Change { added: it.to_vec(), ..Change::default() });
+    let removed = removed
+        .chunks(ADDRESSES_PER_MESSAGE)
+        .map(|it| Change { removed: it.to_vec(), ..Change::default() });
     clear.into_iter().chain(added).chain(removed).collect()
 }
 
@@ -135,12 +151,18 @@ mod tests {
 
     #[test]
     fn changes_are_differences_that_fit_into_messages() {
-        let addresses = |range: std::ops::Range<u128>| range.map(|it| IpAddr::V6((u128::MAX - it).into())).collect();
+        let addresses = |range: std::ops::Range<u128>| {
+            range.map(|it| IpAddr::V6((u128::MAX - it).into())).collect()
+        };
         let (known, wanted): (BTreeSet<_>, _) = (addresses(0..3000), addresses(2..5500));
         let found = changes(Some(&known), &wanted);
-        let counts: Vec<_> = found.iter().map(|it| (it.clears, it.added.len(), it.removed.len())).collect();
+        let counts: Vec<_> =
+            found.iter().map(|it| (it.clears, it.added.len(), it.removed.len())).collect();
         assert_eq!(counts, [(false, 1000, 0), (false, 1000, 0), (false, 500, 0), (false, 0, 2)]);
-        assert!(Task::Destinations(&"0".repeat(36), found[0].clone()).to_string().len() < MESSAGE_BYTES_MAX);
+        assert!(
+            Task::Destinations(&"0".repeat(36), found[0].clone()).to_string().len()
+                < MESSAGE_BYTES_MAX
+        );
         assert!(changes(None, &wanted)[0].clears);
         assert_eq!(changes(Some(&wanted), &wanted), []);
     }

@@ -1,7 +1,8 @@
-//! The privileged part of the node proxy: creates sockets and redirections in the network namespaces of pods, and passes the
-//! sockets to the proxy. It reads nothing from the network.
+//! The privileged part of the node proxy: creates sockets and redirections in the network
+//! namespaces of pods, and passes the sockets to the proxy. It reads nothing from the network.
 //!
-//! It needs the process IDs of the node and the capabilities `NET_ADMIN`, `SYS_ADMIN` and `SYS_PTRACE`.
+//! It needs the process IDs of the node and the capabilities `NET_ADMIN`, `SYS_ADMIN` and
+//! `SYS_PTRACE`.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -17,7 +18,9 @@ use model::mesh_pod;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with};
+use rustix::net::{
+    AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with,
+};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
@@ -40,11 +43,13 @@ pub struct Plaintext {
     pub node: IpAddr,
     /// Refuse them.
     pub is_refused: bool,
-    /// File of the node's network namespace. Defaults to that of the parent process, which is the container runtime.
+    /// File of the node's network namespace. Defaults to that of the parent process, which is the
+    /// container runtime.
     pub node_network: Option<PathBuf>,
 }
 
-/// Network namespace of the node, where a rule distinguishes the kubelet from other callers with the node's address.
+/// Network namespace of the node, where a rule distinguishes the kubelet from other callers with
+/// the node's address.
 struct NodeNetwork {
     namespace: File,
     /// Family of the primary address, which probes use.
@@ -56,13 +61,21 @@ struct NodeNetwork {
 impl NodeNetwork {
     /// Opens the namespace, and enters it with this thread.
     fn open(plaintext: &Plaintext) -> io::Result<Self> {
-        let path = plaintext.node_network.clone().unwrap_or_else(|| format!("/proc/{}/ns/net", parent_id()).into());
+        let path = plaintext
+            .node_network
+            .clone()
+            .unwrap_or_else(|| format!("/proc/{}/ns/net", parent_id()).into());
         let explain = |error: io::Error| {
-            let text = format!("cannot enter the node's network at {}: {error}; set -node-network", path.display());
+            let text = format!(
+                "cannot enter the node's network at {}: {error}; set -node-network",
+                path.display()
+            );
             io::Error::new(error.kind(), text)
         };
         let namespace = File::open(&path).map_err(explain)?;
-        if plaintext.node_network.is_none() && namespace.metadata()?.ino() == fs::metadata("/proc/self/ns/net")?.ino() {
+        if plaintext.node_network.is_none()
+            && namespace.metadata()?.ino() == fs::metadata("/proc/self/ns/net")?.ino()
+        {
             return Err(explain(io::Error::other("it is the helper's own network")));
         }
         setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(|error| explain(error.into()))?;
@@ -78,7 +91,11 @@ impl NodeNetwork {
     /// Adds the rule again if another program has removed it, for example a firewall that restarts.
     fn repair(&self) -> io::Result<()> {
         setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
-        if netfilter::reserves_ttl(self.family)? { Ok(()) } else { netfilter::reserve_ttl(self.family, self.ttl) }
+        if netfilter::reserves_ttl(self.family)? {
+            Ok(())
+        } else {
+            netfilter::reserve_ttl(self.family, self.ttl)
+        }
     }
 }
 
@@ -101,13 +118,19 @@ struct Helper {
     plugin: Option<(Plugin, Installation)>,
 }
 
-/// Serves proxies on a Unix socket. Never returns unless it fails. Without `plaintext`, connections from outside of the mesh are not
-/// counted. Without `plugin`, pods join the mesh after their start.
+/// Serves proxies on a Unix socket. Never returns unless it fails. Without `plaintext`, connections
+/// from outside of the mesh are not counted. Without `plugin`, pods join the mesh after their
+/// start.
 ///
 /// # Errors
-/// Fails when the socket cannot be used, or when connections must be refused and the node's network cannot be changed.
+/// Fails when the socket cannot be used, or when connections must be refused and the node's network
+/// cannot be changed.
 pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) -> io::Result<()> {
-    let refusing = plaintext.as_ref().filter(|plaintext| plaintext.is_refused).map(NodeNetwork::open).transpose()?;
+    let refusing = plaintext
+        .as_ref()
+        .filter(|plaintext| plaintext.is_refused)
+        .map(NodeNetwork::open)
+        .transpose()?;
     if let Some(network) = &refusing {
         netfilter::reserve_ttl(network.family, network.ttl)?;
     }
@@ -118,7 +141,12 @@ pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) 
         let installation = Installation::new(plugin.directories.clone());
         (plugin, installation)
     };
-    let helper = Arc::new(Helper { namespaces: Mutex::default(), plaintext, refusing, plugin: plugin.map(install) });
+    let helper = Arc::new(Helper {
+        namespaces: Mutex::default(),
+        plaintext,
+        refusing,
+        plugin: plugin.map(install),
+    });
     loop {
         let connection = accept_with(&socket, SocketFlags::CLOEXEC)?;
         let helper = Arc::clone(&helper);
@@ -129,7 +157,9 @@ pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) 
                     return;
                 }
                 let sent = match helper.handle(&request, received) {
-                    Ok((text, sockets)) => send(&connection, format!("{DONE}{text}").as_bytes(), &sockets),
+                    Ok((text, sockets)) => {
+                        send(&connection, format!("{DONE}{text}").as_bytes(), &sockets)
+                    }
                     Err(error) => send(&connection, error.to_string().as_bytes(), &[]),
                 };
                 if sent.is_err() {
@@ -143,7 +173,8 @@ pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) 
 /// Listens on a Unix socket. Replaces that of an earlier process.
 fn listen_at(path: &Path, permissions: u32) -> io::Result<OwnedFd> {
     remove(path)?;
-    let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+    let socket =
+        socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     bind(&socket, &SocketAddrUnix::new(path)?)?;
     fs::set_permissions(path, fs::Permissions::from_mode(permissions))?;
     listen(&socket, BACKLOG)?;
@@ -152,19 +183,28 @@ fn listen_at(path: &Path, permissions: u32) -> io::Result<OwnedFd> {
 
 impl Helper {
     /// Carries out a task. Returns text and sockets for the proxy.
-    fn handle(&self, request: &str, mut received: Vec<OwnedFd>) -> io::Result<(String, Vec<OwnedFd>)> {
+    fn handle(
+        &self,
+        request: &str,
+        mut received: Vec<OwnedFd>,
+    ) -> io::Result<(String, Vec<OwnedFd>)> {
         let task = Task::parse(request).ok_or_else(|| io::Error::other("unknown request"))?;
         let sockets = match task {
             Task::Join(pod, ports) => self.join(pod, &ports)?,
-            Task::Connect(pod, source) => self.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?,
+            Task::Connect(pod, source) => {
+                self.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?
+            }
             Task::Redirect(pod, rules) => {
                 self.enter(pod).and_then(|()| netfilter::redirect(&rules)).map(|()| Vec::new())?
             }
-            Task::Destinations(pod, change) => {
-                self.enter(pod).and_then(|()| netfilter::change_destinations(&change)).map(|()| Vec::new())?
-            }
+            Task::Destinations(pod, change) => self
+                .enter(pod)
+                .and_then(|()| netfilter::change_destinations(&change))
+                .map(|()| Vec::new())?,
             Task::Leave(pod) => self.leave(pod).map(|()| Vec::new())?,
-            Task::Release(pod) => return self.release(pod).map(|runs| (pod_state(runs), Vec::new())),
+            Task::Release(pod) => {
+                return self.release(pod).map(|runs| (pod_state(runs), Vec::new()));
+            }
             Task::Find(pod) => return Ok((pod_state(find(pod)?.is_some()), Vec::new())),
             Task::ReleaseNode => {
                 if let Some(network) = &self.refusing {
@@ -176,11 +216,14 @@ impl Helper {
             Task::Outside(pod) => {
                 self.refusing.iter().try_for_each(NodeNetwork::repair)?;
                 self.enter(pod)?;
-                let callers = netfilter::outside()?.into_iter().map(|(address, count)| format!("{address}={count}"));
+                let callers = netfilter::outside()?
+                    .into_iter()
+                    .map(|(address, count)| format!("{address}={count}"));
                 return Ok((callers.collect::<Vec<_>>().join(","), Vec::new()));
             }
             Task::Enter(pod) => {
-                let namespace = received.pop().ok_or_else(|| io::Error::other("the namespace is missing"))?;
+                let namespace =
+                    received.pop().ok_or_else(|| io::Error::other("the namespace is missing"))?;
                 self.namespaces().insert(pod.to_owned(), namespace.into());
                 if self.refusing.is_some() {
                     // The pod may start before it is registered.
@@ -224,9 +267,14 @@ impl Helper {
         };
         // A program of the pod may have taken one of the ports. The pod is protected anyway.
         let incoming = listen(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED, mesh_pod::PORT);
-        let proxies: Vec<u16> = incoming.iter().map(|_| mesh_pod::PORT).chain(ports.envoy).collect();
-        self.filter(&Ports { plaintext: [&ports.plaintext[..], &ports.excluded, &proxies].concat(), ..ports.clone() })?;
-        let (incoming, outgoing) = (incoming?, listen(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, OUTBOUND_PORT)?);
+        let proxies: Vec<u16> =
+            incoming.iter().map(|_| mesh_pod::PORT).chain(ports.envoy).collect();
+        self.filter(&Ports {
+            plaintext: [&ports.plaintext[..], &ports.excluded, &proxies].concat(),
+            ..ports.clone()
+        })?;
+        let (incoming, outgoing) =
+            (incoming?, listen(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, OUTBOUND_PORT)?);
         Family::all(has_ipv6).iter().copied().try_for_each(routing::deliver_locally)?;
         netfilter::mark_replies(has_ipv6)?;
         netfilter::redirect(&ports.redirection(has_ipv6))?;
@@ -238,18 +286,24 @@ impl Helper {
         let Some(plaintext) = &self.plaintext else { return netfilter::accept_all() };
         netfilter::filter(&Inbound {
             open_ports: &ports.plaintext,
-            // Depending on the network plugin, the node uses its own address or that of the gateway.
+            // Depending on the network plugin, the node uses its own address or that of the
+            // gateway.
             node: &[gateways(Family::of(plaintext.node))?, vec![plaintext.node]].concat(),
             has_ipv6: has_ipv6()?,
             probe_ports: &ports.probes,
-            refuses_without_ttl: self.refusing.as_ref().filter(|_| !ports.is_open).map(|network| network.ttl),
+            refuses_without_ttl: self
+                .refusing
+                .as_ref()
+                .filter(|_| !ports.is_open)
+                .map(|network| network.ttl),
         })
     }
 
     /// Removes the redirection of a pod. Plain connections stay refused while no proxy runs.
     fn leave(&self, pod: &str) -> io::Result<()> {
         self.enter(pod)?;
-        // Another proxy may have taken over during an update. Without a listener, the pod has not joined.
+        // Another proxy may have taken over during an update. Without a listener, the pod has not
+        // joined.
         if listeners_at(OUTBOUND_PORT)? == 1 {
             netfilter::stop_redirecting()?;
         }
@@ -260,7 +314,9 @@ impl Helper {
     /// Lets a pod accept all connections again. Returns false if it does not run.
     fn release(&self, pod: &str) -> io::Result<bool> {
         let known = self.namespaces().get(pod).map(File::try_clone).transpose()?;
-        let Some(namespace) = known.map_or_else(|| find(pod), |known| Ok(Some(known)))? else { return Ok(false) };
+        let Some(namespace) = known.map_or_else(|| find(pod), |known| Ok(Some(known)))? else {
+            return Ok(false);
+        };
         setns(&namespace, CloneFlags::CLONE_NEWNET)?;
         // If the pod has never joined, a listener belongs to one of its programs.
         if netfilter::was_served()? && listeners_at(OUTBOUND_PORT)? > 0 {
@@ -269,10 +325,12 @@ impl Helper {
         netfilter::accept_all().map(|()| true)
     }
 
-    /// Returns the network plugin while it uses this listener. During an update, or with several clusters, another one replaces it.
+    /// Returns the network plugin while it uses this listener. During an update, or with several
+    /// clusters, another one replaces it.
     fn plugin_of(&self, listener: u64) -> Option<&(Plugin, Installation)> {
-        let is_current =
-            |plugin: &Plugin| fs::metadata(&plugin.socket).is_ok_and(|metadata| metadata.ino() == listener);
+        let is_current = |plugin: &Plugin| {
+            fs::metadata(&plugin.socket).is_ok_and(|metadata| metadata.ino() == listener)
+        };
         self.plugin.as_ref().filter(|(plugin, _)| is_current(plugin))
     }
 
@@ -285,7 +343,8 @@ impl Helper {
     fn enter(&self, pod: &str) -> io::Result<()> {
         let mut known = self.namespaces();
         if !known.contains_key(pod) {
-            let namespace = find(pod)?.ok_or_else(|| io::Error::other("no process of the pod runs on this node"))?;
+            let namespace = find(pod)?
+                .ok_or_else(|| io::Error::other("no process of the pod runs on this node"))?;
             known.insert(pod.to_owned(), namespace);
         }
         setns(&known[pod], CloneFlags::CLONE_NEWNET)?;
@@ -307,7 +366,12 @@ impl Plugin {
     /// Notes that a proxy runs. The plugin reads this time.
     fn note_proxy(&self) -> io::Result<()> {
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
-        Ok(utimensat(CWD, &self.socket, &Timestamps { last_access: now, last_modification: now }, AtFlags::empty())?)
+        Ok(utimensat(
+            CWD,
+            &self.socket,
+            &Timestamps { last_access: now, last_modification: now },
+            AtFlags::empty(),
+        )?)
     }
 }
 
@@ -316,7 +380,8 @@ fn pod_state(runs: bool) -> String {
     if runs { String::new() } else { ENDED.to_owned() }
 }
 
-/// Opens the network namespace of a pod: that of a process whose cgroup has its UID. With systemd, the UID has underscores.
+/// Opens the network namespace of a pod: that of a process whose cgroup has its UID. With systemd,
+/// the UID has underscores.
 fn find(pod: &str) -> io::Result<Option<File>> {
     let names = [format!("pod{pod}"), format!("pod{}", pod.replace('-', "_"))];
     for entry in fs::read_dir("/proc")?.flatten() {
@@ -340,7 +405,8 @@ fn gateways(family: Family) -> io::Result<Vec<IpAddr>> {
     })
 }
 
-/// Reads the kernel's table of IPv6 routes: destination and source with their lengths, then the gateway, as hexadecimal numbers.
+/// Reads the kernel's table of IPv6 routes: destination and source with their lengths, then the
+/// gateway, as hexadecimal numbers.
 fn ipv6_gateways_in(routes: &str) -> Vec<IpAddr> {
     let gateway = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
@@ -351,7 +417,8 @@ fn ipv6_gateways_in(routes: &str) -> Vec<IpAddr> {
     routes.lines().filter_map(gateway).collect()
 }
 
-/// Reads the kernel's table of routes: interface, destination and gateway, as hexadecimal numbers in the byte order of the machine.
+/// Reads the kernel's table of routes: interface, destination and gateway, as hexadecimal numbers
+/// in the byte order of the machine.
 fn gateways_in(routes: &str) -> Vec<IpAddr> {
     let gateway = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
@@ -366,22 +433,27 @@ fn gateways_in(routes: &str) -> Vec<IpAddr> {
 fn has_ipv6() -> io::Result<bool> {
     const GLOBAL: &str = "00";
     match fs::read_to_string("/proc/thread-self/net/if_inet6") {
-        Ok(addresses) => Ok(addresses.lines().any(|line| line.split_whitespace().nth(3) == Some(GLOBAL))),
+        Ok(addresses) => {
+            Ok(addresses.lines().any(|line| line.split_whitespace().nth(3) == Some(GLOBAL)))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Returns a socket in the namespace of this thread that is not redirected. With a source address, it only reaches this namespace.
+/// Returns a socket in the namespace of this thread that is not redirected. With a source address,
+/// it only reaches this namespace.
 fn socket_from(source: IpAddr) -> io::Result<OwnedFd> {
     let address = SocketAddr::new(source, 0);
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    let socket =
+        Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
     if source.is_unspecified() {
         socket.set_mark(MARK)?;
         return Ok(socket.into());
     }
     socket.set_mark(CALLER_MARK)?;
-    // Both options also apply to IPv6. With the second one, connections to different ports can share a source port.
+    // Both options also apply to IPv6. With the second one, connections to different ports can
+    // share a source port.
     setsockopt(&socket, sockopt::IpTransparent, &true)?;
     setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
     socket.bind(&address.into())?;
@@ -390,15 +462,16 @@ fn socket_from(source: IpAddr) -> io::Result<OwnedFd> {
 
 /// Listens in the namespace of this thread. A new proxy can listen before the old one has stopped.
 fn listener(address: SocketAddr) -> io::Result<OwnedFd> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    let socket =
+        Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
-    socket
-        .bind(&address.into())
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address} in the pod: {error}")))?;
+    socket.bind(&address.into()).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot listen on {address} in the pod: {error}"))
+    })?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
@@ -409,7 +482,8 @@ fn listeners_at(port: u16) -> io::Result<usize> {
     let suffix = format!(":{port:04X}");
     let listens = |line: &&str| {
         let mut fields = line.split_whitespace().skip(1);
-        fields.next().is_some_and(|local| local.ends_with(&suffix)) && fields.nth(1) == Some(LISTENING)
+        fields.next().is_some_and(|local| local.ends_with(&suffix))
+            && fields.nth(1) == Some(LISTENING)
     };
     Ok(sockets.lines().filter(listens).count())
 }
@@ -420,16 +494,17 @@ mod tests {
 
     #[test]
     fn the_gateways_are_those_of_default_routes() {
-        let [first, second] =
-            [[10, 244, 1, 1], [169, 254, 1, 1]].map(|bytes| (Ipv4Addr::from(bytes), u32::from_ne_bytes(bytes)));
+        let [first, second] = [[10, 244, 1, 1], [169, 254, 1, 1]]
+            .map(|bytes| (Ipv4Addr::from(bytes), u32::from_ne_bytes(bytes)));
         let routes = format!(
             "Iface\tDestination\tGateway\tFlags\neth0\t00000000\t{:08X}\t0003\neth0\t0001F40A\t00000000\t0001\n\
              eth0\t0000F40A\t{:08X}\t0003\neth1\t00000000\t{:08X}\t0003\n",
             first.1, first.1, second.1
         );
         assert_eq!(gateways_in(&routes), [first.0, second.0]);
-        let route =
-            |length: u8, gateway: u128| format!("{0:032x} {length:02x} {0:032x} 00 {gateway:032x} 400 eth0\n", 0);
+        let route = |length: u8, gateway: u128| {
+            format!("{0:032x} {length:02x} {0:032x} 00 {gateway:032x} 400 eth0\n", 0)
+        };
         let routes = [route(0, 7), route(64, 8), route(0, 0)].concat();
         assert_eq!(ipv6_gateways_in(&routes), [Ipv6Addr::from(7)]);
     }

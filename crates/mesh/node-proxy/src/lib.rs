@@ -1,10 +1,13 @@
-//! Node proxy: connects all pods of a Kubernetes node with the service mesh, without a container in any pod.
+//! Node proxy: connects all pods of a Kubernetes node with the service mesh, without a container in
+//! any pod.
 //!
-//! A pod's new TCP connections to `destinations` in the mesh are redirected to this proxy, which sends them through mutual
-//! TLS. It uses sockets in the network namespace of the pod, so that connections keep the pod's address.
-//! A separate program with privileges, the `helper`, creates these sockets and the redirection (`netfilter`) and reads nothing
-//! from the network. `pods` is what the catalog says about the pods, `serving` decides which are served, `pod` serves one of
-//! them. With the network `plugin`, a pod starts when it is served. `unserved` keeps pods without a proxy closed.
+//! A pod's new TCP connections to `destinations` in the mesh are redirected to this proxy, which
+//! sends them through mutual TLS. It uses sockets in the network namespace of the pod, so that
+//! connections keep the pod's address. A separate program with privileges, the `helper`, creates
+//! these sockets and the redirection (`netfilter`) and reads nothing from the network. `pods` is
+//! what the catalog says about the pods, `serving` decides which are served, `pod` serves one of
+//! them. With the network `plugin`, a pod starts when it is served. `unserved` keeps pods without a
+//! proxy closed.
 
 mod destinations;
 pub mod helper;
@@ -45,7 +48,8 @@ struct NodeProxy {
     client: Client,
     central: CentralConfig,
     sockets: Sockets,
-    /// Another connection to the helper, so that changes of destinations do not delay new connections.
+    /// Another connection to the helper, so that changes of destinations do not delay new
+    /// connections.
     rules: tokio::sync::Mutex<Sockets>,
     destinations: watch::Sender<Destinations>,
     /// Addresses of proxies that could not be reached, with the time of the failure.
@@ -70,7 +74,9 @@ impl NodeProxy {
     fn identity(&self, service: &str) -> Arc<Identity> {
         let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(
-            identities.entry(service.to_owned()).or_insert_with(|| Identity::new(&self.client, service, &self.central)),
+            identities
+                .entry(service.to_owned())
+                .or_insert_with(|| Identity::new(&self.client, service, &self.central)),
         )
     }
 
@@ -91,9 +97,15 @@ pub struct Lifecycle {
     pub grace: Duration,
 }
 
-/// Serves the pods of a Kubernetes node until it is stopped, then removes the redirections. `helper` is the socket of
-/// the helper.
-pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics>, lifecycle: Lifecycle) {
+/// Serves the pods of a Kubernetes node until it is stopped, then removes the redirections.
+/// `helper` is the socket of the helper.
+pub async fn run(
+    client: Client,
+    node: &str,
+    helper: &Path,
+    metrics: Arc<Metrics>,
+    lifecycle: Lifecycle,
+) {
     let Lifecycle { ready, stop, grace } = lifecycle;
     let shared = Arc::new(NodeProxy {
         client: client.clone(),
@@ -111,7 +123,8 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
     });
     let serving = Arc::new(Serving::new(Arc::clone(&shared), node, ready, stop.clone()));
     let parameters = [("filter", FILTER)];
-    let resource = Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: "" };
+    let resource =
+        Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: "" };
     let (sender, namespaces) = watch::channel(BTreeSet::default());
     let changes = follow(&client, resource, |rows| {
         let pods = Arc::new(Pods::read(&rows));
@@ -122,9 +135,9 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
         });
         let addresses = Arc::new(pods.destinations());
         *shared.pods.write().unwrap_or_else(PoisonError::into_inner) = pods;
-        shared
-            .destinations
-            .send_if_modified(|known| std::mem::replace(&mut known.addresses, addresses) != known.addresses);
+        shared.destinations.send_if_modified(|known| {
+            std::mem::replace(&mut known.addresses, addresses) != known.addresses
+        });
         serving.update();
     });
     let plugin = plugin::requests::serve(&shared.sockets, &serving, namespaces);

@@ -11,7 +11,8 @@ pub const AGENT_PORTS: [u16; 2] = [8500, 8502];
 /// Mark of the proxy's own sockets, which are not redirected. `CONC` in ASCII.
 pub const MARK: u32 = 0x434f_4e43;
 
-/// Mark of the proxy's sockets with the address of a caller, and of the replies to them. `CONI` in ASCII.
+/// Mark of the proxy's sockets with the address of a caller, and of the replies to them. `CONI` in
+/// ASCII.
 pub const CALLER_MARK: u32 = 0x434f_4e49;
 
 /// Time to connect to a destination.
@@ -20,8 +21,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time to connect to one of several pods of a Service.
 pub const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Time for which a pod that could not be reached is only used when no other one can be. While the operator or the servers are
-/// down, the catalog lists pods that have ended.
+/// Time for which a pod that could not be reached is only used when no other one can be. While the
+/// operator or the servers are down, the catalog lists pods that have ended.
 pub const EJECTION: Duration = Duration::from_secs(30);
 
 /// Addresses of the mesh in one message to the helper.
@@ -45,14 +46,15 @@ pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between these requests.
 pub const REMOVAL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Length of a message between proxy and helper, bytes. The longest one names all namespaces that take part in the mesh.
+/// Length of a message between proxy and helper, bytes. The longest one names all namespaces that
+/// take part in the mesh.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// Time for which the start of a pod waits for the proxy. The container runtime then tries again.
 pub const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time without a proxy after which pods start without the mesh: it may be removed, or never come back. They join when a proxy runs.
-/// It does not apply if plain connections are refused.
+/// Time without a proxy after which pods start without the mesh: it may be removed, or never come
+/// back. They join when a proxy runs. It does not apply if plain connections are refused.
 pub const PROXY_ABSENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Delay before the network plugin retries a request to the proxy.
@@ -61,11 +63,12 @@ pub const PLUGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Interval for checking that the network plugin is still configured.
 pub const PLUGIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which a request of the network plugin waits for the registration of its pod in the catalog.
+/// Time for which a request of the network plugin waits for the registration of its pod in the
+/// catalog.
 pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time after which a pod starts without a registration, and joins the mesh later. It does not apply if plain connections are
-/// refused.
+/// Time after which a pod starts without a registration, and joins the mesh later. It does not
+/// apply if plain connections are refused.
 pub const UNREGISTERED_MAX: Duration = Duration::from_secs(300);
 
 /// Interval for counting callers from outside of the mesh.

@@ -1,7 +1,8 @@
-//! Redirection of outgoing connections and refusal of plain incoming ones, as rules of nftables in the network namespace of a pod.
+//! Redirection of outgoing connections and refusal of plain incoming ones, as rules of nftables in
+//! the network namespace of a pod.
 //!
-//! Only the first packet of a new TCP connection is redirected, so that connections from before are not interrupted. The proxy's
-//! own sockets have a mark. In the language of `nft`:
+//! Only the first packet of a new TCP connection is redirected, so that connections from before are
+//! not interrupted. The proxy's own sockets have a mark. In the language of `nft`:
 //!
 //! ```text
 //! table ip concord-mesh {
@@ -39,11 +40,13 @@
 //! }
 //! ```
 //!
-//! A table for IPv6 has the same rules. The rules for the node and its probes are in the table of the node's primary address.
+//! A table for IPv6 has the same rules. The rules for the node and its probes are in the table of
+//! the node's primary address.
 //!
-//! The address of the node does not identify the kubelet, because kube-proxy gives
-//! it to connections that it forwards. A rule in the network namespace of the node therefore reserves the node's default time to
-//! live (TTL), and one less for network plugins that count a hop, for root processes of the node:
+//! The address of the node does not identify the kubelet, because kube-proxy gives it to
+//! connections that it forwards. A rule in the network namespace of the node therefore reserves the
+//! node's default time to live (TTL), and one less for network plugins that count a hop, for root
+//! processes of the node:
 //!
 //! ```text
 //! chain postrouting {
@@ -59,7 +62,9 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
-use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
+};
 
 use crate::destinations::{Change, Redirection};
 use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
@@ -217,13 +222,15 @@ impl Family {
 pub(crate) struct Inbound<'a> {
     /// Ports that accept all callers.
     pub open_ports: &'a [u16],
-    /// Addresses with which the node calls the pod, of the family for which [`reserve_ttl`] is called.
+    /// Addresses with which the node calls the pod, of the family for which [`reserve_ttl`] is
+    /// called.
     pub node: &'a [IpAddr],
     /// The pod has an IPv6 address.
     pub has_ipv6: bool,
     /// Ports that the node may call.
     pub probe_ports: &'a [u16],
-    /// Time to live that [`reserve_ttl`] has reserved, if other connections are refused. Otherwise they are only counted.
+    /// Time to live that [`reserve_ttl`] has reserved, if other connections are refused. Otherwise
+    /// they are only counted.
     pub refuses_without_ttl: Option<u8>,
 }
 
@@ -251,14 +258,17 @@ pub(crate) fn change_destinations(change: &Change) -> io::Result<()> {
         let set = [text(1, TABLE), text(2, MESH)].concat();
         let list = |kind: u16, flags: u16, addresses: &[IpAddr]| {
             let element = |bytes: Vec<u8>| nested(1, &[nested(1, &[attribute(1, &bytes)])]);
-            let elements: Vec<_> = addresses.iter().filter_map(|it| family.bytes(it)).map(element).collect();
-            (!elements.is_empty()).then(|| message(kind, flags, &[set.clone(), nested(3, &elements)].concat()))
+            let elements: Vec<_> =
+                addresses.iter().filter_map(|it| family.bytes(it)).map(element).collect();
+            (!elements.is_empty())
+                .then(|| message(kind, flags, &[set.clone(), nested(3, &elements)].concat()))
         };
         let messages = [
             Some(message(NEW_SET, CREATE, &mesh_addresses(family))),
             change.clears.then(|| message(DELETE_ELEMENT, 0, &set)),
             list(NEW_ELEMENT, CREATE, &change.added),
-            // Deleting a missing element is an error, and during an update two proxies make each change.
+            // Deleting a missing element is an error, and during an update two proxies make each
+            // change.
             list(NEW_ELEMENT, CREATE, &change.removed),
             list(DELETE_ELEMENT, 0, &change.removed),
         ];
@@ -269,7 +279,8 @@ pub(crate) fn change_destinations(change: &Change) -> io::Result<()> {
 /// Gives [`CALLER_MARK`] to the replies to sockets with this mark, in the namespace of this thread.
 pub(crate) fn mark_replies(has_ipv6: bool) -> io::Result<()> {
     let mark = CALLER_MARK.to_ne_bytes();
-    let mark_connection = expression("ct", &[number(2, CONNECTION_MARK), number(4, REGISTER)].concat());
+    let mark_connection =
+        expression("ct", &[number(2, CONNECTION_MARK), number(4, REGISTER)].concat());
     let mark_packet = expression("meta", &[number(2, META_MARK), number(3, REGISTER)].concat());
     let is_new = [load_connection(CONNECTION_STATE), equals(&STATE_NEW.to_ne_bytes())].concat();
     send_for(has_ipv6, |_| {
@@ -277,16 +288,21 @@ pub(crate) fn mark_replies(has_ipv6: bool) -> io::Result<()> {
             message(NEW_TABLE, CREATE, &text(1, TABLE)),
             message(NEW_CHAIN, CREATE, &chain(REPLIES, "route", HOOK_OUTPUT, PRIORITY_MANGLE)),
             message(DELETE_RULE, 0, &[text(1, TABLE), text(2, REPLIES)].concat()),
-            rule(REPLIES, &[is_new.clone(), load_meta(META_MARK), equals(&mark), mark_connection.clone()]),
+            rule(
+                REPLIES,
+                &[is_new.clone(), load_meta(META_MARK), equals(&mark), mark_connection.clone()],
+            ),
             rule(REPLIES, &[load_connection(CONNECTION_MARK), equals(&mark), mark_packet.clone()]),
         ]
     })
 }
 
-/// Counts or refuses connections from outside of the mesh in the namespace of this thread. Replaces earlier rules.
+/// Counts or refuses connections from outside of the mesh in the namespace of this thread. Replaces
+/// earlier rules.
 pub(crate) fn filter(inbound: &Inbound<'_>) -> io::Result<()> {
     // Pods without an IPv6 address from Kubernetes still have a link-local one.
-    let refuses_ipv6 = inbound.refuses_without_ttl.is_some() && std::fs::exists("/proc/thread-self/net/if_inet6")?;
+    let refuses_ipv6 =
+        inbound.refuses_without_ttl.is_some() && std::fs::exists("/proc/thread-self/net/if_inet6")?;
     let has_ipv6 = inbound.has_ipv6 || refuses_ipv6;
     if !has_ipv6 {
         accept_ipv6()?;
@@ -296,16 +312,23 @@ pub(crate) fn filter(inbound: &Inbound<'_>) -> io::Result<()> {
         messages.push(accept(INPUT, &[load_meta(META_INPUT_NAME), equals(&interface("lo"))]));
         messages.extend(inbound.open_ports.iter().map(|port| accept(INPUT, &[is_to_port(*port)])));
         let load_source = load_header(NETWORK_HEADER, family.source());
-        let reserved = inbound.refuses_without_ttl.map(|ttl| has_ttl(family, ttl.saturating_sub(1), ttl));
+        let reserved =
+            inbound.refuses_without_ttl.map(|ttl| has_ttl(family, ttl.saturating_sub(1), ttl));
         for address in inbound.node.iter().filter_map(|address| family.bytes(address)) {
-            let is_kubelet = [load_source.clone(), equals(&address), reserved.clone().unwrap_or_default()].concat();
+            let is_kubelet =
+                [load_source.clone(), equals(&address), reserved.clone().unwrap_or_default()]
+                    .concat();
             let probe = |port: &u16| accept(INPUT, &[is_kubelet.clone(), is_to_port(*port)]);
             messages.extend(inbound.probe_ports.iter().map(probe));
         }
         messages.push(message(NEW_SET, CREATE, &callers_from_outside(family)));
-        messages.push(rule(INPUT, &[&is_new_connection()[..], &[load_source, count_register()]].concat()));
+        messages.push(rule(
+            INPUT,
+            &[&is_new_connection()[..], &[load_source, count_register()]].concat(),
+        ));
         if inbound.refuses_without_ttl.is_some() {
-            messages.push(rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat()));
+            messages
+                .push(rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat()));
         }
         messages
     })
@@ -325,12 +348,16 @@ fn accept_ipv6() -> io::Result<()> {
     send_to(Family::V6, vec![message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat())])
 }
 
-/// Reserves a time to live for connections of root processes, in the namespace of this thread, which is that of the node.
+/// Reserves a time to live for connections of root processes, in the namespace of this thread,
+/// which is that of the node.
 pub(crate) fn reserve_ttl(family: Family, ttl: u8) -> io::Result<()> {
     let mut messages = empty_chain(POSTROUTING, HOOK_POSTROUTING);
     // Forwarded packets have no socket in this namespace.
     messages.push(accept(POSTROUTING, &[load_meta(META_USER), equals(&0_u32.to_ne_bytes())]));
-    let lower = [has_ttl(family, ttl.saturating_sub(1), ttl.saturating_add(1)), set_ttl(family, ttl.saturating_sub(2))];
+    let lower = [
+        has_ttl(family, ttl.saturating_sub(1), ttl.saturating_add(1)),
+        set_ttl(family, ttl.saturating_sub(2)),
+    ];
     messages.push(rule(POSTROUTING, &[&is_new_connection()[..], &lower].concat()));
     send_to(family, messages)
 }
@@ -357,10 +384,17 @@ fn has_chain(family: Family, name: &str) -> io::Result<bool> {
 
 /// Removes the rules of [`reserve_ttl`] from the namespace of this thread, if it has them.
 pub(crate) fn release_ttl(family: Family) -> io::Result<()> {
-    send_to(family, vec![message(NEW_TABLE, CREATE, &text(1, TABLE)), message(DELETE_TABLE, 0, &text(1, TABLE))])
+    send_to(
+        family,
+        vec![
+            message(NEW_TABLE, CREATE, &text(1, TABLE)),
+            message(DELETE_TABLE, 0, &text(1, TABLE)),
+        ],
+    )
 }
 
-/// Returns the callers from outside of the mesh in the namespace of this thread, with their new connections in the last hour.
+/// Returns the callers from outside of the mesh in the namespace of this thread, with their new
+/// connections in the last hour.
 pub(crate) fn outside() -> io::Result<Vec<(IpAddr, u64)>> {
     let families = Family::all(has_chain(Family::V6, INPUT)?).iter();
     Ok(families.copied().map(outside_of).collect::<io::Result<Vec<_>>>()?.concat())
@@ -406,12 +440,18 @@ fn accept(chain: &str, condition: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn is_to_port(port: u16) -> Vec<u8> {
-    [load_meta(META_PROTOCOL), equals(&[TCP]), load_header(TRANSPORT_HEADER, TCP_PORT), equals(&port.to_be_bytes())]
-        .concat()
+    [
+        load_meta(META_PROTOCOL),
+        equals(&[TCP]),
+        load_header(TRANSPORT_HEADER, TCP_PORT),
+        equals(&port.to_be_bytes()),
+    ]
+    .concat()
 }
 
 fn has_ttl(family: Family, min: u8, max: u8) -> Vec<u8> {
-    [load_header(NETWORK_HEADER, family.ttl()), compare(AT_LEAST, &[min]), compare(AT_MOST, &[max])].concat()
+    [load_header(NETWORK_HEADER, family.ttl()), compare(AT_LEAST, &[min]), compare(AT_MOST, &[max])]
+        .concat()
 }
 
 /// Matches the first packet of a TCP connection.
@@ -425,8 +465,9 @@ pub(crate) fn stop_redirecting() -> io::Result<()> {
     send_for(has_chain(Family::V6, OUTPUT)?, |_| without_redirection())
 }
 
-/// Returns the messages that leave a chain which redirects nothing. It stays until the pod ends, because the kernel translates the
-/// addresses of open connections only while there is a chain for it with a rule that redirects. That rule is never reached.
+/// Returns the messages that leave a chain which redirects nothing. It stays until the pod ends,
+/// because the kernel translates the addresses of open connections only while there is a chain for
+/// it with a rule that redirects. That rule is never reached.
 fn without_redirection() -> Vec<Vec<u8>> {
     vec![
         message(NEW_TABLE, CREATE, &text(1, TABLE)),
@@ -446,12 +487,19 @@ fn without_redirection() -> Vec<Vec<u8>> {
 }
 
 fn open() -> io::Result<OwnedFd> {
-    Ok(socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)?)
+    Ok(socket(
+        AddressFamily::Netlink,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::NetlinkNetFilter,
+    )?)
 }
 
 /// Sends the messages of each family of a pod as one transaction.
 fn send_for(has_ipv6: bool, messages: impl Fn(Family) -> Vec<Vec<u8>>) -> io::Result<()> {
-    let of = |family: &Family| messages(*family).into_iter().map(|it| family.convert(it)).collect::<Vec<_>>();
+    let of = |family: &Family| {
+        messages(*family).into_iter().map(|it| family.convert(it)).collect::<Vec<_>>()
+    };
     send(&Family::all(has_ipv6).iter().flat_map(of).collect::<Vec<_>>())
 }
 
@@ -518,8 +566,9 @@ fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 
 /// Returns the value of an attribute below others.
 fn find<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
-    path.iter()
-        .try_fold(bytes, |bytes, wanted| attributes(bytes).find(|(kind, _)| kind == wanted).map(|(_, value)| value))
+    path.iter().try_fold(bytes, |bytes, wanted| {
+        attributes(bytes).find(|(kind, _)| kind == wanted).map(|(_, value)| value)
+    })
 }
 
 /// Reads the addresses and counters in a message about the elements of a set.
@@ -530,14 +579,22 @@ fn elements(body: &[u8]) -> Vec<(IpAddr, u64)> {
         let bytes = find(element, &[1, 1])?;
         let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
         let address = ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?;
-        let packets = find(element, &[7, 2, 2])?.first_chunk().map(|count| u64::from_be_bytes(*count))?;
+        let packets =
+            find(element, &[7, 2, 2])?.first_chunk().map(|count| u64::from_be_bytes(*count))?;
         Some((address, packets))
     };
     attributes(list).filter_map(|(_, element)| read(element)).collect()
 }
 
 /// Encodes a netlink message with the header of netfilter.
-pub(crate) fn packet(kind: u16, flags: u16, sequence: u32, family: u8, resource: u16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn packet(
+    kind: u16,
+    flags: u16,
+    sequence: u32,
+    family: u8,
+    resource: u16,
+    body: &[u8],
+) -> Vec<u8> {
     let mut packet = Vec::with_capacity(HEADER_BYTES + 4 + body.len());
     packet.extend(((HEADER_BYTES + 4 + body.len()) as u32).to_ne_bytes());
     packet.extend(kind.to_ne_bytes());
@@ -602,7 +659,11 @@ fn mesh_addresses(family: Family) -> Vec<u8> {
 }
 
 fn rule(chain: &str, expressions: &[Vec<u8>]) -> Vec<u8> {
-    message(NEW_RULE, CREATE | APPEND, &[text(1, TABLE), text(2, chain), nested(4, expressions)].concat())
+    message(
+        NEW_RULE,
+        CREATE | APPEND,
+        &[text(1, TABLE), text(2, chain), nested(4, expressions)].concat(),
+    )
 }
 
 fn expression(name: &str, body: &[u8]) -> Vec<u8> {
@@ -619,12 +680,16 @@ fn load_connection(key: u32) -> Vec<u8> {
 
 /// Loads bytes of a header into the register.
 fn load_header(header: u32, (offset, length): (u32, u32)) -> Vec<u8> {
-    expression("payload", &[number(1, REGISTER), number(2, header), number(3, offset), number(4, length)].concat())
+    expression(
+        "payload",
+        &[number(1, REGISTER), number(2, header), number(3, offset), number(4, length)].concat(),
+    )
 }
 
 fn mask(bits: u8) -> Vec<u8> {
     let value = |kind: u16, byte: u8| nested(kind, &[attribute(1, &[byte])]);
-    let body = [number(1, REGISTER), number(2, REGISTER), number(3, 1), value(4, bits), value(5, 0)];
+    let body =
+        [number(1, REGISTER), number(2, REGISTER), number(3, 1), value(4, bits), value(5, 0)];
     expression("bitwise", &body.concat())
 }
 
@@ -633,7 +698,10 @@ fn equals(value: &[u8]) -> Vec<u8> {
 }
 
 fn compare(operation: u32, value: &[u8]) -> Vec<u8> {
-    expression("cmp", &[number(1, REGISTER), number(2, operation), nested(3, &[attribute(1, value)])].concat())
+    expression(
+        "cmp",
+        &[number(1, REGISTER), number(2, operation), nested(3, &[attribute(1, value)])].concat(),
+    )
 }
 
 /// Sets the time to live of a TCP packet.
@@ -645,7 +713,8 @@ fn set_ttl(family: Family, ttl: u8) -> Vec<u8> {
         Family::V6 => (&[ttl], &[]),
     };
     let place = [(5, REGISTER), (2, NETWORK_HEADER), (3, family.ttl().0), (4, value.len() as u32)];
-    let fields: Vec<u8> = place.iter().chain(checksum).flat_map(|(kind, value)| number(*kind, *value)).collect();
+    let fields: Vec<u8> =
+        place.iter().chain(checksum).flat_map(|(kind, value)| number(*kind, *value)).collect();
     [load_value(value), expression("payload", &fields)].concat()
 }
 
@@ -662,7 +731,10 @@ fn redirect_to_register() -> Vec<u8> {
 fn count_register() -> Vec<u8> {
     const UPDATE: u32 = 1;
     let counter = [text(1, "counter"), nested(2, &[])];
-    expression("dynset", &[text(1, OUTSIDE), number(3, UPDATE), number(4, REGISTER), nested(7, &counter)].concat())
+    expression(
+        "dynset",
+        &[text(1, OUTSIDE), number(3, UPDATE), number(4, REGISTER), nested(7, &counter)].concat(),
+    )
 }
 
 fn reject_with_reset() -> Vec<u8> {
@@ -687,7 +759,8 @@ mod tests {
 
     #[test]
     fn messages_are_aligned_and_know_their_length() {
-        let message = message(NEW_CHAIN, CREATE, &chain(OUTPUT, "nat", HOOK_OUTPUT, PRIORITY_DSTNAT));
+        let message =
+            message(NEW_CHAIN, CREATE, &chain(OUTPUT, "nat", HOOK_OUTPUT, PRIORITY_DSTNAT));
         assert_eq!(message.len() % 4, 0);
         assert_eq!(message[..4], (message.len() as u32).to_ne_bytes());
         assert_eq!(attribute(1, b"abc"), [7, 0, 1, 0, b'a', b'b', b'c', 0]);
@@ -696,7 +769,11 @@ mod tests {
     #[test]
     fn acknowledgements_are_counted_and_errors_returned() {
         let response = |code: i32| {
-            packet(ERROR, 0, 0, 0, 0, &[]).into_iter().take(16).chain(code.to_ne_bytes()).collect::<Vec<u8>>()
+            packet(ERROR, 0, 0, 0, 0, &[])
+                .into_iter()
+                .take(16)
+                .chain(code.to_ne_bytes())
+                .collect::<Vec<u8>>()
         };
         assert_eq!(check(&[response(0), response(0)].concat()).expect("no error"), 2);
         assert_eq!(check(&response(-1)).unwrap_err().raw_os_error(), Some(1));

@@ -18,13 +18,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::NodeProxy;
 use crate::destinations::PodDestinations;
 use crate::limits::{
-    AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER, OUTBOUND_PORT,
+    AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER,
+    OUTBOUND_PORT,
 };
 use crate::pods::{Pod, Ports, port_of};
 use crate::sockets::Listeners;
 
-/// Serves a pod until `stop` is cancelled, then removes its redirection. Open connections continue. `joining` is dropped when the pod
-/// is served or was tried once, and `left` when the redirection is removed.
+/// Serves a pod until `stop` is cancelled, then removes its redirection. Open connections continue.
+/// `joining` is dropped when the pod is served or was tried once, and `left` when the redirection
+/// is removed.
 pub(crate) async fn serve(
     node: Arc<NodeProxy>,
     uid: String,
@@ -33,8 +35,10 @@ pub(crate) async fn serve(
     stop: CancellationToken,
     left: DropGuard,
 ) {
-    let Pod { service, namespace, ports, .. } = pod.read().unwrap_or_else(PoisonError::into_inner).clone();
-    let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await else {
+    let Pod { service, namespace, ports, .. } =
+        pod.read().unwrap_or_else(PoisonError::into_inner).clone();
+    let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await
+    else {
         // The helper may know the network namespace, which may exist no longer.
         let _ = node.sockets.leave(&uid).await;
         node.unserved.insert(&uid, &namespace);
@@ -45,7 +49,8 @@ pub(crate) async fn serve(
     let identity = node.identity(&service);
     let served = Arc::new(PodProxy { uid, pod, service, identity, node });
     let (outgoing_ends, incoming_ends) = (CancellationToken::new(), CancellationToken::new());
-    let destinations = PodDestinations::new(&served.node, &served.uid, ports.redirection(ipv6.is_some()));
+    let destinations =
+        PodDestinations::new(&served.node, &served.uid, ports.redirection(ipv6.is_some()));
     let leave = async {
         let announce = || {
             served.node.joined.send_if_modified(|joined| joined.insert(served.uid.clone()));
@@ -114,10 +119,15 @@ impl PodProxy {
         let handle_outgoing = |stream, address| Arc::clone(self).handle_outgoing(stream, address);
         let handle_incoming = |stream, address| Arc::clone(self).handle_incoming(stream, address);
         let connections = &self.node.connections;
-        // A listener is closed as soon as it is no longer served, because another proxy may share its port.
+        // A listener is closed as soon as it is no longer served, because another proxy may share
+        // its port.
         tokio::join!(
-            async move { proxy::accept(connections, &{ outgoing }, outgoing_ends, handle_outgoing).await },
-            async move { proxy::accept(connections, &{ incoming }, incoming_ends, handle_incoming).await },
+            async move {
+                proxy::accept(connections, &{ outgoing }, outgoing_ends, handle_outgoing).await
+            },
+            async move {
+                proxy::accept(connections, &{ incoming }, incoming_ends, handle_incoming).await
+            },
         );
     }
 
@@ -128,12 +138,17 @@ impl PodProxy {
         if pod.is_envoys(port) {
             return Err("calls to this port must go through Envoy");
         }
-        Ok(SocketAddr::new(pod.address_like(caller).ok_or("the address of the pod is not known yet")?, port))
+        Ok(SocketAddr::new(
+            pod.address_like(caller).ok_or("the address of the pod is not known yet")?,
+            port,
+        ))
     }
 
     /// Connects to an address as the pod, or to the pod as a `caller`.
     async fn connect(&self, caller: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
-        let connected = timeout(CONNECT_TIMEOUT, self.node.sockets.connect(&self.uid, caller, address)).await??;
+        let connected =
+            timeout(CONNECT_TIMEOUT, self.node.sockets.connect(&self.uid, caller, address))
+                .await??;
         tunnel::tune(&connected)?;
         tunnel::reset_on_close(&connected, true);
         Ok(connected)
@@ -141,13 +156,17 @@ impl PodProxy {
 
     /// Serves a redirected connection of the pod.
     async fn handle_outgoing(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
-        // Unless both ends close the connection, it must not look complete, also if this process is killed.
+        // Unless both ends close the connection, it must not look complete, also if this process is
+        // killed.
         tunnel::reset_on_close(&stream, true);
         let socket = SockRef::from(&stream);
-        let original = if address.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
+        let original =
+            if address.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
         let original = original.ok().and_then(|address| address.as_socket());
         // Without a redirection, a process in the pod has connected directly to the proxy.
-        let Some(destination) = original.filter(|original| original.port() != OUTBOUND_PORT) else { return };
+        let Some(destination) = original.filter(|original| original.port() != OUTBOUND_PORT) else {
+            return;
+        };
         let handled = match self.node.pods().find(&self.uid, destination) {
             Some(instances) => self.call(stream, address, instances).await,
             None => self.pass(stream, destination).await.map_err(|error| error.to_string()),
@@ -172,22 +191,26 @@ impl PodProxy {
             instances.sort_by_key(|instance| ejected.get(&instance.address).copied());
         }
         instances.truncate(TRIES_MAX);
-        let service = instances.first().map(|instance| instance.service.clone()).unwrap_or_default();
+        let service =
+            instances.first().map(|instance| instance.service.clone()).unwrap_or_default();
         let _permit = self.identity.protections().admit_call(&service).await?;
         let monitor = self.monitor(Purpose::Upstream { service, datacenter: String::new() });
         let connect_timeout = if instances.len() > 1 { ENDPOINT_TIMEOUT } else { CONNECT_TIMEOUT };
         let candidates = Candidates { instances, connect_timeout };
-        let dial =
-            |address: String| async move { self.connect(None, address.parse().map_err(io::Error::other)?).await };
+        let dial = |address: String| async move {
+            self.connect(None, address.parse().map_err(io::Error::other)?).await
+        };
         let eject = |address: &str| {
             ejected().insert(address.to_owned(), Instant::now());
         };
-        outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, eject).await
+        outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, eject)
+            .await
     }
 
     /// Connects to a destination outside of the mesh, without TLS.
     async fn pass(&self, mut stream: TcpStream, destination: SocketAddr) -> io::Result<()> {
-        let has_envoy = self.pod.read().unwrap_or_else(PoisonError::into_inner).ports.envoy.is_some();
+        let has_envoy =
+            self.pod.read().unwrap_or_else(PoisonError::into_inner).ports.envoy.is_some();
         // Envoy gets its configuration from an agent, which is outside of the mesh.
         if !(has_envoy && AGENT_PORTS.contains(&destination.port())) {
             self.identity.protections().check_outside().await.map_err(io::Error::other)?;
@@ -206,9 +229,13 @@ impl PodProxy {
         let connect = |server_name: String| async move {
             let target = served.target(address.ip(), &server_name)?;
             let connected = served.connect(Some(address.ip()), target).await;
-            let connected = connected.map_err(|error| format!("cannot connect to the pod at {target}: {error}"))?;
+            let connected = connected
+                .map_err(|error| format!("cannot connect to the pod at {target}: {error}"))?;
             Ok((connected, target.to_string()))
         };
-        inbound::log_refusal(address, inbound::handle(&self.identity, &monitor, stream, address, connect).await);
+        inbound::log_refusal(
+            address,
+            inbound::handle(&self.identity, &monitor, stream, address, connect).await,
+        );
     }
 }

@@ -24,7 +24,8 @@ pub(crate) struct Ports {
     pub plaintext: Vec<u16>,
     /// All ports do.
     pub is_open: bool,
-    /// Ports outside of the mesh: they accept all callers, and pods of the mesh call them without TLS.
+    /// Ports outside of the mesh: they accept all callers, and pods of the mesh call them without
+    /// TLS.
     pub excluded: Vec<u16>,
     /// Port of Envoy for other proxies, if it runs in the pod.
     pub envoy: Option<u16>,
@@ -41,7 +42,8 @@ impl Ports {
 /// A pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pod {
-    /// Kubernetes node whose proxy serves it; empty for a pod with Envoy that an older operator has registered.
+    /// Kubernetes node whose proxy serves it; empty for a pod with Envoy that an older operator has
+    /// registered.
     pub node: String,
     /// Kubernetes namespace.
     pub namespace: String,
@@ -59,8 +61,8 @@ pub(crate) struct Pod {
 }
 
 impl Pod {
-    /// Returns whether the proxy can continue to serve the pod after this change. A pod with another address has another network
-    /// namespace.
+    /// Returns whether the proxy can continue to serve the pod after this change. A pod with
+    /// another address has another network namespace.
     pub(crate) fn continues_as(&self, next: &Self) -> bool {
         self.service == next.service
             && self.ports == next.ports
@@ -72,12 +74,14 @@ impl Pod {
         self.addresses.iter().copied().find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
-    /// Returns whether Envoy handles the calls to a port. It does so only for the port of the service.
+    /// Returns whether Envoy handles the calls to a port. It does so only for the port of the
+    /// service.
     pub(crate) fn is_envoys(&self, port: u16) -> bool {
         self.ports.envoy.is_some() && self.port == port
     }
 
-    /// Returns the proxy for a port of the pod, if it has one. `dialed` is the address that the caller has used.
+    /// Returns the proxy for a port of the pod, if it has one. `dialed` is the address that the
+    /// caller has used.
     fn instance(&self, dialed: IpAddr, port: u16) -> Option<Instance> {
         let (service, datacenter) = (&self.service, &self.datacenter);
         let node_proxy = (!self.node.is_empty()).then_some(mesh_pod::PORT);
@@ -132,7 +136,11 @@ impl Pods {
     /// Reads the response of `/v1/health/services`.
     pub(crate) fn read(rows: &Json) -> Self {
         let mut pods = Self::default();
-        let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
+        let rows = rows
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|row| CheckServiceNode::deserialize(row).ok());
         for row in rows {
             if *row.service.service == *mesh_pod::NAMESPACES {
                 pods.namespaces.extend(row.service.tags.iter().cloned());
@@ -156,7 +164,8 @@ impl Pods {
         pods
     }
 
-    /// Returns whether the catalog says that a pod is outside of the mesh. A missing registration does not.
+    /// Returns whether the catalog says that a pod is outside of the mesh. A missing registration
+    /// does not.
     pub(crate) fn excludes(&self, uid: &str, namespace: &str) -> bool {
         self.members.as_ref().is_some_and(|members| {
             members.contains(&format!("{}{uid}", mesh_pod::EXCLUDED))
@@ -164,43 +173,65 @@ impl Pods {
         })
     }
 
-    /// Returns whether the pods of a namespace only start when they are registered. Those of the operator must not wait for it.
+    /// Returns whether the pods of a namespace only start when they are registered. Those of the
+    /// operator must not wait for it.
     pub(crate) fn holds_back(&self, namespace: &str) -> bool {
-        let operator = self.members.iter().flatten().find_map(|tag| tag.strip_prefix(mesh_pod::OPERATOR));
+        let operator =
+            self.members.iter().flatten().find_map(|tag| tag.strip_prefix(mesh_pod::OPERATOR));
         operator.is_some_and(|operator| operator != namespace)
     }
 
     /// Returns all addresses that can lead into the mesh.
     pub(crate) fn destinations(&self) -> BTreeSet<IpAddr> {
         let services = self.services.keys().map(SocketAddr::ip);
-        self.addresses.keys().chain(self.virtual_addresses.keys()).copied().chain(services).collect()
+        self.addresses
+            .keys()
+            .chain(self.virtual_addresses.keys())
+            .copied()
+            .chain(services)
+            .collect()
     }
 
-    /// Returns the instances that a pod's connection to an address leads to, in the order in which to try them; `None` if it
-    /// does not lead into the mesh.
+    /// Returns the instances that a pod's connection to an address leads to, in the order in which
+    /// to try them; `None` if it does not lead into the mesh.
     pub(crate) fn find(&self, caller: &str, destination: SocketAddr) -> Option<Vec<Instance>> {
         let (dialed, port) = (destination.ip(), destination.port());
         if let Some(behind) = self.services.get(&SocketAddr::new(dialed, port)) {
             return self.choose(caller, dialed, behind);
         }
         if let Some(behind) = self.virtual_addresses.get(&dialed) {
-            let ready = behind.iter().filter_map(|uid| self.all.get(uid)).filter(|pod| pod.is_ready);
-            let mut instances: Vec<_> = ready.filter_map(|pod| pod.instance(dialed, pod.port)).collect();
+            let ready =
+                behind.iter().filter_map(|uid| self.all.get(uid)).filter(|pod| pod.is_ready);
+            let mut instances: Vec<_> =
+                ready.filter_map(|pod| pod.instance(dialed, pod.port)).collect();
             let random = RandomState::new();
             instances.sort_by_cached_key(|instance| random.hash_one(&instance.address));
             return Some(instances);
         }
-        let pod = self.all.get(self.addresses.get(&dialed)?).filter(|pod| !pod.ports.excluded.contains(&port))?;
+        let pod = self
+            .all
+            .get(self.addresses.get(&dialed)?)
+            .filter(|pod| !pod.ports.excluded.contains(&port))?;
         pod.instance(dialed, port).map(|instance| vec![instance])
     }
 
-    /// Returns the instances behind a Kubernetes Service for a caller; `None` if kube-proxy must handle the connection.
-    fn choose(&self, caller: &str, dialed: IpAddr, behind: &[(String, Route)]) -> Option<Vec<Instance>> {
+    /// Returns the instances behind a Kubernetes Service for a caller; `None` if kube-proxy must
+    /// handle the connection.
+    fn choose(
+        &self,
+        caller: &str,
+        dialed: IpAddr,
+        behind: &[(String, Route)],
+    ) -> Option<Vec<Instance>> {
         let node = self.all.get(caller).map(|pod| &pod.node);
-        let (is_sticky, random) = (behind.iter().any(|(_, route)| route.is_sticky), RandomState::new());
-        // A sticky choice only changes when that pod leaves, or when one with a better rank appears.
+        let (is_sticky, random) =
+            (behind.iter().any(|(_, route)| route.is_sticky), RandomState::new());
+        // A sticky choice only changes when that pod leaves, or when one with a better rank
+        // appears.
         let sticky = BuildHasherDefault::<DefaultHasher>::default();
-        let rank = |uid: &String| if is_sticky { sticky.hash_one((caller, uid)) } else { random.hash_one(uid) };
+        let rank = |uid: &String| {
+            if is_sticky { sticky.hash_one((caller, uid)) } else { random.hash_one(uid) }
+        };
         let usable = behind.iter().filter_map(|(uid, route)| {
             let pod = self.all.get(uid).filter(|pod| !route.is_local || Some(&pod.node) == node)?;
             Some((std::cmp::Reverse(rank(uid)), pod.instance(dialed, route.port)?))
@@ -220,16 +251,24 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
     // A missing list has no ports.
     let ports = |name: &str| list(name).filter_map(|port| port.parse().ok()).collect();
     let addresses = [service.address.as_str()].into_iter().chain(list(mesh_pod::OTHER_ADDRESSES));
-    let passing = |check: &std::sync::Arc<model::HealthCheck>| check.status.as_str() == Status::Passing.as_str();
+    let passing = |check: &std::sync::Arc<model::HealthCheck>| {
+        check.status.as_str() == Status::Passing.as_str()
+    };
     let pod = Pod {
-        node: meta(mesh_pod::KUBERNETES_NODE).or_else(|| meta(mesh_pod::ENVOY_NODE)).unwrap_or_default(),
+        node: meta(mesh_pod::KUBERNETES_NODE)
+            .or_else(|| meta(mesh_pod::ENVOY_NODE))
+            .unwrap_or_default(),
         namespace: meta(mesh_pod::NAMESPACE).unwrap_or_default(),
         ports: Ports {
             probes: ports(mesh_pod::PROBE_PORTS),
             plaintext: ports(mesh_pod::PLAINTEXT_PORTS),
             is_open: list(mesh_pod::PLAINTEXT_PORTS).eq([mesh_pod::ALL_PORTS]),
             excluded: ports(mesh_pod::EXCLUDED_PORTS),
-            envoy: service.port.try_into().ok().filter(|_| !all.contains_key(mesh_pod::KUBERNETES_NODE)),
+            envoy: service
+                .port
+                .try_into()
+                .ok()
+                .filter(|_| !all.contains_key(mesh_pod::KUBERNETES_NODE)),
         },
         addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
         service: service.mesh_destination()?.to_string(),
@@ -241,8 +280,11 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
     let services = lists.flat_map(|(_, list)| list.split(',')).filter_map(|text| {
         let (address, target) = text.split_once('=')?;
         let port = target.split('/').next()?.parse().ok()?;
-        let route =
-            Route { port, is_sticky: target.contains(mesh_pod::STICKY), is_local: target.contains(mesh_pod::LOCAL) };
+        let route = Route {
+            port,
+            is_sticky: target.contains(mesh_pod::STICKY),
+            is_local: target.contains(mesh_pod::LOCAL),
+        };
         Some((address.parse().ok()?, route))
     });
     Some((meta(mesh_pod::POD_UID)?, pod, services.collect()))
@@ -276,11 +318,17 @@ mod tests {
 
     #[test]
     fn addresses_of_services_and_pods_lead_into_the_mesh() {
-        let pods =
-            Pods::read(&json!([row("a", "10.0.0.1", "passing"), with_addresses(row("b", "10.0.0.2", "critical"), "")]));
+        let pods = Pods::read(&json!([
+            row("a", "10.0.0.1", "passing"),
+            with_addresses(row("b", "10.0.0.2", "critical"), "")
+        ]));
         let find = |address: &str| pods.find("a", address.parse().expect("an address"));
         let addresses = |found: Option<Vec<Instance>>| -> Vec<String> {
-            found.expect("in the mesh").into_iter().map(|it| format!("{} {}", it.address, it.server_name)).collect()
+            found
+                .expect("in the mesh")
+                .into_iter()
+                .map(|it| format!("{} {}", it.address, it.server_name))
+                .collect()
         };
         let name = |port: u16| format!("port-{port}.web.default.dc1.internal");
         assert_eq!(addresses(find("10.96.0.7:80")), [format!("10.0.0.1:15008 {}", name(8080))]);
@@ -292,16 +340,21 @@ mod tests {
         let pod = &pods.all["a"];
         assert_eq!((pod.node.as_str(), pod.service.as_str(), pod.port), ("n1", "web", 8080));
         assert!(pod.continues_as(&Pod { is_ready: false, ..pod.clone() }));
-        assert!(Pod { addresses: Vec::new(), ..pod.clone() }.continues_as(pod), "the address comes later");
+        assert!(
+            Pod { addresses: Vec::new(), ..pod.clone() }.continues_as(pod),
+            "the address comes later"
+        );
         assert!(!pod.continues_as(&Pod { addresses: vec![[127, 0, 0, 1].into()], ..pod.clone() }));
     }
 
     #[test]
     fn virtual_addresses_lead_to_the_port_of_the_service() {
         let mut tagged = row("a", "10.0.0.1", "passing");
-        tagged["Service"]["TaggedAddresses"] = json!({"consul-virtual": {"Address": "240.0.0.1", "Port": 15008}});
+        tagged["Service"]["TaggedAddresses"] =
+            json!({"consul-virtual": {"Address": "240.0.0.1", "Port": 15008}});
         let pods = Pods::read(&json!([tagged, row("b", "", "critical")]));
-        let found = pods.find("a", "240.0.0.1:80".parse().expect("an address")).expect("in the mesh");
+        let found =
+            pods.find("a", "240.0.0.1:80".parse().expect("an address")).expect("in the mesh");
         assert_eq!(found.len(), 1);
         assert!(found[0].server_name.starts_with("port-8080.web."), "{}", found[0].server_name);
         assert!(pods.all["b"].addresses.is_empty(), "it has no address yet");
@@ -310,7 +363,9 @@ mod tests {
     #[test]
     fn the_namespaces_have_a_service() {
         let service = json!({"Service": "kubernetes-mesh", "ID": "kubernetes-mesh", "Tags": ["shop", "bank"]});
-        let pods = Pods::read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+        let pods = Pods::read(
+            &json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]),
+        );
         assert_eq!(pods.namespaces.into_iter().collect::<Vec<_>>(), ["bank", "shop"]);
     }
 
@@ -352,16 +407,27 @@ mod tests {
     fn only_the_list_of_members_excludes_a_pod() {
         assert!(!Pods::read(&json!([])).excludes("a", "shop"));
         let service = json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "excluded/b"]});
-        let pods = Pods::read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+        let pods = Pods::read(
+            &json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]),
+        );
         let cases = [("a", "shop"), ("a", ""), ("b", "shop"), ("a", "bank")];
-        assert_eq!(cases.map(|(uid, namespace)| pods.excludes(uid, namespace)), [false, false, true, true]);
+        assert_eq!(
+            cases.map(|(uid, namespace)| pods.excludes(uid, namespace)),
+            [false, false, true, true]
+        );
     }
 
     #[test]
     fn only_pods_beside_the_operator_start_without_it() {
-        let service = json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "system", "operator/system"]});
-        let pods = Pods::read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+        let service =
+            json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "system", "operator/system"]});
+        let pods = Pods::read(
+            &json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]),
+        );
         assert_eq!(["shop", "system"].map(|namespace| pods.holds_back(namespace)), [true, false]);
-        assert!(!Pods::read(&json!([])).holds_back("system"), "the namespace of the operator is unknown");
+        assert!(
+            !Pods::read(&json!([])).holds_back("system"),
+            "the namespace of the operator is unknown"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Finds out whether a proxy stops because the mesh is removed. Only then, the network plugin is removed as well, and pods
-//! accept plain connections again.
+//! Finds out whether a proxy stops because the mesh is removed. Only then, the network plugin is
+//! removed as well, and pods accept plain connections again.
 
 use std::fs;
 
@@ -20,7 +20,8 @@ const API_SERVER: &str = "kubernetes.default.svc";
 const UNAUTHORIZED: u16 = 401;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Returns whether the ServiceAccount and the Service of the proxies are deleted, as they are together with the mesh.
+/// Returns whether the ServiceAccount and the Service of the proxies are deleted, as they are
+/// together with the mesh.
 pub(crate) async fn is_removed() -> bool {
     is_token_refused().await && is_service_deleted().await
 }
@@ -44,19 +45,24 @@ async fn is_service_deleted() -> bool {
     false
 }
 
-/// Returns whether the API server refuses the token of this proxy. It does so when the ServiceAccount is deleted, but also when
-/// the pod is deleted by force.
+/// Returns whether the API server refuses the token of this proxy. It does so when the
+/// ServiceAccount is deleted, but also when the pod is deleted by force.
 async fn is_token_refused() -> bool {
     let read = |name: &str| fs::read_to_string(format!("{CREDENTIALS}/{name}"));
     let (Ok(token), Ok(authority)) = (read("token"), read("ca.crt")) else { return false };
-    // The API server remembers for 10 s that a token is valid, so only the first answer counts, and it must not come too early.
+    // The API server remembers for 10 s that a token is valid, so only the first answer counts, and
+    // it must not come too early.
     sleep(REMOVAL_DELAY).await;
     let end = Instant::now() + REMOVAL_TIMEOUT;
     loop {
         let credential = Credential::Bearer(token.trim());
-        match exchange(URL, Authorities::Pem(&authority), credential, Sent::Nothing, BODY_BYTES_MAX).await {
+        match exchange(URL, Authorities::Pem(&authority), credential, Sent::Nothing, BODY_BYTES_MAX)
+            .await
+        {
             Ok((status, ..)) => return status == UNAUTHORIZED,
-            Err(error) => tracing::debug!(target: "agent::proxy", error, "cannot ask the API server"),
+            Err(error) => {
+                tracing::debug!(target: "agent::proxy", error, "cannot ask the API server")
+            }
         }
         if Instant::now() >= end {
             return false;

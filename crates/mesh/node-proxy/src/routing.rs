@@ -1,4 +1,5 @@
-//! Local delivery of the replies to connections that the proxy makes with the address of a caller. In the language of `ip`:
+//! Local delivery of the replies to connections that the proxy makes with the address of a caller.
+//! In the language of `ip`:
 //!
 //! ```text
 //! ip route replace local default dev lo table 167
@@ -10,7 +11,9 @@
 use std::io;
 use std::os::fd::AsRawFd as _;
 
-use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
+};
 
 use crate::limits::CALLER_MARK;
 use crate::netfilter::{ACKNOWLEDGE, CREATE, Family, REQUEST, attribute, check, packet};
@@ -31,10 +34,14 @@ const RULE_MARK: u16 = 10;
 /// Index of the loopback interface in each namespace.
 const LOOPBACK: u32 = 1;
 
-/// Delivers packets with [`CALLER_MARK`] to the namespace of this thread, whatever their destination is.
+/// Delivers packets with [`CALLER_MARK`] to the namespace of this thread, whatever their
+/// destination is.
 pub(crate) fn deliver_locally(family: Family) -> io::Result<()> {
     let number = |kind: u16, value: u32| attribute(kind, &value.to_ne_bytes());
-    let route = [vec![TABLE, PROTOCOL_STATIC, SCOPE_HOST, TYPE_LOCAL, 0, 0, 0, 0], number(ROUTE_INTERFACE, LOOPBACK)];
+    let route = [
+        vec![TABLE, PROTOCOL_STATIC, SCOPE_HOST, TYPE_LOCAL, 0, 0, 0, 0],
+        number(ROUTE_INTERFACE, LOOPBACK),
+    ];
     send(NEW_ROUTE, REPLACE, family, &route.concat())?;
     let header = vec![TABLE, 0, 0, ACTION_LOOKUP, 0, 0, 0, 0];
     let rule = [header, number(RULE_PRIORITY, TABLE.into()), number(RULE_MARK, CALLER_MARK)];
@@ -46,7 +53,12 @@ pub(crate) fn deliver_locally(family: Family) -> io::Result<()> {
 
 /// Sends a message and waits for the result. `body` begins with the number of the table.
 fn send(kind: u16, flags: u16, family: Family, body: &[u8]) -> io::Result<()> {
-    let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
+    let socket = socket(
+        AddressFamily::Netlink,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::NetlinkRoute,
+    )?;
     let request = packet(kind, REQUEST | ACKNOWLEDGE | CREATE | flags, 0, family as u8, 0, body);
     sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let mut buffer = vec![0; 1024];

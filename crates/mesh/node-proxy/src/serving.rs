@@ -1,4 +1,5 @@
-//! Decides which pods are served. They are those that the catalog names for this node, once they have a network.
+//! Decides which pods are served. They are those that the catalog names for this node, once they
+//! have a network.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -26,11 +27,14 @@ pub(crate) struct Serving {
 
 struct State {
     served: BTreeMap<String, Served>,
-    /// Pods that are no longer served, with a token that is cancelled when their redirection is removed.
+    /// Pods that are no longer served, with a token that is cancelled when their redirection is
+    /// removed.
     leaving: BTreeMap<String, CancellationToken>,
-    /// Pods whose start waits for this proxy, with their Kubernetes namespace once the helper knows their network namespace.
+    /// Pods whose start waits for this proxy, with their Kubernetes namespace once the helper knows
+    /// their network namespace.
     starting: BTreeMap<String, Option<String>>,
-    /// Pods that cannot start without their registration, with the times of their first and last attempt.
+    /// Pods that cannot start without their registration, with the times of their first and last
+    /// attempt.
     held: BTreeMap<String, (Instant, Instant)>,
     /// The first pods have copies until each has been tried once.
     joining: Option<mpsc::Sender<()>>,
@@ -53,10 +57,16 @@ impl Served {
 }
 
 impl Serving {
-    /// Serves the pods of the Kubernetes node `name` until `stop` is canceled. `ready` is notified when the pods that run already
-    /// are served.
-    pub(crate) fn new(node: Arc<NodeProxy>, name: &str, ready: Arc<Notify>, stop: CancellationToken) -> Self {
-        // It is closed when the first pods have been tried, because each of them has a copy of the sender until then.
+    /// Serves the pods of the Kubernetes node `name` until `stop` is canceled. `ready` is notified
+    /// when the pods that run already are served.
+    pub(crate) fn new(
+        node: Arc<NodeProxy>,
+        name: &str,
+        ready: Arc<Notify>,
+        stop: CancellationToken,
+    ) -> Self {
+        // It is closed when the first pods have been tried, because each of them has a copy of the
+        // sender until then.
         let (joining, mut joined) = mpsc::channel::<()>(1);
         let tasks = TaskTracker::new();
         tasks.spawn(async move {
@@ -84,7 +94,8 @@ impl Serving {
         leaving.retain(|_, left| !left.is_cancelled());
         served.retain(|uid, served| {
             let mut pod = served.pod.write().unwrap_or_else(PoisonError::into_inner);
-            let next = pods.all.get(uid).filter(|next| next.node == self.name && pod.continues_as(next));
+            let next =
+                pods.all.get(uid).filter(|next| next.node == self.name && pod.continues_as(next));
             match next {
                 Some(next) => pod.clone_from(next),
                 None => drop(leaving.insert(uid.clone(), served.leave())),
@@ -106,7 +117,8 @@ impl Serving {
                 );
                 let former = leaving.remove(uid);
                 self.tasks.spawn(async move {
-                    // Until then, the helper would redirect the former network namespace of the pod.
+                    // Until then, the helper would redirect the former network namespace of the
+                    // pod.
                     if let Some(left) = former {
                         left.cancelled().await;
                     }
@@ -116,28 +128,44 @@ impl Serving {
             }
         }
         // Pods that are not for this proxy need not wait.
-        for (uid, namespace) in starting.iter().filter_map(|(uid, namespace)| Some((uid, namespace.as_ref()?))) {
-            if pods.all.get(uid).map_or_else(|| pods.excludes(uid, namespace), |pod| pod.node != self.name) {
+        for (uid, namespace) in
+            starting.iter().filter_map(|(uid, namespace)| Some((uid, namespace.as_ref()?)))
+        {
+            if pods
+                .all
+                .get(uid)
+                .map_or_else(|| pods.excludes(uid, namespace), |pod| pod.node != self.name)
+            {
                 self.node.joined.send_if_modified(|joined| joined.insert(uid.clone()));
             }
         }
         *joining = None;
-        let services =
-            served.values().map(|served| served.pod.read().unwrap_or_else(PoisonError::into_inner).service.clone());
+        let services = served.values().map(|served| {
+            served.pod.read().unwrap_or_else(PoisonError::into_inner).service.clone()
+        });
         self.node.retain_identities(&services.collect());
     }
 
-    /// Waits until a pod that starts is served. One that is not registered must wait, so that a rollout does not replace pods that
-    /// callers know with pods that they do not. If it starts anyway, it joins later; if plain connections are refused, it accepts
-    /// none until then.
+    /// Waits until a pod that starts is served. One that is not registered must wait, so that a
+    /// rollout does not replace pods that callers know with pods that they do not. If it starts
+    /// anyway, it joins later; if plain connections are refused, it accepts none until then.
     ///
     /// # Errors
     /// Fails when the helper does not respond, or the pod must wait.
-    pub(crate) async fn admit(&self, uid: &str, namespace: &str, network: OwnedFd) -> Result<(), String> {
+    pub(crate) async fn admit(
+        &self,
+        uid: &str,
+        namespace: &str,
+        network: OwnedFd,
+    ) -> Result<(), String> {
         let former = {
             let mut state = self.state();
             state.starting.insert(uid.to_owned(), None);
-            state.served.remove(uid).map(|served| served.leave()).or_else(|| state.leaving.remove(uid))
+            state
+                .served
+                .remove(uid)
+                .map(|served| served.leave())
+                .or_else(|| state.leaving.remove(uid))
         };
         if let Some(left) = former {
             // The pod has lost its former network namespace.
@@ -148,7 +176,9 @@ impl Serving {
         self.update();
         let mut joined = self.node.joined.subscribe();
         let is_served = entered.is_ok()
-            && timeout(REGISTRATION_TIMEOUT, joined.wait_for(|joined| joined.contains(uid))).await.is_ok();
+            && timeout(REGISTRATION_TIMEOUT, joined.wait_for(|joined| joined.contains(uid)))
+                .await
+                .is_ok();
         let is_ours = {
             let mut state = self.state();
             state.starting.remove(uid);
@@ -167,8 +197,11 @@ impl Serving {
         if is_served {
             return Ok(());
         }
-        // A registered pod that cannot join would wait in vain. It keeps the rules that could be set.
-        if !is_ours && self.node.pods().holds_back(namespace) && (is_refusing || self.held_for(uid) < UNREGISTERED_MAX)
+        // A registered pod that cannot join would wait in vain. It keeps the rules that could be
+        // set.
+        if !is_ours
+            && self.node.pods().holds_back(namespace)
+            && (is_refusing || self.held_for(uid) < UNREGISTERED_MAX)
         {
             return Err("it is not registered; check the operator, and that the ConsulCluster is ready and not paused"
                 .to_owned());
@@ -177,7 +210,8 @@ impl Serving {
         Ok(())
     }
 
-    /// Notes an attempt of a pod to start without its registration. Returns the time since the first one.
+    /// Notes an attempt of a pod to start without its registration. Returns the time since the
+    /// first one.
     fn held_for(&self, uid: &str) -> Duration {
         let (held, now) = (&mut self.state().held, Instant::now());
         held.retain(|_, (_, last)| last.elapsed() < UNREGISTERED_MAX);

@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, recvmsg, sendmsg, socket_with, sockopt,
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, recvmsg,
+    sendmsg, socket_with, sockopt,
 };
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
@@ -33,14 +34,15 @@ pub(crate) const REFUSES: &str = "refuses";
 /// Task of the helper. Pods are named by their UID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task<'a> {
-    /// Redirect all connections of a pod, and return the listeners for outgoing and incoming ones: for IPv4, and for IPv6 if the
-    /// pod has it.
+    /// Redirect all connections of a pod, and return the listeners for outgoing and incoming ones:
+    /// for IPv4, and for IPv6 if the pod has it.
     Join(&'a str, Ports),
     /// Replace the rules for the outgoing connections of a pod that has joined.
     Redirect(&'a str, Redirection),
     /// Change the addresses of the mesh in a pod that has joined.
     Destinations(&'a str, Change),
-    /// Return a socket that is not redirected. With an address that is not the unspecified one, it only reaches the pod itself.
+    /// Return a socket that is not redirected. With an address that is not the unspecified one, it
+    /// only reaches the pod itself.
     Connect(&'a str, IpAddr),
     /// Remove the redirection, but not the refusal of plain connections.
     Leave(&'a str),
@@ -52,18 +54,22 @@ pub(crate) enum Task<'a> {
     ReleaseNode,
     /// Return the callers from outside of the mesh.
     Outside(&'a str),
-    /// Use the network namespace that comes with the message for a pod, and refuse plain connections to it if that is configured.
+    /// Use the network namespace that comes with the message for a pod, and refuse plain
+    /// connections to it if that is configured.
     Enter(&'a str),
-    /// Return the listener for requests of the network plugin with its number, if the plugin is enabled.
+    /// Return the listener for requests of the network plugin with its number, if the plugin is
+    /// enabled.
     Listen,
-    /// Run the network plugin for the pods of these namespaces; for none, do not run it. Nothing happens if another proxy has replaced
-    /// the listener with this number.
+    /// Run the network plugin for the pods of these namespaces; for none, do not run it. Nothing
+    /// happens if another proxy has replaced the listener with this number.
     Install(u64, Vec<&'a str>),
-    /// Remove the network plugin with all its files, unless another proxy has replaced the listener with this number.
+    /// Remove the network plugin with all its files, unless another proxy has replaced the listener
+    /// with this number.
     Uninstall(u64),
 }
 
-/// Returns whether a pod has a UID as API servers choose them. Nodes choose that of static pods, which cannot take part in the mesh.
+/// Returns whether a pod has a UID as API servers choose them. Nodes choose that of static pods,
+/// which cannot take part in the mesh.
 pub(crate) fn is_uid(text: &str) -> bool {
     text.len() == 36 && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
 }
@@ -75,11 +81,14 @@ impl<'a> Task<'a> {
         let is_uid = is_uid(argument);
         let of_pod = argument.split_once(' ').filter(|(pod, _)| self::is_uid(pod));
         match name {
-            "join" => of_pod.and_then(|(pod, it)| Some(Self::Join(pod, serde_json::from_str(it).ok()?))),
-            "redirect" => of_pod.and_then(|(pod, it)| Some(Self::Redirect(pod, serde_json::from_str(it).ok()?))),
-            "destinations" => {
-                of_pod.and_then(|(pod, it)| Some(Self::Destinations(pod, serde_json::from_str(it).ok()?)))
+            "join" => {
+                of_pod.and_then(|(pod, it)| Some(Self::Join(pod, serde_json::from_str(it).ok()?)))
             }
+            "redirect" => of_pod
+                .and_then(|(pod, it)| Some(Self::Redirect(pod, serde_json::from_str(it).ok()?))),
+            "destinations" => of_pod.and_then(|(pod, it)| {
+                Some(Self::Destinations(pod, serde_json::from_str(it).ok()?))
+            }),
             "connect" => of_pod.and_then(|(pod, it)| Some(Self::Connect(pod, it.parse().ok()?))),
             "release" if is_uid => Some(Self::Release(argument)),
             "find" if is_uid => Some(Self::Find(argument)),
@@ -107,14 +116,18 @@ impl fmt::Display for Task<'_> {
             Self::Find(pod) => write!(f, "find {pod}"),
             Self::ReleaseNode => f.write_str("release-node "),
             Self::Redirect(pod, rules) => write!(f, "redirect {pod} {}", serde_json::json!(rules)),
-            Self::Destinations(pod, change) => write!(f, "destinations {pod} {}", serde_json::json!(change)),
+            Self::Destinations(pod, change) => {
+                write!(f, "destinations {pod} {}", serde_json::json!(change))
+            }
             Self::Connect(pod, source) => write!(f, "connect {pod} {source}"),
             Self::Leave(pod) => write!(f, "leave {pod}"),
             Self::Outside(pod) => write!(f, "outside {pod}"),
             Self::Enter(pod) => write!(f, "enter {pod}"),
             Self::Listen => f.write_str("listen "),
             Self::Uninstall(listener) => write!(f, "uninstall {listener}"),
-            Self::Install(listener, namespaces) => write!(f, "install {listener} {}", namespaces.join(",")),
+            Self::Install(listener, namespaces) => {
+                write!(f, "install {listener} {}", namespaces.join(","))
+            }
         }
     }
 }
@@ -141,7 +154,11 @@ impl Sockets {
     }
 
     /// Returns the text and the sockets of the response.
-    async fn request(&self, task: Task<'_>, sent: Vec<OwnedFd>) -> io::Result<(String, Vec<OwnedFd>)> {
+    async fn request(
+        &self,
+        task: Task<'_>,
+        sent: Vec<OwnedFd>,
+    ) -> io::Result<(String, Vec<OwnedFd>)> {
         let (path, connection) = (self.path.clone(), Arc::clone(&self.connection));
         let request = task.to_string();
         spawn_blocking(move || {
@@ -166,18 +183,28 @@ impl Sockets {
         self.request(task, sent).await.map(|(_, sockets)| sockets)
     }
 
-    /// Returns the callers of a pod from outside of the mesh, with their new connections in the last hour.
+    /// Returns the callers of a pod from outside of the mesh, with their new connections in the
+    /// last hour.
     pub(crate) async fn outside(&self, pod: &str) -> io::Result<Vec<(String, u64)>> {
         let (text, _) = self.request(Task::Outside(pod), Vec::new()).await?;
         let callers = text.split(',').filter_map(|caller| caller.split_once('='));
-        Ok(callers.filter_map(|(address, count)| Some((address.to_owned(), count.parse().ok()?))).collect())
+        Ok(callers
+            .filter_map(|(address, count)| Some((address.to_owned(), count.parse().ok()?)))
+            .collect())
     }
 
-    /// Redirects all connections of a pod. Returns the listeners for IPv4, and for IPv6 if the pod has it.
-    pub(crate) async fn join(&self, pod: &str, ports: Ports) -> io::Result<(Listeners, Option<Listeners>)> {
+    /// Redirects all connections of a pod. Returns the listeners for IPv4, and for IPv6 if the pod
+    /// has it.
+    pub(crate) async fn join(
+        &self,
+        pod: &str,
+        ports: Ports,
+    ) -> io::Result<(Listeners, Option<Listeners>)> {
         let sockets = self.send_request(Task::Join(pod, ports), Vec::new()).await?;
-        let mut listeners = sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?.into_iter();
-        let mut next = || Some(Listeners { outgoing: listeners.next()?, incoming: listeners.next()? });
+        let mut listeners =
+            sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?.into_iter();
+        let mut next =
+            || Some(Listeners { outgoing: listeners.next()?, incoming: listeners.next()? });
         Ok((next().ok_or_else(|| io::Error::other("unexpected response of the helper"))?, next()))
     }
 
@@ -191,15 +218,21 @@ impl Sockets {
         self.send_request(Task::Destinations(pod, change), Vec::new()).await.map(drop)
     }
 
-    /// Connects to an address as the pod, or to the pod as a `caller`. The connection is not redirected.
+    /// Connects to an address as the pod, or to the pod as a `caller`. The connection is not
+    /// redirected.
     pub(crate) async fn connect(
         &self,
         pod: &str,
         caller: Option<IpAddr>,
         address: SocketAddr,
     ) -> io::Result<TcpStream> {
-        let any = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = self.send_request(Task::Connect(pod, caller.unwrap_or(any)), Vec::new()).await?.pop();
+        let any = if address.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let socket =
+            self.send_request(Task::Connect(pod, caller.unwrap_or(any)), Vec::new()).await?.pop();
         let socket = socket.ok_or_else(|| io::Error::other("unexpected response of the helper"))?;
         TcpSocket::from_std_stream(socket.into()).connect(address).await
     }
@@ -224,8 +257,8 @@ impl Sockets {
         self.send_request(Task::ReleaseNode, Vec::new()).await.map(drop)
     }
 
-    /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the pod's processes. Returns whether
-    /// the pod refuses plain connections.
+    /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the
+    /// pod's processes. Returns whether the pod refuses plain connections.
     pub(crate) async fn enter(&self, pod: &str, namespace: OwnedFd) -> io::Result<bool> {
         self.request(Task::Enter(pod), vec![namespace]).await.map(|(text, _)| text == REFUSES)
     }
@@ -259,7 +292,8 @@ fn listener(socket: OwnedFd) -> io::Result<TcpListener> {
 
 /// Connects to a Unix socket. `timeout` is that of each response.
 pub(crate) fn dial(path: &Path, timeout: Duration) -> io::Result<OwnedFd> {
-    let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+    let socket =
+        socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(timeout))?;
     connect(&socket, &SocketAddrUnix::new(path)?)?;
     Ok(socket)
@@ -282,7 +316,12 @@ pub(crate) fn receive(connection: &OwnedFd) -> io::Result<(String, Vec<OwnedFd>)
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let mut message = vec![0; MESSAGE_BYTES_MAX];
-    let received = recvmsg(connection, &mut [IoSliceMut::new(&mut message)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
+    let received = recvmsg(
+        connection,
+        &mut [IoSliceMut::new(&mut message)],
+        &mut ancillary,
+        RecvFlags::CMSG_CLOEXEC,
+    )?;
     message.truncate(received.bytes);
     let mut sockets = Vec::new();
     for part in ancillary.drain() {

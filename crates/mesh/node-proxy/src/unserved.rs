@@ -1,7 +1,9 @@
-//! Pods that may refuse plain connections although no proxy serves them: those that have left the catalog, or are not in it yet.
+//! Pods that may refuse plain connections although no proxy serves them: those that have left the
+//! catalog, or are not in it yet.
 //!
-//! They accept all callers again when the catalog says that they are outside of the mesh, or when the mesh is removed. A missing
-//! registration alone opens nothing: the operator may be down, or the servers may have lost their data.
+//! They accept all callers again when the catalog says that they are outside of the mesh, or when
+//! the mesh is removed. A missing registration alone opens nothing: the operator may be down, or
+//! the servers may have lost their data.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -13,8 +13,8 @@ use tokio_util::task::TaskTracker;
 
 use crate::limits::{ACCEPT_PAUSE, CONNECTIONS_MAX};
 
-/// Accepts connections until `stop` is cancelled. Each is handled in a separate task, and at most [`CONNECTIONS_MAX`] are
-/// open at a time.
+/// Accepts connections until `stop` is cancelled. Each is handled in a separate task, and at most
+/// [`CONNECTIONS_MAX`] are open at a time.
 pub async fn accept<F>(
     connections: &TaskTracker,
     socket: &TcpListener,

@@ -1,4 +1,5 @@
-//! Access log: a line for each finished connection, in the format that the same settings give with Envoy.
+//! Access log: a line for each finished connection, in the format that the same settings give with
+//! Envoy.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -36,7 +37,10 @@ enum Format {
 impl Default for Format {
     fn default() -> Self {
         Self::Json(
-            ACCESS_LOG_FIELDS.iter().map(|(name, command)| ((*name).to_owned(), (*command).to_owned())).collect(),
+            ACCESS_LOG_FIELDS
+                .iter()
+                .map(|(name, command)| ((*name).to_owned(), (*command).to_owned()))
+                .collect(),
         )
     }
 }
@@ -59,9 +63,11 @@ impl AccessLogSettings {
         let format = match (text("TextFormat"), text("JSONFormat")) {
             ("", "") => Format::default(),
             ("", format) => {
-                let fields: Map<String, Value> =
-                    serde_json::from_str(format).map_err(|error| format!("AccessLogs.JSONFormat: {error}"))?;
-                let field = |(name, command): (String, Value)| (name, command.as_str().unwrap_or_default().to_owned());
+                let fields: Map<String, Value> = serde_json::from_str(format)
+                    .map_err(|error| format!("AccessLogs.JSONFormat: {error}"))?;
+                let field = |(name, command): (String, Value)| {
+                    (name, command.as_str().unwrap_or_default().to_owned())
+                };
                 Format::Json(fields.into_iter().map(field).collect())
             }
             (format, _) => Format::Text(format.trim_end_matches('\n').to_owned()),
@@ -132,7 +138,8 @@ impl Entry {
                 value => value.to_string(),
             },
             Format::Json(fields) => {
-                let fields = fields.iter().map(|(name, format)| (name.clone(), self.expand(format)));
+                let fields =
+                    fields.iter().map(|(name, format)| (name.clone(), self.expand(format)));
                 Value::Object(fields.collect()).to_string()
             }
         }
@@ -150,7 +157,12 @@ impl AccessLog {
     /// Opens the log. A file that cannot be opened is reported in the log of the proxy.
     #[must_use]
     pub fn open(settings: &AccessLogSettings) -> Self {
-        let open = |path: &str| match OpenOptions::new().append(true).create(true).mode(0o640).open(path) {
+        let open = |path: &str| match OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o640)
+            .open(path)
+        {
             Ok(file) => Some(Arc::new(Mutex::new(file))),
             Err(error) => {
                 tracing::error!(target: "agent::proxy", path, %error, "cannot write the access log");
@@ -199,8 +211,11 @@ mod tests {
 
     #[test]
     fn the_same_settings_give_the_same_lines_as_with_envoy() {
-        let line = |settings: Json| entry().line(&AccessLogSettings::read(&settings).expect("settings").format);
-        let text = json!({"Enabled": true, "TextFormat": "%DURATION% ms %BYTES_SENT% %REQ(:METHOD)%"});
+        let line = |settings: Json| {
+            entry().line(&AccessLogSettings::read(&settings).expect("settings").format)
+        };
+        let text =
+            json!({"Enabled": true, "TextFormat": "%DURATION% ms %BYTES_SENT% %REQ(:METHOD)%"});
         assert_eq!(line(text), "1500 ms 9 -");
         let fields = json!({"Enabled": true, "JSONFormat": "{\"took\": \"%DURATION%\", \"from\": \"a %DOWNSTREAM_REMOTE_ADDRESS%\"}"});
         assert_eq!(line(fields), "{\"took\":1500,\"from\":\"a 10.0.0.1:4000\"}");
@@ -211,7 +226,8 @@ mod tests {
 
     #[test]
     fn a_log_is_off_unless_enabled() {
-        let off = AccessLogSettings::read(&json!({"Type": "file", "Path": "/x"})).expect("settings");
+        let off =
+            AccessLogSettings::read(&json!({"Type": "file", "Path": "/x"})).expect("settings");
         assert_eq!(off, AccessLogSettings::default());
         AccessLog::open(&off).write(|| panic!("nobody reads it"));
         assert!(AccessLogSettings::read(&json!({"Enabled": true, "JSONFormat": "x"})).is_err());

@@ -9,7 +9,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::follow::{Resource, follow};
 
-/// Follows the entries `mesh`, `proxy-defaults` and `service-defaults` until the last clone is dropped.
+/// Follows the entries `mesh`, `proxy-defaults` and `service-defaults` until the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct CentralConfig {
     documents: watch::Receiver<Documents>,
@@ -30,7 +31,10 @@ pub(crate) struct Entries {
 impl Entries {
     /// Returns the `service-defaults` entry of a service.
     pub(crate) fn of_service(&self, service: &str) -> &Json {
-        let all = self.service_defaults.as_array().map_or(std::slice::from_ref(&*self.service_defaults), Vec::as_slice);
+        let all = self
+            .service_defaults
+            .as_array()
+            .map_or(std::slice::from_ref(&*self.service_defaults), Vec::as_slice);
         all.iter()
             .find(|entry| entry["Name"].as_str().is_some_and(|name| same_name(name, service)))
             .unwrap_or(&Json::Null)
@@ -46,7 +50,10 @@ impl CentralConfig {
         let task = async move {
             let one = async |at: usize, path: &str, name: &str| {
                 let resource = Resource { path, name, parameters: &[], datacenter: "" };
-                follow(&client, resource, |found| sender.send_modify(|all| all[at] = Some(Arc::new(found)))).await;
+                follow(&client, resource, |found| {
+                    sender.send_modify(|all| all[at] = Some(Arc::new(found)))
+                })
+                .await;
             };
             tokio::join!(
                 one(0, "/v1/config/mesh", "mesh"),
@@ -62,14 +69,19 @@ impl CentralConfig {
         let mut documents = self.documents.clone();
         let found = documents.wait_for(|all| all.iter().all(Option::is_some)).await.ok()?.clone();
         let [mesh, proxy_defaults, service_defaults] = found;
-        Some(Entries { mesh: mesh?, proxy_defaults: proxy_defaults?, service_defaults: service_defaults? })
+        Some(Entries {
+            mesh: mesh?,
+            proxy_defaults: proxy_defaults?,
+            service_defaults: service_defaults?,
+        })
     }
 
     /// Passes `TLS` of the `mesh` entry to `take`, and again whenever it changes.
     pub(crate) async fn follow_tls(mut self, mut take: impl FnMut(Json)) {
         let mut known = None;
         loop {
-            let current = self.documents.borrow_and_update()[0].as_ref().map(|mesh| mesh["TLS"].clone());
+            let current =
+                self.documents.borrow_and_update()[0].as_ref().map(|mesh| mesh["TLS"].clone());
             if let Some(tls) = current.filter(|current| known.as_ref() != Some(current)) {
                 known = Some(tls.clone());
                 take(tls);

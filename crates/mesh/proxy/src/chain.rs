@@ -21,11 +21,12 @@ pub(crate) struct Route<'a> {
 
 /// Reads the response of `/v1/discovery-chain/:service`.
 pub(crate) fn parse(response: &Json) -> Result<DiscoveryChain, String> {
-    DiscoveryChain::deserialize(&response["Chain"]).map_err(|error| format!("unreadable discovery chain: {error}"))
+    DiscoveryChain::deserialize(&response["Chain"])
+        .map_err(|error| format!("unreadable discovery chain: {error}"))
 }
 
-/// Chooses the targets of a connection. `chance` is a random number from 0 to 1 for weighted splits. Of a router, the route
-/// that matches any path applies, because a connection has no path.
+/// Chooses the targets of a connection. `chance` is a random number from 0 to 1 for weighted
+/// splits. Of a router, the route that matches any path applies, because a connection has no path.
 pub(crate) fn route(chain: &DiscoveryChain, mut chance: f64) -> Option<Route<'_>> {
     let mut node = chain.nodes.get(&chain.start_node)?;
     for _ in 0..DEPTH_MAX {
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_chain_that_leads_nowhere_has_no_route() {
-        let cycle = json!({"Chain": {"StartNode": "a", "Nodes": {"a": {"Routes": [{"NextNode": "a"}]}}}});
+        let cycle =
+            json!({"Chain": {"StartNode": "a", "Nodes": {"a": {"Routes": [{"NextNode": "a"}]}}}});
         assert_eq!(route(&parse(&cycle).unwrap(), 0.0), None);
         assert_eq!(route(&parse(&json!({"Chain": {}})).unwrap(), 0.0), None);
         assert!(parse(&json!({"Chain": 7})).is_err());

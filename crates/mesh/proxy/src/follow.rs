@@ -27,13 +27,14 @@ pub fn pause(failures: u32) -> Duration {
         .mul_f64(rand::random_range(0.75..1.0))
 }
 
-/// Passes each new state of a resource to `take`, and never returns. While the agent is unreachable, the last state
-/// remains.
+/// Passes each new state of a resource to `take`, and never returns. While the agent is
+/// unreachable, the last state remains.
 pub async fn follow(client: &Client, resource: Resource<'_>, mut take: impl FnMut(Json)) {
     let Resource { path, name, parameters, datacenter } = resource;
     let (mut index, mut failures) = (0, 0);
     loop {
-        let options = QueryOptions { index, datacenter: datacenter.to_owned(), ..QueryOptions::default() };
+        let options =
+            QueryOptions { index, datacenter: datacenter.to_owned(), ..QueryOptions::default() };
         match client.read(path, name, parameters, &options).await {
             Ok(found) => {
                 failures = 0;

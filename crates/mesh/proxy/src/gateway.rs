@@ -1,5 +1,6 @@
-//! Mesh gateway: passes connections between datacenters on, without decrypting them. The server name of a connection determines its
-//! destination: an instance in this datacenter, or a gateway of another one.
+//! Mesh gateway: passes connections between datacenters on, without decrypting them. The server
+//! name of a connection determines its destination: an instance in this datacenter, or a gateway of
+//! another one.
 
 use std::collections::HashMap;
 use std::io;
@@ -54,8 +55,9 @@ async fn handle(
     let Some(hello) = hello.map_err(|_| "the TLS handshake timed out")?? else {
         return Ok(());
     };
-    let destination = Destination::parse(&hello.server_name)
-        .ok_or_else(|| format!("{:?} is not the name of a service in the mesh", hello.server_name))?;
+    let destination = Destination::parse(&hello.server_name).ok_or_else(|| {
+        format!("{:?} is not the name of a service in the mesh", hello.server_name)
+    })?;
     record.entry.server_name = hello.server_name;
     let instances = destinations.find(&destination);
     let candidates = instances.candidates().await;
@@ -105,7 +107,11 @@ async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, 
     while bytes.len() < HELLO_BYTES_MAX {
         let count = stream.read(&mut chunk).await.map_err(|error| error.to_string())?;
         if count == 0 {
-            return if bytes.is_empty() { Ok(None) } else { Err("the TLS handshake is incomplete".to_owned()) };
+            return if bytes.is_empty() {
+                Ok(None)
+            } else {
+                Err("the TLS handshake is incomplete".to_owned())
+            };
         }
         bytes.extend_from_slice(&chunk[..count]);
         let mut rest = &chunk[..count];
@@ -114,7 +120,8 @@ async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, 
         }
         match acceptor.accept() {
             Ok(Some(accepted)) => {
-                let server_name = accepted.client_hello().server_name().unwrap_or_default().to_owned();
+                let server_name =
+                    accepted.client_hello().server_name().unwrap_or_default().to_owned();
                 return Ok(Some(ClientHelloBytes { server_name, bytes }));
             }
             Ok(None) => {}
@@ -149,18 +156,26 @@ impl Destinations {
         }
         known.retain(|_, followed| now.duration_since(followed.used) < DESTINATION_IDLE);
         if known.len() >= DESTINATIONS_MAX
-            && let Some(oldest) = known.iter().min_by_key(|(_, it)| it.used).map(|(name, _)| name.clone())
+            && let Some(oldest) =
+                known.iter().min_by_key(|(_, it)| it.used).map(|(name, _)| name.clone())
         {
             known.remove(&oldest);
         }
-        let (instances, task) =
-            Instances::behind_gateway(self.client.clone(), destination.clone(), self.datacenter.clone());
+        let (instances, task) = Instances::behind_gateway(
+            self.client.clone(),
+            destination.clone(),
+            self.datacenter.clone(),
+        );
         let task = AbortOnDropHandle::new(tokio::spawn(task));
-        known.insert(destination.clone(), Followed { instances: Arc::clone(&instances), used: now, _task: task });
+        known.insert(
+            destination.clone(),
+            Followed { instances: Arc::clone(&instances), used: now, _task: task },
+        );
         instances
     }
 
-    /// Stops following a destination without instances, because callers can request arbitrary names.
+    /// Stops following a destination without instances, because callers can request arbitrary
+    /// names.
     fn forget(&self, destination: &Destination) {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(destination);
     }

@@ -1,4 +1,5 @@
-//! A service that this program represents in the mesh: its certificate, and the decisions about its callers.
+//! A service that this program represents in the mesh: its certificate, and the decisions about its
+//! callers.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, LazyLock};
@@ -24,7 +25,11 @@ use crate::tunnel::tune;
 
 /// Pending handshakes of all services of this process.
 static HANDSHAKES: LazyLock<Arc<Newcomers>> = LazyLock::new(|| {
-    Newcomers::new(NewcomerLimits { per_address: HANDSHAKES_MAX, total: HANDSHAKES_MAX, time: HANDSHAKE_TIMEOUT })
+    Newcomers::new(NewcomerLimits {
+        per_address: HANDSHAKES_MAX,
+        total: HANDSHAKES_MAX,
+        time: HANDSHAKE_TIMEOUT,
+    })
 });
 
 /// A service of the mesh. It is kept current until it is dropped.
@@ -73,12 +78,19 @@ impl Identity {
     /// Represents a service. The certificate is requested from the agent.
     #[must_use]
     pub fn new(client: &Client, service: &str, central: &CentralConfig) -> Arc<Self> {
-        let (certificates, renewal) = Certificates::follow(client.clone(), service.to_owned(), central.clone());
+        let (certificates, renewal) =
+            Certificates::follow(client.clone(), service.to_owned(), central.clone());
         let protections = Protections::new(service, central.clone());
         let intentions = Intentions::new(client.clone(), service.to_owned());
         let changes = Arc::clone(&intentions).follow();
         let tasks = [tokio::spawn(renewal), tokio::spawn(changes)].map(AbortOnDropHandle::new);
-        Arc::new(Self { service: service.to_owned(), certificates, intentions, protections, _tasks: tasks })
+        Arc::new(Self {
+            service: service.to_owned(),
+            certificates,
+            intentions,
+            protections,
+            _tasks: tasks,
+        })
     }
 
     /// Returns the name of the service.
@@ -144,19 +156,28 @@ impl Identity {
         }
     }
 
-    /// Shakes hands with the proxy of an instance as this service, and checks that it represents the wanted one.
+    /// Shakes hands with the proxy of an instance as this service, and checks that it represents
+    /// the wanted one.
     ///
     /// # Errors
     /// Returns the cause of the failure.
-    pub async fn connect(&self, stream: TcpStream, instance: &Instance) -> Result<ClientStream<TcpStream>, String> {
+    pub async fn connect(
+        &self,
+        stream: TcpStream,
+        instance: &Instance,
+    ) -> Result<ClientStream<TcpStream>, String> {
         tune(&stream).map_err(|error| error.to_string())?;
         let tls = self.tls().await?;
         let name = server_name(&instance.server_name, &tls.trust_domain)?;
         let connecting = TlsConnector::from(tls.client.clone()?).connect(name, stream);
         let connected = timeout(HANDSHAKE_TIMEOUT, connecting).await;
-        let stream = connected.map_err(|_| "the TLS handshake timed out")?.map_err(|error| format!("TLS: {error}"))?;
+        let stream = connected
+            .map_err(|_| "the TLS handshake timed out")?
+            .map_err(|error| format!("TLS: {error}"))?;
         let presented = peer(stream.get_ref().1.peer_certificates())?;
-        if presented.trust_domain != tls.trust_domain || !model::same_name(&presented.service, &instance.service) {
+        if presented.trust_domain != tls.trust_domain
+            || !model::same_name(&presented.service, &instance.service)
+        {
             return Err(format!("it is {}, not {}", presented.uri, instance.service));
         }
         Ok(stream)
@@ -173,7 +194,11 @@ impl Accepted {
 
 /// Returns the name by which mesh gateways and other proxies choose a service.
 fn server_name(prefix: &str, trust_domain: &str) -> Result<ServerName<'static>, String> {
-    let name = if prefix.ends_with(trust_domain) { prefix.to_owned() } else { format!("{prefix}.{trust_domain}") };
+    let name = if prefix.ends_with(trust_domain) {
+        prefix.to_owned()
+    } else {
+        format!("{prefix}.{trust_domain}")
+    };
     // A service may have a name that DNS does not allow. Only gateways need the right one.
     let fallback = |_| ServerName::try_from(format!("service.{trust_domain}"));
     ServerName::try_from(name).or_else(fallback).map_err(|error| error.to_string())

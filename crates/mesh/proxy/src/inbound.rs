@@ -16,11 +16,17 @@ use crate::tunnel::pass_on_end;
 use crate::{Inbound, Proxy};
 
 /// Accepts connections until `stop` is cancelled.
-pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, settings: Inbound, stop: CancellationToken) {
+pub(crate) async fn serve(
+    proxy: Arc<Proxy>,
+    socket: TcpListener,
+    settings: Inbound,
+    stop: CancellationToken,
+) {
     let monitor = proxy.monitor(Purpose::Public);
     let target: Arc<str> = settings.target.into();
     let handle = |stream, address| {
-        let (identity, monitor, target) = (Arc::clone(&proxy.identity), monitor.clone(), Arc::clone(&target));
+        let (identity, monitor, target) =
+            (Arc::clone(&proxy.identity), monitor.clone(), Arc::clone(&target));
         async move {
             let connect = |_| async move { Ok((connect(&target).await?, target.to_string())) };
             log_refusal(address, handle(&identity, &monitor, stream, address, connect).await);
@@ -34,12 +40,14 @@ pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
     match handled {
         // Health checks connect without sending data.
         Ok(()) | Err(Refusal::Closed) => {}
-        Err(cause) => tracing::info!(target: "agent::proxy", %address, %cause, "refused a connection"),
+        Err(cause) => {
+            tracing::info!(target: "agent::proxy", %address, %cause, "refused a connection")
+        }
     }
 }
 
-/// Serves a connection of another proxy. `connect` reaches the local service for the server name that the caller has asked for,
-/// and returns its address.
+/// Serves a connection of another proxy. `connect` reaches the local service for the server name
+/// that the caller has asked for, and returns its address.
 ///
 /// # Errors
 /// Fails when the connection is refused, or the service cannot be reached.
@@ -51,7 +59,8 @@ pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Se
     connect: impl FnOnce(String) -> C,
 ) -> Result<(), Refusal> {
     let mut record = monitor.begin(address);
-    let mut accepted = identity.accept(stream).await.inspect_err(|refusal| record.refused(refusal))?;
+    let mut accepted =
+        identity.accept(stream).await.inspect_err(|refusal| record.refused(refusal))?;
     record.allowed(&accepted.service);
     record.entry.caller = std::mem::take(&mut accepted.caller);
     record.entry.server_name = std::mem::take(&mut accepted.server_name);

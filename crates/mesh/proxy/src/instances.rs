@@ -1,5 +1,5 @@
-//! The instances of an upstream, kept current: those of all targets of its discovery chain, or of a prepared query. Those in
-//! other datacenters can be behind mesh gateways.
+//! The instances of an upstream, kept current: those of all targets of its discovery chain, or of a
+//! prepared query. Those in other datacenters can be behind mesh gateways.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,7 +32,8 @@ pub struct Instance {
     pub address: String,
     /// Service that its certificate must name.
     pub service: String,
-    /// Server name by which gateways and other proxies choose the service; the trust domain may be missing.
+    /// Server name by which gateways and other proxies choose the service; the trust domain may be
+    /// missing.
     pub server_name: String,
 }
 
@@ -64,7 +65,12 @@ pub(crate) struct Instances {
 
 impl Instances {
     fn new(client: Client, datacenter: String) -> Arc<Self> {
-        Arc::new(Self { client, datacenter, state: Mutex::default(), updates: watch::Sender::new(()) })
+        Arc::new(Self {
+            client,
+            datacenter,
+            state: Mutex::default(),
+            updates: watch::Sender::new(()),
+        })
     }
 
     /// Returns the instances of an upstream with the task that keeps them current.
@@ -177,8 +183,12 @@ impl Instances {
     /// Follows the mesh gateways of a datacenter, which lead to the target.
     async fn follow_gateways(self: Arc<Self>, id: String, target: ChainTarget, datacenter: String) {
         let parameters = [("passing", "1"), ("filter", GATEWAYS)];
-        let resource =
-            Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: &datacenter };
+        let resource = Resource {
+            path: "/v1/health/services",
+            name: "",
+            parameters: &parameters,
+            datacenter: &datacenter,
+        };
         let is_remote = datacenter != self.datacenter;
         follow(&self.client, resource, |rows| {
             self.set(&id, read_rows(&rows, is_remote, |_| Some(service_and_server_name(&target))));
@@ -216,8 +226,13 @@ impl Instances {
                     let datacenter = response["Datacenter"].as_str().unwrap_or_default().to_owned();
                     let is_remote = datacenter != self.datacenter;
                     let names_of = |row: &CheckServiceNode| {
-                        let (service, datacenter) = (row.service.mesh_destination()?.to_string(), datacenter.clone());
-                        Some(service_and_server_name(&ChainTarget { service, datacenter, ..ChainTarget::default() }))
+                        let (service, datacenter) =
+                            (row.service.mesh_destination()?.to_string(), datacenter.clone());
+                        Some(service_and_server_name(&ChainTarget {
+                            service,
+                            datacenter,
+                            ..ChainTarget::default()
+                        }))
                     };
                     self.set(ONLY, read_rows(&response["Nodes"], is_remote, names_of));
                     sleep(QUERY_INTERVAL).await;
@@ -231,8 +246,8 @@ impl Instances {
         }
     }
 
-    /// Returns the instances for a new connection: of the preferred target first, and in random order. Waits a moment for the
-    /// first ones.
+    /// Returns the instances for a new connection: of the preferred target first, and in random
+    /// order. Waits a moment for the first ones.
     pub(crate) async fn candidates(&self) -> Candidates {
         let mut updates = self.updates.subscribe();
         let found = async {
@@ -252,8 +267,10 @@ impl Instances {
         let now = Instant::now();
         state.ejected.retain(|_, until| *until > now);
         let route = chain::route(&state.chain, rand::random());
-        let (targets, connect_timeout) =
-            route.map_or((vec![ONLY], LOCAL_CONNECT_TIMEOUT), |route| (route.targets, route.connect_timeout));
+        let (targets, connect_timeout) = route
+            .map_or((vec![ONLY], LOCAL_CONNECT_TIMEOUT), |route| {
+                (route.targets, route.connect_timeout)
+            });
         let mut instances: Vec<Instance> = Vec::new();
         for target in targets {
             let mut found = state.found.get(target).cloned().unwrap_or_default();
@@ -274,17 +291,26 @@ impl Instances {
 /// Returns the service and the server name of a target.
 fn service_and_server_name(target: &ChainTarget) -> (String, String) {
     let ChainTarget { service, datacenter, sni, .. } = target;
-    let name = if sni.is_empty() { format!("{service}.default.{datacenter}.internal") } else { sni.clone() };
+    let name = if sni.is_empty() {
+        format!("{service}.default.{datacenter}.internal")
+    } else {
+        sni.clone()
+    };
     (service.clone(), name)
 }
 
-/// Reads rows of `/v1/health`, or those of an executed query. `names_of` returns the service and server name of a row.
+/// Reads rows of `/v1/health`, or those of an executed query. `names_of` returns the service and
+/// server name of a row.
 fn read_rows(
     rows: &Json,
     is_remote: bool,
     names_of: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
 ) -> Vec<Instance> {
-    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
+    let rows = rows
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|row| CheckServiceNode::deserialize(row).ok());
     let instance = |row: CheckServiceNode| {
         let (host, port) = row.address(is_remote)?;
         let (service, server_name) = names_of(&row)?;
@@ -309,16 +335,25 @@ mod tests {
             service: "db".to_owned(),
             server_name: String::new(),
         };
-        let found = found.iter().map(|(target, all)| ((*target).to_owned(), all.iter().map(of).collect())).collect();
+        let found = found
+            .iter()
+            .map(|(target, all)| ((*target).to_owned(), all.iter().map(of).collect()))
+            .collect();
         let state = State { chain: chain::parse(&chain).unwrap(), found, ejected: HashMap::new() };
         let client = Client::new("127.0.0.1:1").unwrap();
-        Instances { client, datacenter: "dc1".to_owned(), state: Mutex::new(state), updates: watch::Sender::new(()) }
+        Instances {
+            client,
+            datacenter: "dc1".to_owned(),
+            state: Mutex::new(state),
+            updates: watch::Sender::new(()),
+        }
     }
 
     #[tokio::test]
     async fn failover_targets_come_last_and_ejected_instances_after_them() {
         let instances = instances(&[("near", &["a:1"]), ("far", &["b:1"])]);
-        let order = || instances.choose().instances.into_iter().map(|it| it.address).collect::<Vec<_>>();
+        let order =
+            || instances.choose().instances.into_iter().map(|it| it.address).collect::<Vec<_>>();
         assert_eq!(order(), ["a:1", "b:1"]);
         instances.eject("a:1");
         assert_eq!(order(), ["b:1", "a:1"], "an instance that failed is better than none");
@@ -327,8 +362,14 @@ mod tests {
     #[test]
     fn rows_without_a_port_are_left_out() {
         let row = |service: Json| json!([{"Node": {"Address": "10.0.0.1"}, "Service": service, "Checks": []}]);
-        let target = ChainTarget { service: "db".to_owned(), datacenter: "dc2".to_owned(), ..ChainTarget::default() };
-        let read = |service: Json| read_rows(&row(service), true, |_| Some(service_and_server_name(&target)));
+        let target = ChainTarget {
+            service: "db".to_owned(),
+            datacenter: "dc2".to_owned(),
+            ..ChainTarget::default()
+        };
+        let read = |service: Json| {
+            read_rows(&row(service), true, |_| Some(service_and_server_name(&target)))
+        };
         let wan = json!({"wan": {"Address": "192.0.2.1", "Port": 443}});
         let found = read(json!({"Service": "db-proxy", "Port": 20000, "TaggedAddresses": wan}));
         let address = "192.0.2.1:443".to_owned();

@@ -1,5 +1,5 @@
-//! The proxy's copy of the intentions of its service, from which it decides about callers without the agent or the servers. Open
-//! connections of callers that are no longer allowed are closed.
+//! The proxy's copy of the intentions of its service, from which it decides about callers without
+//! the agent or the servers. Open connections of callers that are no longer allowed are closed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +30,8 @@ pub(crate) struct Intentions {
 struct State {
     /// `None` until it is read, and while the token may not read it.
     policy: Option<Policy>,
-    /// Open connections by the calling service, with a token that is canceled when it is no longer allowed.
+    /// Open connections by the calling service, with a token that is canceled when it is no longer
+    /// allowed.
     open: HashMap<String, (usize, CancellationToken)>,
 }
 
@@ -47,16 +48,23 @@ impl Policy {
     }
 
     fn allows(&self, caller: &str) -> bool {
-        let decisive = self.intentions.iter().find(|it| it.covers(IntentionSide::Source, DEFAULT_NAMESPACE, caller));
+        let decisive = self
+            .intentions
+            .iter()
+            .find(|it| it.covers(IntentionSide::Source, DEFAULT_NAMESPACE, caller));
         decisive.map_or(self.allows_by_default, Intention::allows)
     }
 }
 
-/// Returns the default policy from the verdict about a caller that no intention names; `None` if an intention for all
-/// callers decides. The default then does not matter until that one changes.
+/// Returns the default policy from the verdict about a caller that no intention names; `None` if an
+/// intention for all callers decides. The default then does not matter until that one changes.
 fn default_of(verdict: &ConnectVerdict, matching: &[Intention]) -> Option<bool> {
-    let is_for_all = |it: &Intention| it.source_name == WILDCARD && !it.dry_run && it.source_peer.is_empty();
-    verdict.is_default.unwrap_or_else(|| !matching.iter().any(is_for_all)).then_some(verdict.authorized)
+    let is_for_all =
+        |it: &Intention| it.source_name == WILDCARD && !it.dry_run && it.source_peer.is_empty();
+    verdict
+        .is_default
+        .unwrap_or_else(|| !matching.iter().any(is_for_all))
+        .then_some(verdict.authorized)
 }
 
 /// An admitted connection.
@@ -98,10 +106,19 @@ impl Intentions {
                 return Ok(policy.allows(caller).then(|| {
                     let (count, denied) = open.entry(caller.to_owned()).or_default();
                     *count += 1;
-                    Admission { intentions: Arc::clone(self), caller: caller.to_owned(), denied: denied.clone() }
+                    Admission {
+                        intentions: Arc::clone(self),
+                        caller: caller.to_owned(),
+                        denied: denied.clone(),
+                    }
                 }));
             }
-            let unknown = |_| format!("cannot read the intentions of {}; check the agent and the token", self.service);
+            let unknown = |_| {
+                format!(
+                    "cannot read the intentions of {}; check the agent and the token",
+                    self.service
+                )
+            };
             timeout(HANDSHAKE_TIMEOUT, loaded).await.map_err(unknown)?;
         }
     }
@@ -112,7 +129,8 @@ impl Intentions {
         loop {
             match self.load(index).await {
                 Ok(next) => {
-                    // The index decreases when the servers were restored from a snapshot or replaced.
+                    // The index decreases when the servers were restored from a snapshot or
+                    // replaced.
                     (index, failures) = (if next < index { 0 } else { next }, 0);
                     if index == 0 {
                         sleep(RETRY_FIRST).await;
@@ -137,9 +155,11 @@ impl Intentions {
         let name = model::qualified_name(&self.service);
         let parameters = [("by", "destination"), ("name", name.as_str())];
         let options = QueryOptions { index, ..QueryOptions::default() };
-        let found = self.client.read("/v1/connect/intentions/match", "", &parameters, &options).await?;
+        let found =
+            self.client.read("/v1/connect/intentions/match", "", &parameters, &options).await?;
         let list = found.rows.as_ref().and_then(|rows| rows.get(&name));
-        let Some(matching) = list.and_then(|list| Option::<Vec<Intention>>::deserialize(list).ok()) else {
+        let Some(matching) = list.and_then(|list| Option::<Vec<Intention>>::deserialize(list).ok())
+        else {
             tracing::error!(target: "agent::proxy", service = self.service, "the intentions are malformed, denying all callers");
             self.apply(Policy::new(Vec::new(), false));
             return Ok(found.index);
@@ -157,15 +177,24 @@ impl Intentions {
 
     /// Returns whether the agent allows callers without an intention, as [`default_of`] does.
     async fn ask_for_default(&self, matching: &[Intention]) -> Result<Option<bool>, client::Error> {
-        let uri = format!("spiffe://any.consul/ns/default/dc/any/svc/{:032x}", rand::random::<u128>());
-        let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""}).to_string();
-        let reply = self.client.send(Method::Post, "/v1/agent/connect/authorize?explain=true", body).await?.ok()?;
-        Ok(serde_json::from_slice(&reply.body).map_or(Some(false), |verdict| default_of(&verdict, matching)))
+        let uri =
+            format!("spiffe://any.consul/ns/default/dc/any/svc/{:032x}", rand::random::<u128>());
+        let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""})
+            .to_string();
+        let reply = self
+            .client
+            .send(Method::Post, "/v1/agent/connect/authorize?explain=true", body)
+            .await?
+            .ok()?;
+        Ok(serde_json::from_slice(&reply.body)
+            .map_or(Some(false), |verdict| default_of(&verdict, matching)))
     }
 
     fn apply(&self, policy: Policy) {
         let mut state = self.lock();
-        for (caller, (open, denied)) in state.open.iter_mut().filter(|(caller, _)| !policy.allows(caller)) {
+        for (caller, (open, denied)) in
+            state.open.iter_mut().filter(|(caller, _)| !policy.allows(caller))
+        {
             tracing::info!(target: "agent::proxy", caller, open = *open, "closing connections: an intention denies them");
             std::mem::take(denied).cancel();
         }
@@ -181,9 +210,12 @@ mod tests {
     use super::*;
 
     fn policy(sources: &Json, allows_by_default: bool) -> Policy {
-        let entry =
-            model::ConfigEntry::from_fields(model::EntryKind::ServiceIntentions, "api", &json!({"Sources": sources}))
-                .unwrap();
+        let entry = model::ConfigEntry::from_fields(
+            model::EntryKind::ServiceIntentions,
+            "api",
+            &json!({"Sources": sources}),
+        )
+        .unwrap();
         // The servers compute the precedence when an entry is written.
         let stored = |it: Intention| Intention { precedence: it.computed_precedence(), ..it };
         Policy::new(entry.intentions().into_iter().map(stored).collect(), allows_by_default)
@@ -196,29 +228,47 @@ mod tests {
             {"Name": "trial", "Action": "deny", "DryRun": true},
             {"Name": "http", "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]},
         ]);
-        let decisions = ["web", "trial", "http", "other"].map(|caller| policy(&sources, false).allows(caller));
+        let decisions =
+            ["web", "trial", "http", "other"].map(|caller| policy(&sources, false).allows(caller));
         assert_eq!(decisions, [false, true, false, true]);
-        assert_eq!([false, true].map(|default| policy(&json!([]), default).allows("web")), [false, true]);
+        assert_eq!(
+            [false, true].map(|default| policy(&json!([]), default).allows("web")),
+            [false, true]
+        );
     }
 
     #[test]
     fn an_intention_for_all_callers_is_not_taken_for_the_default() {
         let for_all = [Intention { source_name: WILDCARD.to_owned(), ..Intention::default() }];
-        let allowed = |is_default| ConnectVerdict { authorized: true, reason: "any text".to_owned(), is_default };
+        let allowed = |is_default| ConnectVerdict {
+            authorized: true,
+            reason: "any text".to_owned(),
+            is_default,
+        };
         assert_eq!(default_of(&allowed(Some(false)), &[]), None);
         assert_eq!(default_of(&allowed(Some(true)), &for_all), Some(true));
-        assert_eq!((default_of(&allowed(None), &for_all), default_of(&allowed(None), &[])), (None, Some(true)));
+        assert_eq!(
+            (default_of(&allowed(None), &for_all), default_of(&allowed(None), &[])),
+            (None, Some(true))
+        );
     }
 
     #[tokio::test]
     async fn a_deny_closes_the_connections_of_its_caller() {
         let intentions = Intentions::new(Client::new("127.0.0.1:1").unwrap(), "api".to_owned());
         let load = async { intentions.apply(policy(&json!([]), true)) };
-        let (first, second, other, ()) =
-            tokio::join!(intentions.admit("web"), intentions.admit("web"), intentions.admit("other"), load);
+        let (first, second, other, ()) = tokio::join!(
+            intentions.admit("web"),
+            intentions.admit("web"),
+            intentions.admit("other"),
+            load
+        );
         let admissions = [first, second, other].map(|admission| admission.unwrap().unwrap());
         intentions.apply(policy(&json!([{"Name": "web", "Action": "deny"}]), true));
-        assert_eq!(admissions.map(|admission| admission.denied.is_cancelled()), [true, true, false]);
+        assert_eq!(
+            admissions.map(|admission| admission.denied.is_cancelled()),
+            [true, true, false]
+        );
         assert!(intentions.lock().open.is_empty());
     }
 }

@@ -1,10 +1,12 @@
-//! The built-in proxy of the service mesh (`consul connect proxy`): mutual TLS between services, without Envoy.
+//! The built-in proxy of the service mesh (`consul connect proxy`): mutual TLS between services,
+//! without Envoy.
 //!
-//! It accepts TCP connections of other proxies for one service (`inbound`), and makes other services reachable on local ports
-//! (`outbound`). `settings` is what it does, `identity` is the service that it represents, with its `certificates` and
-//! `intentions`, and `chain` and `instances` find the instances of an upstream. It speaks the protocol of every Consul proxy:
-//! TLS with certificates of the Connect CA, then the bytes of the application. As a mesh `gateway`, it passes connections
-//! between datacenters on.
+//! It accepts TCP connections of other proxies for one service (`inbound`), and makes other
+//! services reachable on local ports (`outbound`). `settings` is what it does, `identity` is the
+//! service that it represents, with its `certificates` and `intentions`, and `chain` and
+//! `instances` find the instances of an upstream. It speaks the protocol of every Consul proxy: TLS
+//! with certificates of the Connect CA, then the bytes of the application. As a mesh `gateway`, it
+//! passes connections between datacenters on.
 
 mod accept;
 mod access_log;
@@ -81,11 +83,12 @@ impl Proxy {
     }
 }
 
-/// Runs the proxy until `stop` is cancelled, then lets open connections end within `grace`. Changed settings start and stop
-/// listeners; connections of stopped listeners stay open.
+/// Runs the proxy until `stop` is cancelled, then lets open connections end within `grace`. Changed
+/// settings start and stop listeners; connections of stopped listeners stay open.
 ///
 /// # Errors
-/// Fails when an address of the first settings cannot be used. Later ones are logged and retried with the next change.
+/// Fails when an address of the first settings cannot be used. Later ones are logged and retried
+/// with the next change.
 pub async fn run(
     client: Client,
     mut settings: watch::Receiver<ProxyConfig>,
@@ -110,7 +113,8 @@ pub async fn run(
         let current = settings.borrow_and_update().clone();
         let wanted = current.listeners();
         proxy.identity.protections().set_registered(current.registered);
-        let outdated: Vec<_> = running.extract_if(|listener, _| !wanted.contains(listener)).collect();
+        let outdated: Vec<_> =
+            running.extract_if(|listener, _| !wanted.contains(listener)).collect();
         for (listener, RunningListener { stop, task }) in outdated {
             stop.cancel();
             // Its successor may need the same port. A task that panicked has closed its socket too.
@@ -124,7 +128,9 @@ pub async fn run(
             match start(&proxy, &listener, &stop).await {
                 Ok(started) => drop(running.insert(listener, started)),
                 Err(error) if is_first => return Err(error),
-                Err(error) => tracing::error!(target: "agent::proxy", %error, "a listener was not started"),
+                Err(error) => {
+                    tracing::error!(target: "agent::proxy", %error, "a listener was not started")
+                }
             }
         }
         is_first = false;
@@ -148,7 +154,8 @@ pub async fn run(
     Ok(())
 }
 
-/// A listener that accepts connections until `stop` is cancelled. Its socket is closed when the task ends.
+/// A listener that accepts connections until `stop` is cancelled. Its socket is closed when the
+/// task ends.
 struct RunningListener {
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -166,10 +173,16 @@ async fn start(
     tracing::info!(target: "agent::proxy", %listener, "listening");
     let (proxy, stop) = (Arc::clone(proxy), stop.child_token());
     let task = match listener {
-        Listener::Inbound(settings) => tokio::spawn(inbound::serve(proxy, socket, settings.clone(), stop.clone())),
-        Listener::Upstream(settings) => tokio::spawn(outbound::serve(proxy, socket, settings.clone(), stop.clone())),
+        Listener::Inbound(settings) => {
+            tokio::spawn(inbound::serve(proxy, socket, settings.clone(), stop.clone()))
+        }
+        Listener::Upstream(settings) => {
+            tokio::spawn(outbound::serve(proxy, socket, settings.clone(), stop.clone()))
+        }
         Listener::Gateway(_) => tokio::spawn(gateway::serve(proxy, socket, stop.clone())),
-        Listener::Metrics(_) => tokio::spawn(metrics::serve(Arc::clone(&proxy.metrics), socket, stop.clone())),
+        Listener::Metrics(_) => {
+            tokio::spawn(metrics::serve(Arc::clone(&proxy.metrics), socket, stop.clone()))
+        }
     };
     Ok(RunningListener { stop, task })
 }

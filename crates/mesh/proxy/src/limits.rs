@@ -8,7 +8,8 @@ pub const CONNECTIONS_MAX: usize = 16_384;
 /// Time for a TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pending handshakes of callers, for all listeners together. A further one ends the oldest of the address with the most.
+/// Pending handshakes of callers, for all listeners together. A further one ends the oldest of the
+/// address with the most.
 pub const HANDSHAKES_MAX: usize = 1024;
 
 /// Time to connect to the local service.

@@ -1,5 +1,5 @@
-//! Login of a proxy: exchanges the credential in a file for a token, and replaces the token before it expires and when the
-//! servers no longer know it.
+//! Login of a proxy: exchanges the credential in a file for a token, and replaces the token before
+//! it expires and when the servers no longer know it.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,8 @@ pub struct Login {
 /// Fails when the file cannot be read or is empty.
 pub fn bearer(path: &Path) -> Result<String, String> {
     let path_text = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| format!("open {path_text}: {}", os_error_text(&error)))?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("open {path_text}: {}", os_error_text(&error)))?;
     match text.trim() {
         "" => Err(format!("No bearer token found in {path_text}")),
         token => Ok(token.to_owned()),
@@ -38,12 +39,21 @@ impl Login {
     /// Uses an auth method. `client` has no token. The file is read at each login.
     #[must_use]
     pub fn new(client: Client, method: &str, bearer_file: &str) -> Self {
-        Self { client, method: method.to_owned(), bearer_file: bearer_file.into(), token: SharedToken::default() }
+        Self {
+            client,
+            method: method.to_owned(),
+            bearer_file: bearer_file.into(),
+            token: SharedToken::default(),
+        }
     }
 
-    /// Logs in, runs a proxy with a client that always has a valid token, and logs out. Returns `None` if `stop` is canceled
-    /// before the first login succeeds.
-    pub async fn run<T>(&self, stop: &CancellationToken, proxy: impl AsyncFnOnce(Client) -> T) -> Option<T> {
+    /// Logs in, runs a proxy with a client that always has a valid token, and logs out. Returns
+    /// `None` if `stop` is canceled before the first login succeeds.
+    pub async fn run<T>(
+        &self,
+        stop: &CancellationToken,
+        proxy: impl AsyncFnOnce(Client) -> T,
+    ) -> Option<T> {
         let renewal = stop.run_until_cancelled(self.enter()).await?;
         let client = self.client.clone().with_shared_token(&self.token);
         let ended = tokio::select! {
@@ -52,8 +62,12 @@ impl Login {
         };
         match timeout(LOGOUT_TIMEOUT, client.logout("")).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::info!(target: "agent::proxy", %error, "cannot log out; the token expires later"),
-            Err(_) => tracing::info!(target: "agent::proxy", "the logout timed out; the token expires later"),
+            Ok(Err(error)) => {
+                tracing::info!(target: "agent::proxy", %error, "cannot log out; the token expires later")
+            }
+            Err(_) => {
+                tracing::info!(target: "agent::proxy", "the logout timed out; the token expires later")
+            }
         }
         Some(ended)
     }
@@ -95,8 +109,11 @@ impl Login {
 
     async fn try_enter(&self) -> Result<Json, String> {
         let bearer = bearer(&self.bearer_file)?;
-        let token =
-            self.client.login(&self.method, &bearer, &Json::Null, "").await.map_err(|error| error.to_string())?;
+        let token = self
+            .client
+            .login(&self.method, &bearer, &Json::Null, "")
+            .await
+            .map_err(|error| error.to_string())?;
         let secret = Token::new(token["SecretID"].as_str().unwrap_or_default());
         let client = self.client.clone().with_token(&secret).map_err(|error| error.to_string())?;
         timeout(TOKEN_KNOWN_TIMEOUT, until_known(&client))
@@ -115,7 +132,8 @@ async fn until_known(client: &Client) {
     }
 }
 
-/// Returns the time until a new token must be replaced: two thirds of its lifetime. `None` if it does not expire.
+/// Returns the time until a new token must be replaced: two thirds of its lifetime. `None` if it
+/// does not expire.
 fn renewal(token: &Json) -> Option<Duration> {
     let time = |name: &str| Timestamp::parse(token[name].as_str()?);
     let lifetime = time("ExpirationTime")?.0.checked_sub(time("CreateTime")?.0)?;
@@ -130,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_token_is_replaced_before_it_expires() {
-        let token = json!({"CreateTime": "2026-01-01T00:00:00Z", "ExpirationTime": "2026-01-01T03:00:00Z"});
+        let token =
+            json!({"CreateTime": "2026-01-01T00:00:00Z", "ExpirationTime": "2026-01-01T03:00:00Z"});
         assert_eq!(renewal(&token), Some(Duration::from_hours(2)));
         assert_eq!(renewal(&json!({"CreateTime": "2026-01-01T00:00:00Z"})), None);
     }

@@ -1,4 +1,5 @@
-//! Metrics of connections, under the names that Envoy has for them, so that the same dashboards and alerts work.
+//! Metrics of connections, under the names that Envoy has for them, so that the same dashboards and
+//! alerts work.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -194,7 +195,9 @@ pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: Cancellatio
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
             // A client that breaks its connection does not matter.
-            let _ = stop.run_until_cancelled(server.serve_connection(TokioIo::new(stream), reply)).await;
+            let _ = stop
+                .run_until_cancelled(server.serve_connection(TokioIo::new(stream), reply))
+                .await;
         }
     };
     accept(&TaskTracker::new(), &socket, &stop, handle).await;
@@ -209,7 +212,11 @@ pub(crate) struct CountedStream<'a, S> {
 }
 
 impl<'a, S> CountedStream<'a, S> {
-    pub(crate) fn new(stream: &'a mut S, counters: &'a Counters, bytes: &'a [AtomicU64; 2]) -> Self {
+    pub(crate) fn new(
+        stream: &'a mut S,
+        counters: &'a Counters,
+        bytes: &'a [AtomicU64; 2],
+    ) -> Self {
         Self { stream, counters, bytes }
     }
 }
@@ -230,7 +237,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<'_, S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<'_, S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut *self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(count)) = &polled {
             self.bytes[1].fetch_add(*count as u64, Relaxed);
@@ -264,12 +275,18 @@ mod tests {
         for line in [
             format!("envoy_tcp_downstream_cx_total{{{source},{upstream}}} 1"),
             format!("envoy_tcp_downstream_cx_active{{{source},{upstream}}} 1"),
-            format!("envoy_tcp_downstream_cx_total{{{source},envoy_tcp_prefix=\"public_listener\"}} 0"),
+            format!(
+                "envoy_tcp_downstream_cx_total{{{source},envoy_tcp_prefix=\"public_listener\"}} 0"
+            ),
             format!("envoy_rbac_denied{{{source},envoy_rbac_prefix=\"connect_authz\"}} 2"),
         ] {
             assert!(text.lines().any(|found| found == line), "{line} in\n{text}");
         }
         drop(open);
-        assert!(metrics.text().contains(&format!("envoy_tcp_downstream_cx_active{{{source},{upstream}}} 0")));
+        assert!(
+            metrics
+                .text()
+                .contains(&format!("envoy_tcp_downstream_cx_active{{{source},{upstream}}} 0"))
+        );
     }
 }

@@ -33,7 +33,13 @@ impl Monitor {
             Purpose::Upstream { service, .. } => service.clone(),
         };
         let counters = metrics.of(service, purpose);
-        Self { metrics: Arc::clone(metrics), counters, service: service.to_owned(), log: log.clone(), cluster }
+        Self {
+            metrics: Arc::clone(metrics),
+            counters,
+            service: service.to_owned(),
+            log: log.clone(),
+            cluster,
+        }
     }
 
     /// Begins a connection.
@@ -95,13 +101,15 @@ impl Record {
         cause.clone_into(&mut self.entry.details);
     }
 
-    /// Counts the bytes of a connection that was copied elsewhere: its first ones, and those of both directions.
+    /// Counts the bytes of a connection that was copied elsewhere: its first ones, and those of
+    /// both directions.
     pub(crate) fn add_bytes(&self, first: u64, copied: io::Result<(u64, u64)>) {
         let (received, sent) = copied.unwrap_or_default();
         let counters = &self.monitor.counters;
-        for (counter, own, count) in
-            [(&counters.received, &self.bytes[0], first + received), (&counters.sent, &self.bytes[1], sent)]
-        {
+        for (counter, own, count) in [
+            (&counters.received, &self.bytes[0], first + received),
+            (&counters.sent, &self.bytes[1], sent),
+        ] {
             counter.fetch_add(count, Relaxed);
             own.fetch_add(count, Relaxed);
         }
@@ -113,7 +121,8 @@ impl Record {
         caller: &mut (impl AsyncRead + AsyncWrite + Unpin),
         destination: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<(u64, u64)> {
-        copy(&mut CountedStream::new(caller, &self.monitor.counters, &self.bytes), destination).await
+        copy(&mut CountedStream::new(caller, &self.monitor.counters, &self.bytes), destination)
+            .await
     }
 }
 

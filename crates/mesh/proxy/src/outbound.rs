@@ -18,11 +18,20 @@ use crate::tunnel::{pass_on_end, tune};
 use crate::{Proxy, Upstream};
 
 /// Accepts connections until `stop` is cancelled.
-pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upstream, stop: CancellationToken) {
+pub(crate) async fn serve(
+    proxy: Arc<Proxy>,
+    socket: TcpListener,
+    upstream: Upstream,
+    stop: CancellationToken,
+) {
     let name: Arc<str> = upstream.name.as_str().into();
-    let purpose = Purpose::Upstream { service: upstream.name.clone(), datacenter: upstream.datacenter.clone() };
+    let purpose = Purpose::Upstream {
+        service: upstream.name.clone(),
+        datacenter: upstream.datacenter.clone(),
+    };
     let monitor = proxy.monitor(purpose);
-    let (instances, task) = Instances::of_upstream(proxy.client.clone(), upstream, proxy.datacenter.clone());
+    let (instances, task) =
+        Instances::of_upstream(proxy.client.clone(), upstream, proxy.datacenter.clone());
     let _following = AbortOnDropHandle::new(tokio::spawn(task));
     let handle = |stream, address| {
         let (identity, monitor) = (Arc::clone(&proxy.identity), monitor.clone());
@@ -30,12 +39,16 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upst
         async move {
             let _permit = match identity.protections().admit_call(&name).await {
                 Ok(permit) => permit,
-                Err(cause) => return tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "refused a call"),
+                Err(cause) => {
+                    return tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "refused a call");
+                }
             };
             let candidates = instances.candidates().await;
             let dial = TcpStream::connect::<String>;
             let eject = |address: &str| instances.eject(address);
-            if let Err(cause) = handle(&identity, &monitor, (stream, address), &candidates, dial, eject).await {
+            if let Err(cause) =
+                handle(&identity, &monitor, (stream, address), &candidates, dial, eject).await
+            {
                 tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "cannot connect to an upstream");
             }
         }
@@ -43,8 +56,8 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upst
     accept(&proxy.connections, &socket, &stop, handle).await;
 }
 
-/// Connects an application to the first instance that can be reached. `dial` connects to an address, and `eject` learns of
-/// instances that were not reached.
+/// Connects an application to the first instance that can be reached. `dial` connects to an
+/// address, and `eject` learns of instances that were not reached.
 ///
 /// # Errors
 /// Returns the reason why no instance was reached.
@@ -65,11 +78,12 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
     }
     let mut failures = Vec::new();
     for instance in &candidates.instances {
-        let connected = match timeout(candidates.connect_timeout, dial(instance.address.clone())).await {
-            Ok(Ok(stream)) => identity.connect(stream, instance).await,
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("timed out".to_owned()),
-        };
+        let connected =
+            match timeout(candidates.connect_timeout, dial(instance.address.clone())).await {
+                Ok(Ok(stream)) => identity.connect(stream, instance).await,
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err("timed out".to_owned()),
+            };
         match connected {
             Ok(mut stream) => {
                 record.connected(&instance.address);

@@ -1,4 +1,5 @@
-//! Settings that protect a service, besides intentions. Connections that need one that only Envoy enforces are refused.
+//! Settings that protect a service, besides intentions. Connections that need one that only Envoy
+//! enforces are refused.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,7 +29,12 @@ pub struct Permit {
 
 impl Protections {
     pub(crate) fn new(service: &str, central: CentralConfig) -> Self {
-        Self { service: service.to_owned(), central, registered: Mutex::default(), open: Mutex::default() }
+        Self {
+            service: service.to_owned(),
+            central,
+            registered: Mutex::default(),
+            open: Mutex::default(),
+        }
     }
 
     /// Replaces the settings of the proxy's registration.
@@ -36,12 +42,13 @@ impl Protections {
         *self.registered.lock().unwrap_or_else(PoisonError::into_inner) = settings;
     }
 
-    /// Returns the `mesh` entry, the merged settings, and the `Config` of an upstream. Settings that cannot be decoded
-    /// refuse all connections.
+    /// Returns the `mesh` entry, the merged settings, and the `Config` of an upstream. Settings
+    /// that cannot be decoded refuse all connections.
     async fn current(&self, upstream: &str) -> Result<(Mesh, MergedProxy, FreeForm), String> {
         let entries = timeout(HANDSHAKE_TIMEOUT, self.central.current()).await.ok().flatten();
         let entries = entries.ok_or("the config entries of the service have not been read yet")?;
-        let registered = Arc::clone(&self.registered.lock().unwrap_or_else(PoisonError::into_inner));
+        let registered =
+            Arc::clone(&self.registered.lock().unwrap_or_else(PoisonError::into_inner));
         let (registered, own) = (read(&registered)?, read(entries.of_service(&self.service))?);
         let settings = merge_central_config(&registered, &own, &read(&entries.proxy_defaults)?);
         Ok((read(&entries.mesh)?, settings, upstream_config(&registered, &own, upstream)))
@@ -63,8 +70,8 @@ impl Protections {
         let (mesh, settings, config) = self.current(upstream).await?;
         refuse(enforcer(&settings, &mesh).blocks_upstream(&config, false))?;
         // The proxy does not see requests, so each connection counts as one.
-        let limits =
-            ["max_connections", "max_concurrent_requests"].map(|name| limit(&setting(&config, "limits"), name));
+        let limits = ["max_connections", "max_concurrent_requests"]
+            .map(|name| limit(&setting(&config, "limits"), name));
         self.count(Some(upstream.to_lowercase()), limits.into_iter().flatten().min())
     }
 
@@ -104,5 +111,7 @@ fn enforcer<'a>(settings: &'a MergedProxy, mesh: &'a Mesh) -> Enforcer<'a> {
 }
 
 fn refuse(setting: Option<String>) -> Result<(), String> {
-    setting.map_or(Ok(()), |setting| Err(format!("this proxy cannot enforce {setting}; remove it, or use Envoy")))
+    setting.map_or(Ok(()), |setting| {
+        Err(format!("this proxy cannot enforce {setting}; remove it, or use Envoy"))
+    })
 }

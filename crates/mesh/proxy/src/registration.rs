@@ -19,11 +19,16 @@ const REGISTER_INTERVAL: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// Fails when the agent is unreachable.
-pub async fn services(client: &Client, is_wanted: impl Fn(&Json) -> bool) -> Result<Vec<String>, String> {
+pub async fn services(
+    client: &Client,
+    is_wanted: impl Fn(&Json) -> bool,
+) -> Result<Vec<String>, String> {
     let found = client.read("/v1/agent/services", "", &[], &client::QueryOptions::default()).await;
-    let services = found.map_err(|error| format!("cannot list the services of the agent: {error}"))?.rows;
+    let services =
+        found.map_err(|error| format!("cannot list the services of the agent: {error}"))?.rows;
     let services = services.unwrap_or_default();
-    let wanted = services.as_object().into_iter().flatten().filter(|(_, service)| is_wanted(service));
+    let wanted =
+        services.as_object().into_iter().flatten().filter(|(_, service)| is_wanted(service));
     Ok(wanted.map(|(id, _)| id.clone()).collect())
 }
 
@@ -54,7 +59,9 @@ pub(crate) async fn datacenter(client: &Client) -> String {
     let mut failures = 0;
     loop {
         match client.agent_self().await {
-            Ok(agent) => return agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned(),
+            Ok(agent) => {
+                return agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned();
+            }
             Err(error) => {
                 failures += 1;
                 tracing::warn!(target: "agent::proxy", %error, "cannot ask the agent for its datacenter, will retry");
@@ -74,24 +81,32 @@ pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Js
         _ => registration["Service"].as_str().unwrap_or_default(),
     };
     let read = async |kind: &str, name: &str| {
-        let found = client.read("/v1/config", &format!("{kind}/{name}"), &[], &client::QueryOptions::default()).await;
+        let found = client
+            .read("/v1/config", &format!("{kind}/{name}"), &[], &client::QueryOptions::default())
+            .await;
         found.map(|found| found.rows.unwrap_or_default()).map_err(|error| error.to_string())
     };
-    let (own, all) = (read("service-defaults", service).await?, read("proxy-defaults", "global").await?);
+    let (own, all) =
+        (read("service-defaults", service).await?, read("proxy-defaults", "global").await?);
     let (own, all) = (protections::read(&own)?, protections::read(&all)?);
-    let merged = model::merge_central_config(&protections::read(&registration["Proxy"])?, &own, &all);
+    let merged =
+        model::merge_central_config(&protections::read(&registration["Proxy"])?, &own, &all);
     registration["Proxy"] = model::to_value(&merged.proxy);
     Ok(registration)
 }
 
-/// Reads the settings of a registered proxy, and follows them until the receiver is dropped. Changed config entries apply within a
-/// minute.
+/// Reads the settings of a registered proxy, and follows them until the receiver is dropped.
+/// Changed config entries apply within a minute.
 ///
 /// # Errors
 /// Fails when the proxy does not exist or requires features of Envoy.
-pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<ProxyConfig>, String> {
+pub async fn settings_of(
+    client: &Client,
+    id: &str,
+) -> Result<watch::Receiver<ProxyConfig>, String> {
     let (registration, registered) = read(client, id, "").await?;
-    let (sender, receiver) = watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(&registration)? });
+    let (sender, receiver) =
+        watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(&registration)? });
     let (client, id) = (client.clone(), id.to_owned());
     tokio::spawn(async move {
         let mut hash = registration["ContentHash"].as_str().unwrap_or_default().to_owned();
@@ -123,14 +138,15 @@ pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<Pr
     Ok(receiver)
 }
 
-/// Reads a registration; waits for another one than that with this hash. Returns it with central configuration, and its
-/// `Proxy` without.
+/// Reads a registration; waits for another one than that with this hash. Returns it with central
+/// configuration, and its `Proxy` without.
 async fn read(client: &Client, id: &str, hash: &str) -> Result<(Json, Arc<Json>), String> {
     let parameters = [("hash", hash), ("wait", "60s")];
     let parameters = if hash.is_empty() { &[][..] } else { &parameters[..] };
     // The agent answers within the wait.
     let client = client.clone().with_timeout(Duration::from_secs(90));
-    let found = client.read("/v1/agent/service", id, parameters, &client::QueryOptions::default()).await;
+    let found =
+        client.read("/v1/agent/service", id, parameters, &client::QueryOptions::default()).await;
     let found = found.map_err(|error| error.to_string())?.rows;
     let found = found.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))?;
     let registered = Arc::new(found["Proxy"].clone());
@@ -168,7 +184,10 @@ impl SelfRegistration {
     pub async fn maintain(&self) {
         let mut failures = 0;
         loop {
-            let sent = self.client.send(Method::Put, "/v1/agent/service/register", self.body.clone()).await;
+            let sent = self
+                .client
+                .send(Method::Put, "/v1/agent/service/register", self.body.clone())
+                .await;
             match sent.and_then(client::Reply::ok) {
                 Ok(_) => {
                     failures = 0;

@@ -1,4 +1,5 @@
-//! Server names of TLS connections in the mesh: `[SUBSET.]SERVICE.NAMESPACE.DATACENTER.internal.TRUST-DOMAIN`.
+//! Server names of TLS connections in the mesh:
+//! `[SUBSET.]SERVICE.NAMESPACE.DATACENTER.internal.TRUST-DOMAIN`.
 
 /// A service, as a server name describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -37,10 +38,18 @@ mod tests {
     #[test]
     fn server_names_contain_a_service() {
         let read = |name| Destination::parse(name).map(|it| (it.subset, it.service, it.datacenter));
-        let found = |subset: &str, service: &str| Some((subset.to_owned(), service.to_owned(), "dc1".to_owned()));
+        let found = |subset: &str, service: &str| {
+            Some((subset.to_owned(), service.to_owned(), "dc1".to_owned()))
+        };
         assert_eq!(read("db.default.dc1.internal.5e.consul"), found("", "db"));
         assert_eq!(read("v1.db.default.dc1.internal.5e.consul"), found("v1", "db"));
-        for name in ["db.default.dc1.internal.", "example.com", "..dc1.internal.x", "a.b.c.d.e.internal.x", ""] {
+        for name in [
+            "db.default.dc1.internal.",
+            "example.com",
+            "..dc1.internal.x",
+            "a.b.c.d.e.internal.x",
+            "",
+        ] {
             assert_eq!(read(name), None, "{name}");
         }
     }

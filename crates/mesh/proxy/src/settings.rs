@@ -53,7 +53,8 @@ pub struct Upstream {
     pub datacenter: String,
     /// Address to listen on, `host:port`.
     pub listen: String,
-    /// Use of mesh gateways for other datacenters: `local`, `remote` or `none`; empty for that of the service.
+    /// Use of mesh gateways for other datacenters: `local`, `remote` or `none`; empty for that of
+    /// the service.
     pub mesh_gateway: String,
 }
 
@@ -109,7 +110,14 @@ impl ProxyConfig {
         let upstreams = self.upstreams.iter().cloned().map(Listener::Upstream);
         let gateway = self.gateway.iter().cloned().map(Listener::Gateway);
         let metrics = self.metrics.iter().cloned().map(Listener::Metrics);
-        self.inbound.iter().cloned().map(Listener::Inbound).chain(upstreams).chain(gateway).chain(metrics).collect()
+        self.inbound
+            .iter()
+            .cloned()
+            .map(Listener::Inbound)
+            .chain(upstreams)
+            .chain(gateway)
+            .chain(metrics)
+            .collect()
     }
 
     /// Reads the registration of a proxy, as `/v1/agent/service/:id` returns it.
@@ -120,25 +128,34 @@ impl ProxyConfig {
         let id = service["ID"].as_str().unwrap_or_default();
         let is_gateway = service["Kind"] == model::ServiceKind::MeshGateway.as_str();
         if !is_gateway && service["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
-            return Err(format!("service {id:?} is neither a sidecar proxy nor a mesh gateway; others need Envoy"));
+            return Err(format!(
+                "service {id:?} is neither a sidecar proxy nor a mesh gateway; others need Envoy"
+            ));
         }
-        let proxy =
-            ProxySettings::deserialize(&service["Proxy"]).map_err(|error| format!("service {id:?}: {error}"))?;
+        let proxy = ProxySettings::deserialize(&service["Proxy"])
+            .map_err(|error| format!("service {id:?}: {error}"))?;
         if proxy.mode == model::ProxyMode::Transparent {
-            return Err(format!("service {id:?} needs transparent mode, which this proxy does not support: use Envoy"));
+            return Err(format!(
+                "service {id:?} needs transparent mode, which this proxy does not support: use Envoy"
+            ));
         }
         let config = &service["Proxy"]["Config"];
-        let bind = config["bind_address"].as_str().filter(|bind| !bind.is_empty()).unwrap_or(BIND_ADDRESS);
-        let port = config["bind_port"].as_i64().or_else(|| service["Port"].as_i64()).unwrap_or_default();
-        let (metrics, access_logs) = (config["envoy_prometheus_bind_addr"].as_str(), &service["Proxy"]["AccessLogs"]);
+        let bind =
+            config["bind_address"].as_str().filter(|bind| !bind.is_empty()).unwrap_or(BIND_ADDRESS);
+        let port =
+            config["bind_port"].as_i64().or_else(|| service["Port"].as_i64()).unwrap_or_default();
+        let (metrics, access_logs) =
+            (config["envoy_prometheus_bind_addr"].as_str(), &service["Proxy"]["AccessLogs"]);
         let common = Self {
             metrics: metrics.filter(|address| !address.is_empty()).map(str::to_owned),
-            access_logs: AccessLogSettings::read(access_logs).map_err(|error| format!("service {id:?}: {error}"))?,
+            access_logs: AccessLogSettings::read(access_logs)
+                .map_err(|error| format!("service {id:?}: {error}"))?,
             ..Self::default()
         };
         if is_gateway {
             // Several gateways can run on one host, each on the address that it is registered with.
-            let own = service["Address"].as_str().filter(|address| address.parse::<IpAddr>().is_ok());
+            let own =
+                service["Address"].as_str().filter(|address| address.parse::<IpAddr>().is_ok());
             let bind = if bind == BIND_ADDRESS { own.unwrap_or(bind) } else { bind };
             let service = service["Service"].as_str().unwrap_or_default().to_owned();
             return Ok(Self { service, gateway: Some(join(bind, port)), ..common });
@@ -147,8 +164,11 @@ impl ProxyConfig {
             listen: join(bind, port),
             target: join(&proxy.local_service_address, proxy.local_service_port),
         });
-        let upstreams =
-            proxy.upstreams.iter().map(|it| upstream(it, &proxy.mesh_gateway.mode)).collect::<Result<_, _>>()?;
+        let upstreams = proxy
+            .upstreams
+            .iter()
+            .map(|it| upstream(it, &proxy.mesh_gateway.mode))
+            .collect::<Result<_, _>>()?;
         Ok(Self { service: proxy.destination_service_name, inbound, upstreams, ..common })
     }
 }
@@ -156,7 +176,9 @@ impl ProxyConfig {
 fn upstream(upstream: &model::Upstream, gateway_default: &str) -> Result<Upstream, String> {
     let name = upstream.destination_name.clone();
     if !upstream.destination_peer.is_empty() {
-        return Err(format!("upstream {name:?} is in another cluster, which needs a mesh gateway: use Envoy"));
+        return Err(format!(
+            "upstream {name:?} is in another cluster, which needs a mesh gateway: use Envoy"
+        ));
     }
     if !upstream.local_bind_socket_path.is_empty() {
         return Err(format!(
@@ -169,7 +191,8 @@ fn upstream(upstream: &model::Upstream, gateway_default: &str) -> Result<Upstrea
     };
     let listen = join(&upstream.local_bind_address, upstream.local_bind_port);
     let modes = [upstream.mesh_gateway.mode.as_str(), gateway_default];
-    let mesh_gateway = modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
+    let mesh_gateway =
+        modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
     Ok(Upstream { kind, name, datacenter: upstream.datacenter.clone(), listen, mesh_gateway })
 }
 
@@ -203,8 +226,14 @@ mod tests {
         });
         let settings = ProxyConfig::of_registration(&registration).unwrap();
         let rendered: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
-        assert_eq!(rendered, ["0.0.0.0:21000 => 127.0.0.1:80", "127.0.0.1:8181 => db", "[::1]:1 => q"]);
-        assert_eq!((settings.service.as_str(), settings.upstreams[1].kind), ("web", UpstreamKind::PreparedQuery));
+        assert_eq!(
+            rendered,
+            ["0.0.0.0:21000 => 127.0.0.1:80", "127.0.0.1:8181 => db", "[::1]:1 => q"]
+        );
+        assert_eq!(
+            (settings.service.as_str(), settings.upstreams[1].kind),
+            ("web", UpstreamKind::PreparedQuery)
+        );
     }
 
     #[test]
@@ -213,15 +242,22 @@ mod tests {
         let registration = json!({
             "Kind": "mesh-gateway", "ID": "gateway", "Service": "gateway", "Port": 8443, "Proxy": {"Config": config},
         });
-        let rendered: Vec<String> =
-            ProxyConfig::of_registration(&registration).unwrap().listeners().iter().map(ToString::to_string).collect();
+        let rendered: Vec<String> = ProxyConfig::of_registration(&registration)
+            .unwrap()
+            .listeners()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         assert_eq!(rendered, ["0.0.0.0:8443 => mesh gateway", "127.0.0.1:9102 => metrics"]);
     }
 
     #[test]
     fn what_only_envoy_can_do_is_refused() {
         let refused = |proxy: Json| {
-            ProxyConfig::of_registration(&json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy})).unwrap_err()
+            ProxyConfig::of_registration(
+                &json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy}),
+            )
+            .unwrap_err()
         };
         assert!(refused(json!({"Mode": "transparent"})).contains("use Envoy"));
         let peer = json!({"Upstreams": [{"DestinationName": "db", "DestinationPeer": "west", "LocalBindPort": 1}]});

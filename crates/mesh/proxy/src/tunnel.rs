@@ -17,11 +17,12 @@ use crate::limits::{BUFFER_BYTES, KEEPALIVE};
 /// Fails when the connection is broken.
 pub fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
+    SockRef::from(stream)
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
 }
 
-/// Copies in both directions until both are closed. When one side closes its direction, the other direction stays open. Returns
-/// the number of bytes from the first to the second, and back.
+/// Copies in both directions until both are closed. When one side closes its direction, the other
+/// direction stays open. Returns the number of bytes from the first to the second, and back.
 ///
 /// # Errors
 /// Fails when a connection breaks, after all that it has received is copied.
@@ -39,7 +40,8 @@ pub fn reset_on_close(stream: &TcpStream, resets: bool) {
     let _ = SockRef::from(stream).set_linger(resets.then_some(Duration::ZERO));
 }
 
-/// Prepares closing both connections after [`copy`]: if one was reset or has timed out, the other one is reset too.
+/// Prepares closing both connections after [`copy`]: if one was reset or has timed out, the other
+/// one is reset too.
 pub fn pass_on_end(copied: &io::Result<(u64, u64)>, streams: [&TcpStream; 2]) {
     let is_broken = copied.as_ref().is_err_and(|error| !follows_close(error));
     for stream in streams {
@@ -47,16 +49,20 @@ pub fn pass_on_end(copied: &io::Result<(u64, u64)>, streams: [&TcpStream; 2]) {
     }
 }
 
-/// Returns whether an error means that the peer has closed the connection, so that its data is complete. Some proxies do so without
-/// ending TLS first.
+/// Returns whether an error means that the peer has closed the connection, so that its data is
+/// complete. Some proxies do so without ending TLS first.
 fn follows_close(error: &io::Error) -> bool {
     matches!(
         error.kind(),
-        ErrorKind::BrokenPipe | ErrorKind::NotConnected | ErrorKind::UnexpectedEof | ErrorKind::WriteZero
+        ErrorKind::BrokenPipe
+            | ErrorKind::NotConnected
+            | ErrorKind::UnexpectedEof
+            | ErrorKind::WriteZero
     )
 }
 
-/// A connection that reports a failed write only after all received data is read. A server can respond and close during a request.
+/// A connection that reports a failed write only after all received data is read. A server can
+/// respond and close during a request.
 struct Draining<'a, S> {
     stream: &'a mut S,
     failure: Option<io::Error>,
@@ -68,8 +74,13 @@ impl<'a, S> Draining<'a, S> {
         Self { stream, failure: None, is_drained: false }
     }
 
-    /// Writes, or discards the data after a failure: the sender may only read when it has sent everything.
-    fn write<T>(&mut self, discarded: T, write: impl FnOnce(&mut S) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    /// Writes, or discards the data after a failure: the sender may only read when it has sent
+    /// everything.
+    fn write<T>(
+        &mut self,
+        discarded: T,
+        write: impl FnOnce(&mut S) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if self.failure.is_none() {
             match ready!(write(self.stream)) {
                 Err(error) if !self.is_drained => self.failure = Some(error),
@@ -97,7 +108,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Draining<'_, S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<'_, S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.write(bytes.len(), |stream| Pin::new(stream).poll_write(context, bytes))
     }
 
@@ -110,8 +125,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<'_, S> {
     }
 }
 
-/// Copies between two plain connections without passing the bytes through this program, until both directions are closed. Returns
-/// the number of bytes from the first to the second, and back.
+/// Copies between two plain connections without passing the bytes through this program, until both
+/// directions are closed. Returns the number of bytes from the first to the second, and back.
 ///
 /// # Errors
 /// Fails when a connection breaks.

@@ -77,13 +77,17 @@ impl VaultConnector {
     /// Creates the connector of a server with its `connect.ca_config`.
     #[must_use]
     pub fn new(configured: &Json) -> Self {
-        Self { configured: VaultSettings::read(configured).ok().map(|it| it.access), current: Mutex::default() }
+        Self {
+            configured: VaultSettings::read(configured).ok().map(|it| it.access),
+            current: Mutex::default(),
+        }
     }
 
     /// Returns the Vault of a configuration. Sends no request.
     ///
     /// # Errors
-    /// If the configuration is invalid, or would send files of this server that its own configuration does not send.
+    /// If the configuration is invalid, or would send files of this server that its own
+    /// configuration does not send.
     pub fn open(&self, config: &Json) -> Result<Vault, VaultError> {
         let settings = VaultSettings::read(config)?;
         if settings.access.sends_files() && self.configured.as_ref() != Some(&settings.access) {
@@ -93,7 +97,8 @@ impl VaultConnector {
         }
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current.take_if(|(access, _)| *access != settings.access);
-        let (_, lease) = current.get_or_insert_with(|| (settings.access.clone(), SharedLease::default()));
+        let (_, lease) =
+            current.get_or_insert_with(|| (settings.access.clone(), SharedLease::default()));
         Ok(Vault { lease: Arc::clone(lease), settings })
     }
 }
@@ -101,7 +106,11 @@ impl VaultConnector {
 impl Lease {
     /// Returns the lease of a token that is valid for some seconds; 0 if it does not expire.
     fn new(token: String, seconds: u64) -> Self {
-        let pause = if seconds == 0 { LEASE_MAX } else { (Duration::from_secs(seconds) / 2).min(LEASE_MAX) };
+        let pause = if seconds == 0 {
+            LEASE_MAX
+        } else {
+            (Duration::from_secs(seconds) / 2).min(LEASE_MAX)
+        };
         Self { token, renew_at: Instant::now() + pause }
     }
 }
@@ -112,7 +121,8 @@ impl Vault {
     /// # Errors
     /// If Vault cannot be reached or refuses the token.
     pub async fn renew_token(&self) -> Result<(), VaultError> {
-        let Access { credential: Credential::Token(token), namespace, .. } = &self.settings.access else {
+        let Access { credential: Credential::Token(token), namespace, .. } = &self.settings.access
+        else {
             return Ok(());
         };
         let mut lease = self.lease.lock().await;
@@ -120,7 +130,8 @@ impl Vault {
             return Ok(());
         }
         let (lookup, renew) = ("auth/token/lookup-self", "auth/token/renew-self");
-        let info: Secret<TokenInfo> = parse(lookup, &self.send(token, namespace, lookup, Sent::Nothing).await?)?;
+        let info: Secret<TokenInfo> =
+            parse(lookup, &self.send(token, namespace, lookup, Sent::Nothing).await?)?;
         let mut seconds = 0;
         if info.data.renewable {
             let renewed = self.send(token, namespace, renew, Sent::Json("{}".to_owned())).await?;
@@ -130,7 +141,8 @@ impl Vault {
         Ok(())
     }
 
-    /// Returns the configured token, or that of a login. A new login replaces it after half of its lifetime.
+    /// Returns the configured token, or that of a login. A new login replaces it after half of its
+    /// lifetime.
     async fn token(&self) -> Result<String, VaultError> {
         let login = match &self.settings.access.credential {
             Credential::Token(token) => return Ok(token.clone()),
@@ -148,7 +160,8 @@ impl Vault {
     async fn log_in(&self, login: &Login) -> Result<Auth, VaultError> {
         let mut parameters = login.parameters.clone();
         for (name, file) in &login.files {
-            let unreadable = |error| VaultError::Settings(format!("cannot read {}: {error}", file.display()));
+            let unreadable =
+                |error| VaultError::Settings(format!("cannot read {}: {error}", file.display()));
             let value = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
             parameters.insert((*name).to_owned(), value.trim().to_owned());
         }
@@ -176,7 +189,12 @@ impl Vault {
         Ok(parse::<Secret<T>>(&path, response)?.data)
     }
 
-    pub(crate) async fn post(&self, namespace: &str, path: &str, body: &impl Serialize) -> Result<String, VaultError> {
+    pub(crate) async fn post(
+        &self,
+        namespace: &str,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<String, VaultError> {
         self.call(namespace, path, encode(path, body)?).await
     }
 
@@ -189,23 +207,47 @@ impl Vault {
         response
     }
 
-    async fn send(&self, token: &str, namespace: &str, path: &str, sent: Sent) -> Result<String, VaultError> {
+    async fn send(
+        &self,
+        token: &str,
+        namespace: &str,
+        path: &str,
+        sent: Sent,
+    ) -> Result<String, VaultError> {
         let mut headers = Vec::new();
-        for (name, value) in [("x-vault-token", token), ("x-vault-namespace", namespace), ("x-vault-request", "true")] {
-            let invalid = |_| VaultError::Settings(format!("the value for the header {name} is invalid"));
+        for (name, value) in [
+            ("x-vault-token", token),
+            ("x-vault-namespace", namespace),
+            ("x-vault-request", "true"),
+        ] {
+            let invalid =
+                |_| VaultError::Settings(format!("the value for the header {name} is invalid"));
             let value = HeaderValue::from_str(value).map_err(invalid)?;
             headers.extend((!value.is_empty()).then_some((HeaderName::from_static(name), value)));
         }
         let Access { address, tls, .. } = &self.settings.access;
-        let (url, credential) = (format!("{address}/v1/{path}"), fetch::Credential::Headers(&headers));
-        let exchange = Box::pin(fetch::exchange(&url, Authorities::Files(tls), credential, sent, RESPONSE_BYTES_MAX));
-        let response = timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|_| Err("timed out".to_owned()));
+        let (url, credential) =
+            (format!("{address}/v1/{path}"), fetch::Credential::Headers(&headers));
+        let exchange = Box::pin(fetch::exchange(
+            &url,
+            Authorities::Files(tls),
+            credential,
+            sent,
+            RESPONSE_BYTES_MAX,
+        ));
+        let response = timeout(REQUEST_TIMEOUT, exchange)
+            .await
+            .unwrap_or_else(|_| Err("timed out".to_owned()));
         let (status, _, body) = response.map_err(|cause| unavailable(path, cause))?;
         if (200..300).contains(&status) {
             return Ok(String::from_utf8_lossy(&body).into_owned());
         }
         let Errors { errors } = serde_json::from_slice(&body).unwrap_or_default();
-        Err(VaultError::Refused { path: path.to_owned(), status, explanation: errors.join("; ").trim().to_owned() })
+        Err(VaultError::Refused {
+            path: path.to_owned(),
+            status,
+            explanation: errors.join("; ").trim().to_owned(),
+        })
     }
 }
 
@@ -214,9 +256,12 @@ fn unavailable(path: &str, cause: String) -> VaultError {
 }
 
 fn encode(path: &str, body: &impl Serialize) -> Result<Sent, VaultError> {
-    serde_json::to_string(body).map(Sent::Json).map_err(|error| unavailable(path, error.to_string()))
+    serde_json::to_string(body)
+        .map(Sent::Json)
+        .map_err(|error| unavailable(path, error.to_string()))
 }
 
 fn parse<T: DeserializeOwned>(path: &str, response: &str) -> Result<T, VaultError> {
-    serde_json::from_str(response).map_err(|_| unavailable(path, "the response lacks the expected fields".to_owned()))
+    serde_json::from_str(response)
+        .map_err(|_| unavailable(path, "the response lacks the expected fields".to_owned()))
 }

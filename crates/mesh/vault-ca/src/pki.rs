@@ -1,4 +1,5 @@
-//! The two mounts of Vault's PKI secrets engine. The paths are those that Consul uses, so its policies apply unchanged.
+//! The two mounts of Vault's PKI secrets engine. The paths are those that Consul uses, so its
+//! policies apply unchanged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -132,11 +133,19 @@ impl Vault {
     }
 
     /// Like [`Vault::certificate`], and creates the mount if it does not exist.
-    pub(crate) async fn mounted(&self, mount: &Mount, ttl: Duration) -> Result<Option<String>, VaultError> {
+    pub(crate) async fn mounted(
+        &self,
+        mount: &Mount,
+        ttl: Duration,
+    ) -> Result<Option<String>, VaultError> {
         match self.certificate(mount).await {
             Err(VaultError::Refused { status: 403 | 404, .. }) => {
                 let config = MountLimits { max_lease_ttl: seconds(ttl) };
-                let new = NewMount { r#type: "pki", description: "Certificate authority of the service mesh", config };
+                let new = NewMount {
+                    r#type: "pki",
+                    description: "Certificate authority of the service mesh",
+                    config,
+                };
                 self.post(&mount.namespace, &format!("sys/mounts/{}", mount.path), &new).await?;
                 Ok(None)
             }
@@ -161,12 +170,13 @@ impl Vault {
     /// Signs another root with this one. Both are in PEM format.
     pub(crate) async fn cross_sign(&self, root: &str) -> Result<String, VaultError> {
         let given = Certificate { certificate: root.to_owned() };
-        let signed: Certificate = self.write(&self.settings.root, "root/sign-self-issued", &given).await?;
+        let signed: Certificate =
+            self.write(&self.settings.root, "root/sign-self-issued", &given).await?;
         Ok(signed.certificate + "\n")
     }
 
-    /// Creates a key in the intermediate mount, and returns its CSR in PEM format. Before Vault 1.11, the mount cannot
-    /// sign from now until [`Vault::set_intermediate`].
+    /// Creates a key in the intermediate mount, and returns its CSR in PEM format. Before Vault
+    /// 1.11, the mount cannot sign from now until [`Vault::set_intermediate`].
     ///
     /// # Errors
     /// If a request fails.
@@ -181,10 +191,15 @@ impl Vault {
     ///
     /// # Errors
     /// If the request fails.
-    pub async fn sign_intermediate(&self, trust_domain: &str, csr: &str) -> Result<String, VaultError> {
+    pub async fn sign_intermediate(
+        &self,
+        trust_domain: &str,
+        csr: &str,
+    ) -> Result<String, VaultError> {
         let subject = Subject::new("int", trust_domain, self.settings.common.intermediate_ttl);
         let request = SignAuthority { subject, csr, max_path_length: 0 };
-        let signed: Certificate = self.write(&self.settings.root, "root/sign-intermediate", &request).await?;
+        let signed: Certificate =
+            self.write(&self.settings.root, "root/sign-intermediate", &request).await?;
         Ok(signed.certificate + "\n")
     }
 
@@ -193,8 +208,10 @@ impl Vault {
     /// # Errors
     /// If a request fails.
     pub async fn set_intermediate(&self, certificate: &str) -> Result<(), VaultError> {
-        let (mount, given) = (&self.settings.intermediate, Certificate { certificate: certificate.to_owned() });
-        let imported: Option<Imported> = self.write(mount, "intermediate/set-signed", &given).await?;
+        let (mount, given) =
+            (&self.settings.intermediate, Certificate { certificate: certificate.to_owned() });
+        let imported: Option<Imported> =
+            self.write(mount, "intermediate/set-signed", &given).await?;
         // Newer versions keep the previous issuer as their default.
         let mut issuers = imported.and_then(|it| it.mapping).into_iter().flatten();
         if let Some((default, _)) = issuers.find(|(_, key)| !key.is_empty()) {
@@ -208,7 +225,9 @@ impl Vault {
     /// # Errors
     /// If the request fails.
     pub async fn has_intermediate_of(&self, ca: &MeshCa) -> Result<bool, VaultError> {
-        let found = self.mounted(&self.settings.intermediate, self.settings.common.intermediate_ttl).await?;
+        let found = self
+            .mounted(&self.settings.intermediate, self.settings.common.intermediate_ttl)
+            .await?;
         Ok(found.is_some_and(|pem| pem.trim() == ca.vault_cert.trim()))
     }
 
@@ -224,22 +243,34 @@ impl Vault {
             use_csr_common_name: false,
             use_csr_sans: false,
         };
-        self.write::<IgnoredAny>(&self.settings.intermediate, &format!("roles/{ROLE}"), &role).await.map(drop)
+        self.write::<IgnoredAny>(&self.settings.intermediate, &format!("roles/{ROLE}"), &role)
+            .await
+            .map(drop)
     }
 
     /// Signs the key of a CSR in PEM format for these names.
     ///
     /// # Errors
     /// If the request fails, or the certificate differs from the requested one.
-    pub async fn sign(&self, ca: &MeshCa, csr: &str, names: &LeafNames) -> Result<SignedLeaf, VaultError> {
+    pub async fn sign(
+        &self,
+        ca: &MeshCa,
+        csr: &str,
+        names: &LeafNames,
+    ) -> Result<SignedLeaf, VaultError> {
         let request = SignLeaf {
             csr,
             uri_sans: names.uri(),
             alt_names: names.hosts().collect::<Vec<_>>().join(","),
-            ip_sans: names.addresses().map(|address| address.to_string()).collect::<Vec<_>>().join(","),
+            ip_sans: names
+                .addresses()
+                .map(|address| address.to_string())
+                .collect::<Vec<_>>()
+                .join(","),
             ttl: seconds(self.settings.common.leaf_ttl),
         };
-        let leaf: Leaf = self.write(&self.settings.intermediate, &format!("sign/{ROLE}"), &request).await?;
+        let leaf: Leaf =
+            self.write(&self.settings.intermediate, &format!("sign/{ROLE}"), &request).await?;
         Ok(names.accept(ca, &leaf.certificate, &leaf.issuing_ca)?)
     }
 }

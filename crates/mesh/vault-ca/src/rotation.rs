@@ -1,4 +1,5 @@
-//! Changes of the authority that involve Vault. Each returns the next state, which the caller stores.
+//! Changes of the authority that involve Vault. Each returns the next state, which the caller
+//! stores.
 
 use std::time::SystemTime;
 
@@ -32,14 +33,18 @@ pub async fn change(
     let vault = is_vault.then(|| connector.open(&ca.config)).transpose()?;
     if old.is_secondary() {
         let Some(vault) = vault.filter(|_| old.provider() == CaProvider::Vault) else {
-            return Err(VaultError::Settings("a secondary datacenter cannot change its provider".to_owned()));
+            return Err(VaultError::Settings(
+                "a secondary datacenter cannot change its provider".to_owned(),
+            ));
         };
         // If the mount is another one, the leader has it signed by the primary datacenter.
         vault.has_intermediate_of(&ca).await?;
         return vault.write_role().await.map(|()| ca);
     }
     let (mut root, key) = match &vault {
-        Some(vault) => (connect_ca::external_root(&ca, &vault.root(&ca.trust_domain()).await?)?, String::new()),
+        Some(vault) => {
+            (connect_ca::external_root(&ca, &vault.root(&ca.trust_domain()).await?)?, String::new())
+        }
         None => connect_ca::own_root(&mut ca, &settings, now)?,
     };
     let active = old.active_root().ok_or(CaError::NoRoot)?;
@@ -47,10 +52,13 @@ pub async fn change(
         root.intermediate_certs.clone_from(&active.intermediate_certs);
     } else if !change.force_without_cross_signing {
         let crossing = match old.provider() {
-            CaProvider::Consul => connect_ca::cross_sign(&mut ca, &root, now).map_err(VaultError::from),
+            CaProvider::Consul => {
+                connect_ca::cross_sign(&mut ca, &root, now).map_err(VaultError::from)
+            }
             CaProvider::Vault => cross_sign(connector, old, active, &root).await,
         };
-        root.intermediate_certs = Some(vec![crossing.map_err(|error| VaultError::CrossSigning(Box::new(error)))?]);
+        root.intermediate_certs =
+            Some(vec![crossing.map_err(|error| VaultError::CrossSigning(Box::new(error)))?]);
     }
     let keeps_intermediate = is_fresh(&old.vault_cert, &root.root_cert, now);
     activate(&mut ca, root, key, now);
@@ -69,21 +77,30 @@ async fn cross_sign(
     root: &CaRoot,
 ) -> Result<String, VaultError> {
     let crossing = connector.open(&old.config)?.cross_sign(&root.root_cert).await?;
-    if is_signed_by(&crossing, &active.root_cert) { Ok(crossing) } else { Err(VaultError::OtherRoot) }
+    if is_signed_by(&crossing, &active.root_cert) {
+        Ok(crossing)
+    } else {
+        Err(VaultError::OtherRoot)
+    }
 }
 
 impl Vault {
-    /// Replaces the intermediate authority of a primary datacenter after half of its lifetime, or if Vault has lost it.
-    /// Returns `None` if it stays.
+    /// Replaces the intermediate authority of a primary datacenter after half of its lifetime, or
+    /// if Vault has lost it. Returns `None` if it stays.
     ///
     /// # Errors
     /// If a request fails, or Vault has another root than the mesh.
-    pub async fn renewed(&self, ca: &MeshCa, now: SystemTime) -> Result<Option<MeshCa>, VaultError> {
+    pub async fn renewed(
+        &self,
+        ca: &MeshCa,
+        now: SystemTime,
+    ) -> Result<Option<MeshCa>, VaultError> {
         let root = &ca.active_root().ok_or(CaError::NoRoot)?.root_cert;
         if is_fresh(&ca.vault_cert, root, now) && self.has_intermediate_of(ca).await? {
             return Ok(None);
         }
-        if self.certificate(&self.settings.root).await?.is_none_or(|pem| pem.trim() != root.trim()) {
+        if self.certificate(&self.settings.root).await?.is_none_or(|pem| pem.trim() != root.trim())
+        {
             return Err(VaultError::OtherRoot);
         }
         self.with_new_intermediate(ca.clone()).await.map(Some)
@@ -91,7 +108,9 @@ impl Vault {
 
     async fn with_new_intermediate(&self, ca: MeshCa) -> Result<MeshCa, VaultError> {
         let trust_domain = ca.trust_domain();
-        let vault_cert = self.sign_intermediate(&trust_domain, &self.new_intermediate(&trust_domain).await?).await?;
+        let vault_cert = self
+            .sign_intermediate(&trust_domain, &self.new_intermediate(&trust_domain).await?)
+            .await?;
         if !ca.active_root().is_some_and(|root| is_signed_by(&vault_cert, &root.root_cert)) {
             return Err(VaultError::OtherRoot);
         }

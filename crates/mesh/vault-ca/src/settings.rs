@@ -14,8 +14,12 @@ use crate::VaultError;
 /// Token of the service account in a pod.
 const SERVICE_ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 /// Parameters of a login that name a file, each with the parameter that gets its contents.
-const FILE_PARAMETERS: [(&str, &str); 4] =
-    [("path", "jwt"), ("token_path", "jwt"), ("role_id_file_path", "role_id"), ("secret_id_file_path", "secret_id")];
+const FILE_PARAMETERS: [(&str, &str); 4] = [
+    ("path", "jwt"),
+    ("token_path", "jwt"),
+    ("role_id_file_path", "role_id"),
+    ("secret_id_file_path", "secret_id"),
+];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -113,7 +117,9 @@ impl VaultSettings {
         // The errors of the decoder would show the values.
         let (given, wrong) = decode_valid::<Given>(config);
         if let Some(key) = wrong.first() {
-            return invalid(format!("{key} has an invalid or unsupported value; see docs/vault.md"));
+            return invalid(format!(
+                "{key} has an invalid or unsupported value; see docs/vault.md"
+            ));
         }
         let credential = match (given.token, given.auth_method) {
             (token, None) if token.is_empty() => return invalid("must provide a Vault token"),
@@ -125,12 +131,16 @@ impl VaultSettings {
             return invalid("Address must be the URL of Vault, with http:// or https://");
         }
         let mount = |name: &str, path: &str, namespace: Option<String>| {
-            let namespace = namespace.filter(|it| !it.is_empty()).unwrap_or_else(|| given.namespace.clone());
+            let namespace =
+                namespace.filter(|it| !it.is_empty()).unwrap_or_else(|| given.namespace.clone());
             Ok::<_, VaultError>(Mount { path: checked_path(name, path)?, namespace })
         };
         let root = mount("RootPKIPath", &given.root_pki_path, given.root_pki_namespace)?;
-        let intermediate =
-            mount("IntermediatePKIPath", &given.intermediate_pki_path, given.intermediate_pki_namespace)?;
+        let intermediate = mount(
+            "IntermediatePKIPath",
+            &given.intermediate_pki_path,
+            given.intermediate_pki_namespace,
+        )?;
         if root == intermediate {
             return invalid("RootPKIPath and IntermediatePKIPath must differ");
         }
@@ -156,7 +166,11 @@ impl VaultSettings {
             access: Access { address, namespace: given.namespace, tls, credential },
             root,
             intermediate,
-            key_type: if given.private_key_type.is_empty() { "ec".to_owned() } else { given.private_key_type },
+            key_type: if given.private_key_type.is_empty() {
+                "ec".to_owned()
+            } else {
+                given.private_key_type
+            },
             key_bits: given.private_key_bits.unwrap_or(256),
             common,
         })
@@ -173,19 +187,29 @@ impl Access {
 impl GivenMethod {
     fn login(self) -> Result<Login, VaultError> {
         let Self { r#type: kind, mount_path, params: mut parameters } = self;
-        let mount = if mount_path.is_empty() { format!("{kind:?}").to_lowercase() } else { mount_path };
+        let mount =
+            if mount_path.is_empty() { format!("{kind:?}").to_lowercase() } else { mount_path };
         let mut path = format!("auth/{}/login", checked_path("AuthMethod.MountPath", &mount)?);
-        let file = |(name, parameter): (&str, &'static str)| Some((parameter, parameters.remove(name)?.into()));
-        let mut files: BTreeMap<_, PathBuf> = FILE_PARAMETERS.into_iter().filter_map(file).collect();
+        let file = |(name, parameter): (&str, &'static str)| {
+            Some((parameter, parameters.remove(name)?.into()))
+        };
+        let mut files: BTreeMap<_, PathBuf> =
+            FILE_PARAMETERS.into_iter().filter_map(file).collect();
         match kind {
             MethodKind::Kubernetes if !parameters.contains_key("jwt") => {
                 files.entry("jwt").or_insert_with(|| SERVICE_ACCOUNT_TOKEN.into());
             }
             MethodKind::Ldap | MethodKind::Okta | MethodKind::Radius | MethodKind::Userpass => {
-                let Some(user) = parameters.remove("username") else { return invalid("AuthMethod needs a username") };
+                let Some(user) = parameters.remove("username") else {
+                    return invalid("AuthMethod needs a username");
+                };
                 path = format!("{path}/{}", client::fetch::encoded(&user));
             }
-            MethodKind::Approle | MethodKind::Cert | MethodKind::Github | MethodKind::Jwt | MethodKind::Kubernetes => {}
+            MethodKind::Approle
+            | MethodKind::Cert
+            | MethodKind::Github
+            | MethodKind::Jwt
+            | MethodKind::Kubernetes => {}
         }
         Ok(Login { path, parameters, files })
     }
@@ -194,7 +218,8 @@ impl GivenMethod {
 /// Returns the path of a mount without slashes at its ends.
 fn checked_path(name: &str, path: &str) -> Result<String, VaultError> {
     let path = path.trim_matches('/');
-    let is_plain = |part: &str| !matches!(part, "" | "." | "..") && client::fetch::encoded(part) == part;
+    let is_plain =
+        |part: &str| !matches!(part, "" | "." | "..") && client::fetch::encoded(part) == part;
     if path.split('/').all(is_plain) {
         Ok(path.to_owned())
     } else {
@@ -220,7 +245,10 @@ mod tests {
         for (fields, part) in [
             (json!({}), "must provide a Vault token"),
             (json!({"Token": "secret", "AuthMethod": {"Type": "cert"}}), "both set"),
-            (json!({"AuthMethod": {"Type": "aws", "Params": {"key": "secret"}}}), "AuthMethod has an invalid"),
+            (
+                json!({"AuthMethod": {"Type": "aws", "Params": {"key": "secret"}}}),
+                "AuthMethod has an invalid",
+            ),
             (json!({"Token": "secret", "Address": "vault:8200"}), "Address"),
             (json!({"Token": "secret", "RootPKIPath": "a/../sys"}), "RootPKIPath"),
             (json!({"Token": "secret", "RootPKIPath": "dc/1"}), "must differ"),
@@ -235,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_block_of_hcl_describes_a_login() {
-        let method = json!([{"type": "userpass", "params": [{"username": "a/b", "password": "p"}]}]);
+        let method =
+            json!([{"type": "userpass", "params": [{"username": "a/b", "password": "p"}]}]);
         let settings = VaultSettings::read(&with(&json!({"AuthMethod": method}))).unwrap();
         let Credential::Login(login) = settings.access.credential else { panic!("no login") };
         assert_eq!(
@@ -250,10 +279,13 @@ mod tests {
         let connector = VaultConnector::new(&own);
         assert!(connector.open(&own).is_ok());
         assert!(VaultConnector::default().open(&own).is_err());
-        let other_file = json!({"Type": "kubernetes", "Params": {"role": "ca", "token_path": "/etc/shadow"}});
-        for (key, value) in
-            [("Address", json!("https://other")), ("TLSSkipVerify", json!(true)), ("AuthMethod", other_file)]
-        {
+        let other_file =
+            json!({"Type": "kubernetes", "Params": {"role": "ca", "token_path": "/etc/shadow"}});
+        for (key, value) in [
+            ("Address", json!("https://other")),
+            ("TLSSkipVerify", json!(true)),
+            ("AuthMethod", other_file),
+        ] {
             let mut changed = own.clone();
             changed[key] = value;
             assert!(connector.open(&changed).is_err(), "{key}");

@@ -1,4 +1,5 @@
-//! Follows the inputs of proxies: one blocking query for each, which all proxies of a service share.
+//! Follows the inputs of proxies: one blocking query for each, which all proxies of a service
+//! share.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,8 +10,8 @@ use backend::retry;
 use bytes::Bytes;
 use model::{EntryKind, IntentionSide, Token};
 use server::request::{
-    Action, Answer, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadOptions, Request,
-    RequestError, Response,
+    Action, Answer, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource,
+    ReadOptions, Request, RequestError, Response,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -42,7 +43,11 @@ impl FollowedInputs {
             return input;
         }
         let state = Arc::default();
-        let query = InputQuery { shared: Arc::clone(shared), source: source.clone(), state: Arc::clone(&state) };
+        let query = InputQuery {
+            shared: Arc::clone(shared),
+            source: source.clone(),
+            state: Arc::clone(&state),
+        };
         let input = Arc::new(Input {
             key: Arc::new(source.key.clone()),
             state,
@@ -53,8 +58,8 @@ impl FollowedInputs {
         input
     }
 
-    /// Wakes streams in small batches. If a change woke thousands at once, the tasks of Raft and gossip would wait behind
-    /// all of them, and the server would lose its leadership.
+    /// Wakes streams in small batches. If a change woke thousands at once, the tasks of Raft and
+    /// gossip would wait behind all of them, and the server would lose its leadership.
     async fn wake(&self, streams: &[Arc<Notify>]) {
         for batch in streams.chunks(WAKE_BATCH) {
             let _one_batch_at_a_time = self.waking.lock().await;
@@ -127,7 +132,13 @@ pub(crate) struct Followers {
 
 impl Followers {
     pub(crate) fn new(shared: Arc<Shared>, service: &str, token: Token) -> Self {
-        Self { shared, service: service.into(), token, inputs: BTreeMap::new(), changed: Arc::default() }
+        Self {
+            shared,
+            service: service.into(),
+            token,
+            inputs: BTreeMap::new(),
+            changed: Arc::default(),
+        }
     }
 
     /// Follows exactly these inputs.
@@ -135,7 +146,8 @@ impl Followers {
         self.inputs.retain(|key, _| wanted.contains(key));
         for key in wanted {
             if !self.inputs.contains_key(&key) {
-                let source = Source { service: Arc::clone(&self.service), token: self.token.clone(), key };
+                let source =
+                    Source { service: Arc::clone(&self.service), token: self.token.clone(), key };
                 let input = self.shared.inputs.get(&self.shared, &source);
                 input.state().notify(&self.changed);
                 // Another stream may have read it already.
@@ -211,20 +223,38 @@ impl InputQuery {
                 InputKey::PreparedQuery { name, datacenter } => {
                     self.poll(datacenter, self.execution(name), index).await
                 }
-                InputKey::Datacenters => self.poll("", Action::Cluster(Cluster::Datacenters), index).await,
+                InputKey::Datacenters => {
+                    self.poll("", Action::Cluster(Cluster::Datacenters), index).await
+                }
                 key => {
                     let subject = match key {
-                        InputKey::Leaf { host_names } => (&*self.source.service, host_names.as_slice()),
+                        InputKey::Leaf { host_names } => {
+                            (&*self.source.service, host_names.as_slice())
+                        }
                         InputKey::LeafOf { service } => (service.as_str(), &[][..]),
                         _ => (&*self.source.service, &[][..]),
                     };
-                    let token = shared.signing_token(&self.source.token, &self.source.service, subject.0).await;
-                    let leaf = shared.leaf_certificates.get(&shared.backend, subject, &token, index, deadline);
+                    let token = shared
+                        .signing_token(&self.source.token, &self.source.service, subject.0)
+                        .await;
+                    let leaf = shared.leaf_certificates.get(
+                        &shared.backend,
+                        subject,
+                        &token,
+                        index,
+                        deadline,
+                    );
                     leaf.await.map(|(leaf, _)| (leaf.json, leaf.index))
                 }
             };
         };
-        let key = Key { datacenter, token: self.source.token.secret().to_owned(), query, filter, form: Form::Json };
+        let key = Key {
+            datacenter,
+            token: self.source.token.secret().to_owned(),
+            query,
+            filter,
+            form: Form::Json,
+        };
         if let Some((held, _)) = shared.cache.get(&shared.backend, &key, index, deadline).await?
             && let CachedBody::Json(json) = held.body
         {
@@ -232,8 +262,12 @@ impl InputQuery {
         }
         // The cache is full.
         let Key { datacenter, query, filter, .. } = key;
-        let options =
-            ReadOptions { min_index: index, wait_ms: WAIT.as_millis() as u64, filter, ..ReadOptions::default() };
+        let options = ReadOptions {
+            min_index: index,
+            wait_ms: WAIT.as_millis() as u64,
+            filter,
+            ..ReadOptions::default()
+        };
         self.send_request(datacenter, options, query).await
     }
 
@@ -247,7 +281,9 @@ impl InputQuery {
             | InputKey::PreparedQuery { .. }
             | InputKey::Datacenters => None,
             InputKey::Roots => own(MeshQuery::CaRoots),
-            InputKey::ServiceDefaults => own(entry(EntryKind::ServiceDefaults, &self.source.service)),
+            InputKey::ServiceDefaults => {
+                own(entry(EntryKind::ServiceDefaults, &self.source.service))
+            }
             InputKey::ProxyDefaults => own(entry(EntryKind::ProxyDefaults, "global")),
             InputKey::Intentions => own(intentions_of(&self.source.service)),
             InputKey::IntentionsOf { service } => own(intentions_of(service)),
@@ -255,10 +291,14 @@ impl InputQuery {
                 let names = vec![model::qualified_name(&self.source.service)];
                 own(MeshQuery::IntentionMatch { side: IntentionSide::Source, names })
             }
-            InputKey::ServiceNames => {
-                Some((String::new(), Query::Services { meta: Default::default() }, r#"ServiceKind == """#.to_owned()))
+            InputKey::ServiceNames => Some((
+                String::new(),
+                Query::Services { meta: Default::default() },
+                r#"ServiceKind == """#.to_owned(),
+            )),
+            InputKey::Addresses { service } => {
+                Some((String::new(), mesh_health(service), String::new()))
             }
-            InputKey::Addresses { service } => Some((String::new(), mesh_health(service), String::new())),
             InputKey::InstancesOutside { service, datacenter, filter } => {
                 let (service, tags) = (service.as_str().into(), Vec::new());
                 let (near, meta) = (Default::default(), Default::default());
@@ -270,12 +310,15 @@ impl InputQuery {
             }
             InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
             InputKey::ConfigEntries { kind } => own(MeshQuery::ConfigEntries { kind: Some(*kind) }),
-            InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() }),
-            InputKey::Peers { is_complete } => {
-                own(MeshQuery::Peers { service: if *is_complete { "" } else { &self.source.service }.to_owned() })
+            InputKey::GatewayServices => {
+                own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() })
             }
+            InputKey::Peers { is_complete } => own(MeshQuery::Peers {
+                service: if *is_complete { "" } else { &self.source.service }.to_owned(),
+            }),
             InputKey::Imported { peer, service } => {
-                let query = Query::Imported { peer: peer.clone(), query: Box::new(mesh_health(service)) };
+                let query =
+                    Query::Imported { peer: peer.clone(), query: Box::new(mesh_health(service)) };
                 Some((String::new(), query, String::new()))
             }
             InputKey::Chain(chain) => own(chain_query(chain)),
@@ -283,7 +326,8 @@ impl InputQuery {
                 Some((datacenter.clone(), mesh_health(service), filter.clone()))
             }
             InputKey::Gateways { datacenter } => {
-                let query = Query::AllHealth { tags: Vec::new(), passing: false, meta: Default::default() };
+                let query =
+                    Query::AllHealth { tags: Vec::new(), passing: false, meta: Default::default() };
                 Some((
                     datacenter.clone(),
                     query,
@@ -293,24 +337,43 @@ impl InputQuery {
         }
     }
 
-    /// Returns the execution of a prepared query. Servers only fail over if the result has the form of rows.
+    /// Returns the execution of a prepared query. Servers only fail over if the result has the form
+    /// of rows.
     fn execution(&self, name: &str) -> Action {
-        let query_source = QuerySource { agent: self.shared.acl_resolver.node().clone(), ..QuerySource::default() };
-        let query =
-            ExecuteQuery { id_or_name: name.to_owned(), connect: true, query_source, ..ExecuteQuery::default() };
-        Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, Query::ExecuteQuery(query))
+        let query_source = QuerySource {
+            agent: self.shared.acl_resolver.node().clone(),
+            ..QuerySource::default()
+        };
+        let query = ExecuteQuery {
+            id_or_name: name.to_owned(),
+            connect: true,
+            query_source,
+            ..ExecuteQuery::default()
+        };
+        Action::Read(
+            ReadOptions { form: Form::Rows, ..ReadOptions::default() },
+            Query::ExecuteQuery(query),
+        )
     }
 
-    /// Sends a request that cannot block: now, or after an interval if it has been sent before. Sorts the result, whose
-    /// order would otherwise count as a change.
-    async fn poll(&self, datacenter: &str, action: Action, count: u64) -> Result<(Bytes, u64), RequestError> {
+    /// Sends a request that cannot block: now, or after an interval if it has been sent before.
+    /// Sorts the result, whose order would otherwise count as a change.
+    async fn poll(
+        &self,
+        datacenter: &str,
+        action: Action,
+        count: u64,
+    ) -> Result<(Bytes, u64), RequestError> {
         if count > 0 {
             sleep(QUERY_INTERVAL).await;
         }
-        let request = Request { datacenter: datacenter.to_owned(), token: self.source.token.clone(), action };
+        let request =
+            Request { datacenter: datacenter.to_owned(), token: self.source.token.clone(), action };
         let document = match self.shared.backend.call(request).await? {
             Response::Read(_, Body::Rows(Answer::Execution(mut found))) => {
-                found.nodes.sort_by_cached_key(|row| (row.node.node.to_string(), row.service.id.to_string()));
+                found.nodes.sort_by_cached_key(|row| {
+                    (row.node.node.to_string(), row.service.id.to_string())
+                });
                 serde_json::to_vec(&found)
             }
             Response::Names(names) => serde_json::to_vec(&BTreeSet::from_iter(names)),
@@ -339,20 +402,33 @@ fn unexpected() -> RequestError {
 }
 
 fn mesh_health(service: &str) -> Query {
-    Query::MeshHealth { service: service.into(), passing: false, near: Default::default(), meta: Default::default() }
+    Query::MeshHealth {
+        service: service.into(),
+        passing: false,
+        near: Default::default(),
+        meta: Default::default(),
+    }
 }
 
 fn intentions_of(service: &str) -> MeshQuery {
-    MeshQuery::IntentionMatch { side: IntentionSide::Destination, names: vec![model::qualified_name(service)] }
+    MeshQuery::IntentionMatch {
+        side: IntentionSide::Destination,
+        names: vec![model::qualified_name(service)],
+    }
 }
 
 fn chain_query(chain: &ChainKey) -> MeshQuery {
     let overrides = Overrides {
         protocol: chain.protocol.clone(),
-        connect_timeout: i64::try_from(chain.connect_timeout_ms.saturating_mul(1_000_000)).unwrap_or(i64::MAX),
+        connect_timeout: i64::try_from(chain.connect_timeout_ms.saturating_mul(1_000_000))
+            .unwrap_or(i64::MAX),
         mesh_gateway: chain.mesh_gateway.clone(),
     };
-    MeshQuery::Chain { service: chain.service.as_str().into(), datacenter: chain.datacenter.clone(), overrides }
+    MeshQuery::Chain {
+        service: chain.service.as_str().into(),
+        datacenter: chain.datacenter.clone(),
+        overrides,
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! gRPC over HTTP/2, as far as one bidirectional stream needs it: messages with a length prefix, and a status at the end.
-//! See <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
+//! gRPC over HTTP/2, as far as one bidirectional stream needs it: messages with a length prefix,
+//! and a status at the end. See <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::server::SendResponse;
@@ -79,7 +79,8 @@ pub(crate) fn accept(mut respond: SendResponse<Bytes>) -> Option<Responses> {
 pub(crate) struct Responses(SendStream<Bytes>);
 
 impl Responses {
-    /// Sends a message. It waits in memory until the client reads it, so callers limit how many are on their way.
+    /// Sends a message. It waits in memory until the client reads it, so callers limit how many are
+    /// on their way.
     pub(crate) fn send(&mut self, message: &impl Message) -> Result<(), h2::Error> {
         let length = message.encoded_len();
         let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
@@ -107,15 +108,19 @@ impl Requests {
         Self { stream, buffer: BytesMut::new() }
     }
 
-    /// Returns the next message; `None` after the last one. Nothing is lost if the future is dropped.
+    /// Returns the next message; `None` after the last one. Nothing is lost if the future is
+    /// dropped.
     pub(crate) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         loop {
             if let Some(message) = take_message(&mut self.buffer)? {
                 if self.buffer.is_empty() {
-                    // The first request of Envoy is a hundred times larger than the others. Its memory must not stay.
+                    // The first request of Envoy is a hundred times larger than the others. Its
+                    // memory must not stay.
                     self.buffer = BytesMut::new();
                 }
-                let unreadable = |error| Status::new(Code::InvalidArgument, format!("unreadable request: {error}"));
+                let unreadable = |error| {
+                    Status::new(Code::InvalidArgument, format!("unreadable request: {error}"))
+                };
                 return M::decode(message).map(Some).map_err(unreadable);
             }
             let Some(data) = self.stream.data().await else { return Ok(None) };
@@ -129,7 +134,9 @@ impl Requests {
 
 /// Takes a complete message from the buffer.
 fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
-    let Some(&[compression, a, b, c, d]) = buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
+    let Some(&[compression, a, b, c, d]) = buffer.first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
     if compression != 0 {
         return Err(Status::new(Code::Unimplemented, "compressed messages are not supported"));

@@ -1,7 +1,8 @@
 //! Serves the configuration of Envoy proxies (xDS) on the gRPC port of an agent.
 //!
-//! `listener` accepts connections, `grpc` has frames and statuses, `stream` serves one proxy, `registration` looks it up, and `follow` reads the inputs
-//! of its configuration. The crate `xds` computes the resources.
+//! `listener` accepts connections, `grpc` has frames and statuses, `stream` serves one proxy,
+//! `registration` looks it up, and `follow` reads the inputs of its configuration. The crate `xds`
+//! computes the resources.
 
 mod follow;
 mod grpc;
@@ -58,18 +59,29 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Returns a proxy that is registered with this agent, with the paths that checks of its service request.
+    /// Returns a proxy that is registered with this agent, with the paths that checks of its
+    /// service request.
     fn local_proxy(&self, id: &str) -> Result<Proxy, Status> {
-        let unknown =
-            || Status::new(Code::NotFound, format!("no service with the ID {id:?} is registered with this agent"));
+        let unknown = || {
+            Status::new(
+                Code::NotFound,
+                format!("no service with the ID {id:?} is registered with this agent"),
+            )
+        };
         let (service, exposed_checks) = self.local.with_registry(|registry| {
-            let service = Arc::clone(&registry.services().get(&ServiceId::from(id)).ok_or_else(unknown)?.service);
+            let service = Arc::clone(
+                &registry.services().get(&ServiceId::from(id)).ok_or_else(unknown)?.service,
+            );
             let instance = service.proxy.destination_service_id.clone();
             let checks = registry.checks().values();
             let destination = service.mesh_destination();
-            let checks = checks.filter(|entry| destination.as_ref() == Some(&entry.check.service_name));
-            let exposed = checks.filter(|entry| *entry.check.service_id == *instance && entry.check.exposed_port > 0);
-            let paths = exposed.filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
+            let checks =
+                checks.filter(|entry| destination.as_ref() == Some(&entry.check.service_name));
+            let exposed = checks.filter(|entry| {
+                *entry.check.service_id == *instance && entry.check.exposed_port > 0
+            });
+            let paths = exposed
+                .filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
             Ok((service, paths.collect()))
         })?;
         self.proxy(located(service, &self.local.node()), exposed_checks)
@@ -83,15 +95,21 @@ impl Shared {
 
     /// Returns the token with which a proxy requests the certificate of a service.
     ///
-    /// As in Consul, a terminating gateway may also represent the services that the token of its registration may. Nomad
-    /// registers gateways with its own token, and gives Envoy one that only covers the gateway.
+    /// As in Consul, a terminating gateway may also represent the services that the token of its
+    /// registration may. Nomad registers gateways with its own token, and gives Envoy one that only
+    /// covers the gateway.
     async fn signing_token(&self, own: &Token, proxy: &str, service: &str) -> Token {
-        if proxy == service || self.authorize(own, service).await.is_ok() || self.authorize(own, proxy).await.is_err() {
+        if proxy == service
+            || self.authorize(own, service).await.is_ok()
+            || self.authorize(own, proxy).await.is_err()
+        {
             return own.clone();
         }
         let of_registrations: Vec<Token> = self.local.with_registry(|registry| {
-            let gateways =
-                registry.services().values().filter(|it| it.service.kind == model::ServiceKind::TerminatingGateway);
+            let gateways = registry
+                .services()
+                .values()
+                .filter(|it| it.service.kind == model::ServiceKind::TerminatingGateway);
             let named = gateways.filter(|it| model::same_name(&it.service.service, proxy));
             named.map(|it| it.token.clone()).filter(|token| !token.secret().is_empty()).collect()
         });
@@ -104,13 +122,24 @@ impl Shared {
     }
 
     /// Returns the proxy of a registration.
-    fn proxy(&self, service: Arc<NodeService>, exposed_checks: Vec<ExposedPath>) -> Result<Proxy, Status> {
+    fn proxy(
+        &self,
+        service: Arc<NodeService>,
+        exposed_checks: Vec<ExposedPath>,
+    ) -> Result<Proxy, Status> {
         if service.kind.known().is_none() {
-            let text = format!("service {:?} is neither a sidecar proxy nor a gateway", &*service.id);
+            let text =
+                format!("service {:?} is neither a sidecar proxy nor a gateway", &*service.id);
             return Err(Status::new(Code::Unimplemented, text));
         }
         let (datacenter, dns_domain) = (self.datacenter.clone(), self.dns_domain.clone());
-        Ok(Proxy { service, datacenter, dns_domain, allows_by_default: self.allows_by_default, exposed_checks })
+        Ok(Proxy {
+            service,
+            datacenter,
+            dns_domain,
+            allows_by_default: self.allows_by_default,
+            exposed_checks,
+        })
     }
 }
 
@@ -123,7 +152,8 @@ fn located(mut service: Arc<NodeService>, node: &model::Node) -> Arc<NodeService
 }
 
 fn refusal(error: RequestError) -> Status {
-    let code = if error.kind == ErrorKind::Denied { Code::PermissionDenied } else { Code::Unavailable };
+    let code =
+        if error.kind == ErrorKind::Denied { Code::PermissionDenied } else { Code::Unavailable };
     Status::new(code, error.message)
 }
 

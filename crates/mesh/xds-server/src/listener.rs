@@ -1,4 +1,5 @@
-//! Connections of proxies. Until a stream shows a valid token, its connection has small limits, and no request is read.
+//! Connections of proxies. Until a stream shows a valid token, its connection has small limits, and
+//! no request is read.
 
 use std::io;
 use std::net::TcpListener as StdListener;
@@ -19,17 +20,19 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xds::limits::{
-    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, RETRY_FIRST, STREAMS_MAX, STREAMS_PER_CONNECTION_MAX,
-    UNAUTHENTICATED_STREAMS_MAX,
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, RETRY_FIRST, STREAMS_MAX,
+    STREAMS_PER_CONNECTION_MAX, UNAUTHENTICATED_STREAMS_MAX,
 };
 
 use crate::grpc::{self, Code, Requests, Status};
 use crate::{Shared, refusal, stream};
 
 /// The only method.
-const DELTA: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+const DELTA: &str =
+    "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 /// Its older variant.
-const STATE_OF_THE_WORLD: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
+const STATE_OF_THE_WORLD: &str =
+    "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
 
 /// Sources of the connections of proxies.
 pub struct Listeners<S> {
@@ -39,7 +42,8 @@ pub struct Listeners<S> {
     pub tls_sockets: Vec<StdListener>,
     /// Certificates for `tls_sockets`.
     pub tls: Arc<AgentTls>,
-    /// Connections from another listener, whose TLS handshake is complete, with their remote addresses.
+    /// Connections from another listener, whose TLS handshake is complete, with their remote
+    /// addresses.
     pub accepted: mpsc::Receiver<(S, std::net::IpAddr)>,
 }
 
@@ -56,13 +60,23 @@ struct Port {
 ///
 /// # Errors
 /// Fails when a socket cannot be used.
-pub async fn serve<S>(shared: Arc<Shared>, listeners: Listeners<S>, stop: CancellationToken) -> io::Result<()>
+pub async fn serve<S>(
+    shared: Arc<Shared>,
+    listeners: Listeners<S>,
+    stop: CancellationToken,
+) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Listeners { sockets, tls_sockets, tls, mut accepted } = listeners;
     let (connections, streams) = (Semaphore::new(CONNECTIONS_MAX), Semaphore::new(STREAMS_MAX));
-    let port = Arc::new(Port { shared, newcomers: Newcomers::new(GRPC_NEWCOMERS), connections, streams, stop });
+    let port = Arc::new(Port {
+        shared,
+        newcomers: Newcomers::new(GRPC_NEWCOMERS),
+        connections,
+        streams,
+        stop,
+    });
     let tls_sockets = tls_sockets.into_iter().map(|socket| (socket, Some(Arc::clone(&tls))));
     for (socket, tls) in sockets.into_iter().map(|socket| (socket, None)).chain(tls_sockets) {
         tokio::spawn(accept(TcpListener::from_std(socket)?, tls, Arc::clone(&port)));
@@ -101,13 +115,16 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
             };
             match handshake {
                 Ok(stream) => spawn_connection(Box::new(stream), newcomer, port),
-                Err(cause) => tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed"),
+                Err(cause) => {
+                    tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed")
+                }
             }
         });
     }
 }
 
-/// A connection with or without TLS. As a trait object, it lets both share one copy of the HTTP/2 code.
+/// A connection with or without TLS. As a trait object, it lets both share one copy of the HTTP/2
+/// code.
 trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
@@ -129,7 +146,9 @@ fn spawn_connection(stream: Box<dyn Transport>, newcomer: Newcomer, port: Arc<Po
 /// Serves the streams of a connection until it ends.
 async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, port: &Arc<Port>) {
     let mut builder = h2::server::Builder::new();
-    builder.max_concurrent_streams(STREAMS_PER_CONNECTION_MAX).max_header_list_size(HEADER_BYTES_MAX);
+    builder
+        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX);
     // Anything but HTTP/2 ends here.
     let Ok(mut connection) = builder.handshake(stream).await else { return };
     let (mut streams, mut started) = (JoinSet::new(), 0);
@@ -143,7 +162,8 @@ async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, 
                 }
                 streams.spawn(serve_stream(request, respond, Arc::clone(newcomer), Arc::clone(port)));
             }
-            // A refused proxy retries on the same connection, and ended tasks hold their memory until they are joined.
+            // A refused proxy retries on the same connection, and ended tasks hold their memory
+            // until they are joined.
             Some(_) = streams.join_next() => {}
             () = sleep(IDLE_TIMEOUT), if streams.is_empty() => return,
         }
@@ -178,7 +198,8 @@ fn serve_stream(
     let (head, body) = request.into_parts();
     let shared = Arc::clone(&port.shared);
     // Boxed, so that the stream does not keep the headers.
-    let authenticated = Box::pin(async move { authenticate(&shared, head.uri.path(), &head.headers).await });
+    let authenticated =
+        Box::pin(async move { authenticate(&shared, head.uri.path(), &head.headers).await });
     async move {
         let token = match authenticated.await {
             Ok(token) => token,

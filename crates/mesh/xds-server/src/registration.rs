@@ -1,4 +1,5 @@
-//! The registration of a proxy: with this agent, or only in the catalog, as those of pods in Kubernetes.
+//! The registration of a proxy: with this agent, or only in the catalog, as those of pods in
+//! Kubernetes.
 
 use std::sync::Arc;
 
@@ -26,9 +27,14 @@ enum Source {
 }
 
 impl Registration {
-    /// Follows the registration of the proxy that a request names. If its metadata has a `node_name`, it is registered in the
-    /// catalog, on that node, and the token must be valid for its service.
-    pub(crate) async fn new(shared: &Arc<Shared>, token: &Token, proxy: &Node) -> Result<Self, Status> {
+    /// Follows the registration of the proxy that a request names. If its metadata has a
+    /// `node_name`, it is registered in the catalog, on that node, and the token must be valid for
+    /// its service.
+    pub(crate) async fn new(
+        shared: &Arc<Shared>,
+        token: &Token,
+        proxy: &Node,
+    ) -> Result<Self, Status> {
         let source = match proxy.metadata.as_ref().and_then(|metadata| metadata.text("node_name")) {
             None => {
                 let mut changes = shared.local.watch();
@@ -37,7 +43,8 @@ impl Registration {
             }
             Some(node) => {
                 shared.authorize(token, &proxy.cluster).await?;
-                let mut followers = Followers::new(Arc::clone(shared), &proxy.cluster, token.clone());
+                let mut followers =
+                    Followers::new(Arc::clone(shared), &proxy.cluster, token.clone());
                 let filter = format!("Node.Node == {node:?} and Service.ID == {:?}", proxy.id);
                 let (service, datacenter) = (proxy.cluster.clone(), String::new());
                 followers.follow([InputKey::Instances { service, datacenter, filter }].into());
@@ -86,7 +93,8 @@ impl Registration {
     }
 
     fn missing(&self) -> Status {
-        let text = format!("the catalog has no proxy with the ID {:?} that this token may read", self.id);
+        let text =
+            format!("the catalog has no proxy with the ID {:?} that this token may read", self.id);
         Status::new(Code::NotFound, text)
     }
 }

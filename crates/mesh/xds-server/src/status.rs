@@ -58,8 +58,9 @@ impl Connected {
     /// Stores the rejected resources of a proxy.
     pub(crate) fn set_rejections(&self, session: &Session) {
         let rejections = session.rejections();
-        let rendered =
-            rejections.map(|(kind, name, it)| json!({"Type": kind.name(), "Name": name, "Reason": it.reason}));
+        let rendered = rejections.map(
+            |(kind, name, it)| json!({"Type": kind.name(), "Name": name, "Reason": it.reason}),
+        );
         let rendered: Vec<Json> = rendered.collect();
         if let Some(entry) = self.proxies.lock().get_mut(&self.id) {
             entry.rejections = rendered;
@@ -96,7 +97,8 @@ impl Proxies {
         self.lock().values().filter(|entry| is_visible(&entry.service)).map(rendered).collect()
     }
 
-    /// Returns the service and the current configuration of a proxy, by kind and name; `None` if it is not connected.
+    /// Returns the service and the current configuration of a proxy, by kind and name; `None` if it
+    /// is not connected.
     pub async fn configuration(&self, proxy: &str) -> Option<(String, Json)> {
         let (service, views) = {
             let streams = self.lock();
@@ -112,8 +114,10 @@ impl Proxies {
 /// Returns all resources by kind and name. Private keys are left out.
 pub(crate) fn configuration(snapshot: &Snapshot<'_>) -> Json {
     let of = |kind: Kind| -> Map<String, Json> { snapshot.documents(kind).into_iter().collect() };
-    let mut rendered: Map<String, Json> =
-        Kind::ALL.into_iter().map(|kind| (kind.name().to_owned(), Json::Object(of(kind)))).collect();
+    let mut rendered: Map<String, Json> = Kind::ALL
+        .into_iter()
+        .map(|kind| (kind.name().to_owned(), Json::Object(of(kind))))
+        .collect();
     for secret in rendered["secret"].as_object_mut().into_iter().flat_map(Map::values_mut) {
         if let Some(key) = secret.pointer_mut("/tls_certificate/private_key") {
             *key = json!({"inline_string": "hidden"});

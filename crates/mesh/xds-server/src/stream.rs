@@ -1,4 +1,5 @@
-//! One stream of a proxy: follows its inputs, computes its configuration, and sends what has changed.
+//! One stream of a proxy: follows its inputs, computes its configuration, and sends what has
+//! changed.
 
 use std::sync::Arc;
 
@@ -15,7 +16,12 @@ use crate::registration::Registration;
 use crate::status::{Connected, View};
 
 /// Serves a stream until the proxy or an error ends it.
-pub(crate) async fn serve(shared: &Arc<Shared>, token: Token, requests: Requests, mut responses: Responses) {
+pub(crate) async fn serve(
+    shared: &Arc<Shared>,
+    token: Token,
+    requests: Requests,
+    mut responses: Responses,
+) {
     let ended = run(shared, token, requests, &mut responses).await.err().unwrap_or_else(Status::ok);
     if ended.code != Code::Ok {
         tracing::info!(target: "agent::xds", cause = ended.message, "ended the stream of a proxy");
@@ -45,15 +51,20 @@ async fn run(
     responses: &mut Responses,
 ) -> Result<(), Status> {
     let first = timeout(HANDSHAKE_TIMEOUT, requests.next::<DeltaDiscoveryRequest>()).await;
-    let first = first.map_err(|_| Status::new(Code::DeadlineExceeded, "no request within the time for a handshake"))?;
+    let first = first.map_err(|_| {
+        Status::new(Code::DeadlineExceeded, "no request within the time for a handshake")
+    })?;
     let Some(mut first) = first? else { return Ok(()) };
     let node = first.node.take().filter(|node| !node.id.is_empty());
-    let node = node.ok_or_else(|| Status::new(Code::InvalidArgument, "the first request does not name the proxy"))?;
+    let node = node.ok_or_else(|| {
+        Status::new(Code::InvalidArgument, "the first request does not name the proxy")
+    })?;
     let mut registration = Registration::new(shared, &token, &node).await?;
     let proxy = registration.first().await?;
     let mut stream = Stream::new(Arc::clone(shared), token, proxy);
     stream.authorize().await?;
-    let (connected, mut views) = Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
+    let (connected, mut views) =
+        Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
     tracing::info!(target: "agent::xds", proxy = node.id, version = version(&node), "a proxy connected");
     stream.handle(first)?;
     stream.follow();
@@ -72,7 +83,9 @@ async fn run(
             Some(view) = views.recv() => stream.show(view),
         }
         for response in stream.responses() {
-            responses.send(&response).map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
+            responses
+                .send(&response)
+                .map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
         }
         connected.set_rejections(&stream.session);
     }
@@ -81,7 +94,9 @@ async fn run(
 /// Returns the version of Envoy that a proxy reports; empty if it does not.
 fn version(node: &Node) -> String {
     let version = node.user_agent_build_version.as_ref().and_then(|build| build.version.as_ref());
-    version.map_or_else(String::new, |it| format!("{}.{}.{}", it.major_number, it.minor_number, it.patch))
+    version.map_or_else(String::new, |it| {
+        format!("{}.{}.{}", it.major_number, it.minor_number, it.patch)
+    })
 }
 
 impl Stream {
@@ -108,7 +123,8 @@ impl Stream {
 
     fn handle(&mut self, request: DeltaDiscoveryRequest) -> Result<(), Status> {
         let rejections = self.session.handle(request);
-        let rejections = rejections.map_err(|error| Status::new(Code::ResourceExhausted, error.to_string()))?;
+        let rejections =
+            rejections.map_err(|error| Status::new(Code::ResourceExhausted, error.to_string()))?;
         for (kind, name, rejection) in rejections {
             let (proxy, kind, reason) = (&self.proxy.service.id, kind.name(), &rejection.reason);
             tracing::error!(target: "agent::xds", %proxy, kind, name, reason, "a proxy rejected a part of its configuration");

@@ -8,13 +8,18 @@ use crate::envoy::extension;
 /// Returns the loggers for these settings; none if access logs are off.
 pub(crate) fn access_logs(settings: &AccessLogs) -> Json {
     // Listeners have no logs of their own.
-    let AccessLogs { enabled, disable_listener_logs: _, kind, path, json_format, text_format } = settings;
+    let AccessLogs { enabled, disable_listener_logs: _, kind, path, json_format, text_format } =
+        settings;
     if !enabled {
         return json!([]);
     }
     let format = match (text_format.as_str(), json_format.as_str()) {
-        ("", "") => json!({"json_format": ACCESS_LOG_FIELDS.into_iter().collect::<std::collections::BTreeMap<_, _>>()}),
-        ("", format) => json!({"json_format": serde_json::from_str::<Json>(format).unwrap_or_default()}),
+        ("", "") => {
+            json!({"json_format": ACCESS_LOG_FIELDS.into_iter().collect::<std::collections::BTreeMap<_, _>>()})
+        }
+        ("", format) => {
+            json!({"json_format": serde_json::from_str::<Json>(format).unwrap_or_default()})
+        }
         (format, _) => json!({"text_format": format!("{}\n", format.trim_end_matches('\n'))}),
     };
     let logger = match kind.known() {

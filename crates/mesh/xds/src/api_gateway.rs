@@ -1,13 +1,15 @@
-//! Listeners of `api-gateway` entries. The entries `http-route` and `tcp-route` name the listeners they belong to.
+//! Listeners of `api-gateway` entries. The entries `http-route` and `tcp-route` name the listeners
+//! they belong to.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
-    ApiGateway, ApiListener, HeaderChanges, HeaderComparison, HeaderCondition, HeaderFilter, HeaderMatch, HttpMatch,
-    HttpRoute, HttpRule, HttpService, JwtRequirement, ListenerPolicy, ListenerTls, PathComparison, QueryComparison,
-    QueryCondition, QueryMatch, Reference, RequestFilters, ResponseFilters, RetryFilter, RouteDestination, RuleMatch,
-    ServiceTls, TcpRoute, TimeoutFilter, TlsParameters, TrafficChanges,
+    ApiGateway, ApiListener, HeaderChanges, HeaderComparison, HeaderCondition, HeaderFilter,
+    HeaderMatch, HttpMatch, HttpRoute, HttpRule, HttpService, JwtRequirement, ListenerPolicy,
+    ListenerTls, PathComparison, QueryComparison, QueryCondition, QueryMatch, Reference,
+    RequestFilters, ResponseFilters, RetryFilter, RouteDestination, RuleMatch, ServiceTls,
+    TcpRoute, TimeoutFilter, TlsParameters, TrafficChanges,
 };
 use model::{EntryKind, Json, common_host, is_default};
 use serde_json::json;
@@ -41,14 +43,26 @@ fn tcp_routes(snapshot: &Snapshot<'_>, listener: Option<&str>) -> Vec<TcpRoute> 
 pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
     let defaults = gateway::entry::<ApiGateway>(snapshot).defaults;
     let (http, tcp) = (http_routes(snapshot, None), tcp_routes(snapshot, None));
-    let of_http = http.iter().flat_map(|it| &it.rules).flat_map(|rule| &rule.services).map(|it| (&it.name, &it.limits));
-    let services = of_http.chain(tcp.iter().flat_map(|route| &route.services).map(|it| (&it.name, &it.limits)));
-    services.map(|(name, limits)| Destination::new(name, limits.as_ref(), defaults.as_ref())).collect()
+    let of_http = http
+        .iter()
+        .flat_map(|it| &it.rules)
+        .flat_map(|rule| &rule.services)
+        .map(|it| (&it.name, &it.limits));
+    let services = of_http
+        .chain(tcp.iter().flat_map(|route| &route.services).map(|it| (&it.name, &it.limits)));
+    services
+        .map(|(name, limits)| Destination::new(name, limits.as_ref(), defaults.as_ref()))
+        .collect()
 }
 
 /// Returns the certificates that the listeners use.
 pub(crate) fn certificates(gateway: &ApiGateway) -> Vec<(EntryKind, String)> {
-    gateway.listeners.iter().flat_map(|listener| &listener.tls.certificates).filter_map(certificate).collect()
+    gateway
+        .listeners
+        .iter()
+        .flat_map(|listener| &listener.tls.certificates)
+        .filter_map(certificate)
+        .collect()
 }
 
 fn certificate(reference: &Reference) -> Option<(EntryKind, String)> {
@@ -69,42 +83,75 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     // Listeners without TLS share their port: only the host name in a request tells them apart.
     let mut plain: BTreeMap<i64, Vec<&ApiListener>> = BTreeMap::new();
     for listener in &gateway.listeners {
-        let ApiListener { name, hostname, port, protocol: _, tls, enforced, default, max_request_headers_kb: _ } =
-            listener;
+        let ApiListener {
+            name,
+            hostname,
+            port,
+            protocol: _,
+            tls,
+            enforced,
+            default,
+            max_request_headers_kb: _,
+        } = listener;
         let tls = server_tls(tls, &gateway);
         let (blocked_by, tls) = (tls.as_ref().err().copied(), tls.unwrap_or_default());
         let (host_names, traffic, blocked_by) = if !listener.is_http() {
             let routes = tcp_routes(snapshot, Some(name));
-            let Some(service) = routes.first().and_then(|route| route.services.first()) else { continue };
+            let Some(service) = routes.first().and_then(|route| route.services.first()) else {
+                continue;
+            };
             let needs_token = token_of(enforced.as_ref()).or(token_of(default.as_ref())).is_some();
-            let refused = refusal(&gateway, &[], &[&service.tls]).or(needs_token.then_some("JWT of a TCP listener"));
+            let refused = refusal(&gateway, &[], &[&service.tls])
+                .or(needs_token.then_some("JWT of a TCP listener"));
             (Vec::new(), Traffic::Connections(service.name.clone()), blocked_by.or(refused))
         } else if tls.is_none() && blocked_by.is_none() {
             plain.entry(*port).or_default().push(listener);
             continue;
         } else {
-            let host_names = Some(hostname.clone()).filter(|name| !matches!(name.as_str(), "" | "*"));
+            let host_names =
+                Some(hostname.clone()).filter(|name| !matches!(name.as_str(), "" | "*"));
             (Vec::from_iter(host_names), requests(snapshot, &gateway, &[listener]), blocked_by)
         };
         let (name, port, headers_kb_max) = (name.clone(), *port, headers_kb_max(listener));
-        listeners.push(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max, blocked_by });
+        listeners.push(GatewayListener {
+            name,
+            port,
+            host_names,
+            tls,
+            traffic,
+            headers_kb_max,
+            blocked_by,
+        });
     }
     listeners.extend(plain.into_iter().map(|(port, group)| {
         let name = group.first().map(|listener| listener.name.clone()).unwrap_or_default();
         let traffic = requests(snapshot, &gateway, &group);
         let headers_kb_max = group.iter().copied().filter_map(headers_kb_max).min();
-        GatewayListener { name, port, host_names: Vec::new(), tls: None, traffic, headers_kb_max, blocked_by: None }
+        GatewayListener {
+            name,
+            port,
+            host_names: Vec::new(),
+            tls: None,
+            traffic,
+            headers_kb_max,
+            blocked_by: None,
+        }
     }));
     listeners
 }
 
 /// Returns the TLS settings of a listener, or the setting that it cannot serve.
 fn server_tls(own: &ListenerTls, gateway: &ApiGateway) -> Result<Option<ServerTls>, &'static str> {
-    let ListenerTls { certificates: references, sds, max_version, min_version, cipher_suites } = own.clone();
+    let ListenerTls { certificates: references, sds, max_version, min_version, cipher_suites } =
+        own.clone();
     let entries = references.iter().filter_map(certificate);
-    let mut certificates: Vec<Json> = entries.map(|(kind, name)| secret(&gateway::secret_name(kind, &name))).collect();
+    let mut certificates: Vec<Json> =
+        entries.map(|(kind, name)| secret(&gateway::secret_name(kind, &name))).collect();
     if certificates.is_empty() || sds.is_some() {
-        certificates = Vec::from_iter(gateway::external_certificate(&[sds.as_ref(), gateway.tls.sds.as_ref()])?);
+        certificates = Vec::from_iter(gateway::external_certificate(&[
+            sds.as_ref(),
+            gateway.tls.sds.as_ref(),
+        ])?);
     }
     let own = TlsParameters {
         tls_min_version: min_version,
@@ -116,7 +163,10 @@ fn server_tls(own: &ListenerTls, gateway: &ApiGateway) -> Result<Option<ServerTl
         let asks_for_tls = !references.is_empty() || !is_default(&own) || gateway.tls.enabled;
         return if asks_for_tls { Err("TLS without Certificates") } else { Ok(None) };
     }
-    Ok(Some(ServerTls { certificates, parameters: tls_parameters(&[own, parameters_of(&gateway.tls)]) }))
+    Ok(Some(ServerTls {
+        certificates,
+        parameters: tls_parameters(&[own, parameters_of(&gateway.tls)]),
+    }))
 }
 
 /// Returns the filters and virtual hosts of listeners with one port.
@@ -135,7 +185,8 @@ fn requests(snapshot: &Snapshot<'_>, gateway: &ApiGateway, listeners: &[&ApiList
             }
         }
     }
-    // Every listener has the filter for claims, because routes that need it may arrive before a new listener.
+    // Every listener has the filter for claims, because routes that need it may arrive before a new
+    // listener.
     let claims = extension(CLAIMS_FILTER, HTTP_FILTER, json!({}));
     let guards = jwt::filter(snapshot.inputs, &providers).into_iter().chain([claims]).collect();
     let virtual_host = |(host, mut rules): (String, Vec<Rule>)| {
@@ -146,10 +197,13 @@ fn requests(snapshot: &Snapshot<'_>, gateway: &ApiGateway, listeners: &[&ApiList
     Traffic::Requests { guards, hosts: hosts.into_iter().map(virtual_host).collect() }
 }
 
-/// Returns the requirements that all requests of a rule must meet. Those of the rule replace the listener's `Default`.
+/// Returns the requirements that all requests of a rule must meet. Those of the rule replace the
+/// listener's `Default`.
 fn required_tokens<'e>(listener: &'e ApiListener, rule: &'e HttpRule) -> Vec<&'e JwtRequirement> {
-    let own = JwtRequirement::given(rule.filters.jwt.as_ref()).or(token_of(listener.default.as_ref()));
-    let of_services = rule.services.iter().map(|service| JwtRequirement::given(service.filters.jwt.as_ref()));
+    let own =
+        JwtRequirement::given(rule.filters.jwt.as_ref()).or(token_of(listener.default.as_ref()));
+    let of_services =
+        rule.services.iter().map(|service| JwtRequirement::given(service.filters.jwt.as_ref()));
     of_services.chain([own, token_of(listener.enforced.as_ref())]).flatten().collect()
 }
 
@@ -162,8 +216,8 @@ fn host_names(listener: &str, route: &[String]) -> Vec<String> {
 
 type Rank = (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>, bool);
 
-/// A route of Envoy. The lowest rank comes first: exact paths, patterns, the longest prefix, and then the route with more
-/// conditions, as in the Gateway API of Kubernetes.
+/// A route of Envoy. The lowest rank comes first: exact paths, patterns, the longest prefix, and
+/// then the route with more conditions, as in the Gateway API of Kubernetes.
 #[derive(Clone)]
 struct Rule {
     rank: Rank,
@@ -178,11 +232,18 @@ fn envoy_routes(
     tokens: &[&JwtRequirement],
 ) -> Vec<Rule> {
     let services = &*rule.services;
-    let filters: Vec<_> = services.iter().map(|service| &service.filters).chain([&rule.filters]).collect();
-    let refused = refusal(gateway, &filters, &services.iter().map(|service| &service.tls).collect::<Vec<_>>());
+    let filters: Vec<_> =
+        services.iter().map(|service| &service.filters).chain([&rule.filters]).collect();
+    let refused = refusal(
+        gateway,
+        &filters,
+        &services.iter().map(|service| &service.tls).collect::<Vec<_>>(),
+    );
     let (claims, everything) = (claims(tokens), [RuleMatch::default()]);
     let mut all = Vec::new();
-    for condition in Some(&*rule.matches).filter(|matches| !matches.is_empty()).unwrap_or(&everything) {
+    for condition in
+        Some(&*rule.matches).filter(|matches| !matches.is_empty()).unwrap_or(&everything)
+    {
         for Group { services, filters, bound } in groups(services) {
             let (destination, action) = (destination(rule, filters), action(snapshot, services));
             let whole = conditions(condition, "").remove(0);
@@ -212,13 +273,19 @@ fn other_spellings(http: HttpMatch) -> Option<Rule> {
     let (mut rank, pattern) = (rank(&http), PathRule::of(&http).other_spellings()?);
     // It follows the routes of its rule.
     rank.5 = true;
-    let http = HttpMatch { path_exact: String::new(), path_prefix: String::new(), path_regex: pattern, ..http };
+    let http = HttpMatch {
+        path_exact: String::new(),
+        path_prefix: String::new(),
+        path_regex: pattern,
+        ..http
+    };
     Some(Rule { rank, route: routes::ambiguous(routes::matcher(&http)) })
 }
 
 /// Returns the settings of a route for the filter that checks tokens; `None` if it needs none.
 fn claims(tokens: &[&JwtRequirement]) -> Option<Json> {
-    let conditions: Vec<Json> = tokens.iter().filter_map(|requirement| jwt::permission(requirement)).collect();
+    let conditions: Vec<Json> =
+        tokens.iter().filter_map(|requirement| jwt::permission(requirement)).collect();
     let policy = (!conditions.is_empty())
         .then(|| json!({"permissions": [all_of(conditions)], "principals": [{"any": true}]}))?;
     let rules = json!({"rbac": {"rules": {"action": "ALLOW", "policies": {"jwt": policy}}}});
@@ -230,7 +297,8 @@ struct Group<'j> {
     services: &'j [HttpService],
     /// Filters that replace those of the rule.
     filters: Option<&'j RequestFilters>,
-    /// Millionths of the requests that go to this group or an earlier one; `None` for the only group.
+    /// Millionths of the requests that go to this group or an earlier one; `None` for the only
+    /// group.
     bound: Option<u32>,
 }
 
@@ -262,27 +330,42 @@ fn weight(service: &HttpService) -> f64 {
 }
 
 /// Returns why requests are refused: they would need a check that is not done.
-fn refusal(gateway: &ApiGateway, filters: &[&RequestFilters], tls: &[&Option<ServiceTls>]) -> Option<&'static str> {
-    let mut authorizations = filters.iter().map(|it| &it.ext_authz).chain([&gateway.ext_authz]).flatten();
+fn refusal(
+    gateway: &ApiGateway,
+    filters: &[&RequestFilters],
+    tls: &[&Option<ServiceTls>],
+) -> Option<&'static str> {
+    let mut authorizations =
+        filters.iter().map(|it| &it.ext_authz).chain([&gateway.ext_authz]).flatten();
     let causes = [
-        (authorizations.any(|it| it.enabled), "this route needs external authorization, which is not supported"),
+        (
+            authorizations.any(|it| it.enabled),
+            "this route needs external authorization, which is not supported",
+        ),
         (
             filters.iter().any(|it| !it.ext_proc.is_empty()),
             "this route needs external processing, which is not supported",
         ),
-        (tls.iter().copied().flatten().any(|it| it.sds.is_some()), "this route needs TLS.SDS, which is not supported"),
+        (
+            tls.iter().copied().flatten().any(|it| it.sds.is_some()),
+            "this route needs TLS.SDS, which is not supported",
+        ),
     ];
     causes.into_iter().find(|(applies, _)| *applies).map(|(_, cause)| cause)
 }
 
-fn header_match(HeaderCondition { comparison, name, value, invert }: HeaderCondition) -> HeaderMatch {
+fn header_match(
+    HeaderCondition { comparison, name, value, invert }: HeaderCondition,
+) -> HeaderMatch {
     let header = HeaderMatch { name, invert, ..HeaderMatch::default() };
     match comparison {
         HeaderComparison::Exact => HeaderMatch { exact: value, ..header },
         HeaderComparison::Prefix => HeaderMatch { prefix: value, ..header },
         HeaderComparison::Suffix => HeaderMatch { suffix: value, ..header },
         HeaderComparison::Regex => HeaderMatch { regex: value, ..header },
-        HeaderComparison::Present | HeaderComparison::Unset => HeaderMatch { present: true, ..header },
+        HeaderComparison::Present | HeaderComparison::Unset => {
+            HeaderMatch { present: true, ..header }
+        }
     }
 }
 
@@ -291,12 +374,18 @@ fn query_match(QueryCondition { comparison, name, value }: QueryCondition) -> Qu
     match comparison {
         QueryComparison::Exact => QueryMatch { exact: value, ..parameter },
         QueryComparison::Regex => QueryMatch { regex: value, ..parameter },
-        QueryComparison::Present | QueryComparison::Unset => QueryMatch { present: true, ..parameter },
+        QueryComparison::Present | QueryComparison::Unset => {
+            QueryMatch { present: true, ..parameter }
+        }
     }
 }
 
-/// Returns a match in the form of `service-router` entries. A replaced prefix needs two: `/api/x` must become `/x`, not `//x`.
-fn conditions(RuleMatch { headers, method, path, query }: &RuleMatch, rewrite: &str) -> Vec<HttpMatch> {
+/// Returns a match in the form of `service-router` entries. A replaced prefix needs two: `/api/x`
+/// must become `/x`, not `//x`.
+fn conditions(
+    RuleMatch { headers, method, path, query }: &RuleMatch,
+    rewrite: &str,
+) -> Vec<HttpMatch> {
     let http = HttpMatch {
         header: headers.iter().cloned().map(header_match).collect(),
         query_param: query.iter().cloned().map(query_match).collect(),
@@ -305,7 +394,9 @@ fn conditions(RuleMatch { headers, method, path, query }: &RuleMatch, rewrite: &
     };
     let value = path.value.clone();
     match path.comparison {
-        PathComparison::Prefix if !value.is_empty() && rewrite.ends_with('/') && !value.ends_with('/') => {
+        PathComparison::Prefix
+            if !value.is_empty() && rewrite.ends_with('/') && !value.ends_with('/') =>
+        {
             let below = HttpMatch { path_prefix: format!("{value}/"), ..http.clone() };
             vec![HttpMatch { path_exact: value, ..http }, below]
         }
@@ -317,12 +408,20 @@ fn conditions(RuleMatch { headers, method, path, query }: &RuleMatch, rewrite: &
 }
 
 fn rank(http: &HttpMatch) -> Rank {
-    let (kind, length) = match [&http.path_exact, &http.path_regex, &http.path_prefix].map(String::len) {
-        [0, 0, prefix] => (2, prefix),
-        [0, pattern, _] => (1, pattern),
-        [exact, ..] => (0, exact),
-    };
-    (kind, Reverse(length), http.methods.is_empty(), Reverse(http.header.len()), Reverse(http.query_param.len()), false)
+    let (kind, length) =
+        match [&http.path_exact, &http.path_regex, &http.path_prefix].map(String::len) {
+            [0, 0, prefix] => (2, prefix),
+            [0, pattern, _] => (1, pattern),
+            [exact, ..] => (0, exact),
+        };
+    (
+        kind,
+        Reverse(length),
+        http.methods.is_empty(),
+        Reverse(http.header.len()),
+        Reverse(http.query_param.len()),
+        false,
+    )
 }
 
 /// Returns the changes of a rule in the form of `service-router` entries.
@@ -332,11 +431,16 @@ fn destination(rule: &HttpRule, of_service: Option<&RequestFilters>) -> RouteDes
         levels().find_map(|it| set(it.retry_filter.as_ref())).cloned().unwrap_or_default();
     let TimeoutFilter { request_timeout, idle_timeout } =
         levels().find_map(|it| set(it.timeout_filter.as_ref())).cloned().unwrap_or_default();
-    let TrafficChanges { request_headers, response_headers } = header_changes(&rule.filters, &rule.response_filters);
+    let TrafficChanges { request_headers, response_headers } =
+        header_changes(&rule.filters, &rule.response_filters);
     RouteDestination {
         request_timeout,
         idle_timeout,
-        prefix_rewrite: levels().find_map(|it| set(it.url_rewrite.as_ref())).cloned().unwrap_or_default().path,
+        prefix_rewrite: levels()
+            .find_map(|it| set(it.url_rewrite.as_ref()))
+            .cloned()
+            .unwrap_or_default()
+            .path,
         num_retries,
         retry_on_connect_failure,
         retry_on_status_codes: retry_on_status_codes.to_vec(),
@@ -358,14 +462,19 @@ fn header_changes(request: &RequestFilters, response: &ResponseFilters) -> Traff
         }
         Some(all)
     };
-    TrafficChanges { request_headers: joined(&request.headers), response_headers: joined(&response.headers) }
+    TrafficChanges {
+        request_headers: joined(&request.headers),
+        response_headers: joined(&response.headers),
+    }
 }
 
 /// Returns where requests go; `None` without a service.
 fn action(snapshot: &Snapshot<'_>, services: &[HttpService]) -> Option<Json> {
     let mut clusters = Vec::new();
     // The shares of a service are hundredths of a percent.
-    let scale = (crate::limits::WEIGHTS_MAX / (services.iter().map(weight).sum::<f64>() * 10_000.0)).min(1.0);
+    let scale = (crate::limits::WEIGHTS_MAX
+        / (services.iter().map(weight).sum::<f64>() * 10_000.0))
+        .min(1.0);
     for service in services {
         let Some(chain) = snapshot.chain_of(&service.name) else { continue };
         let weight = weight(service) * scale;

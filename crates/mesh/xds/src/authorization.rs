@@ -1,9 +1,10 @@
-//! External authorization (`builtin/ext-authz`). If its service fails or cannot be reached, Envoy denies.
+//! External authorization (`builtin/ext-authz`). If its service fails or cannot be reached, Envoy
+//! denies.
 
 use model::Json;
 use model::protection::authorization::{
-    AuthorizationRequest, AuthorizationResponse, AuthorizationTarget, AuthorizedBody, ExternalAuthorization,
-    GrpcAuthorization, HeaderValue, HttpAuthorization, NameMatcher,
+    AuthorizationRequest, AuthorizationResponse, AuthorizationTarget, AuthorizedBody,
+    ExternalAuthorization, GrpcAuthorization, HeaderValue, HttpAuthorization, NameMatcher,
 };
 use model::protection::{Extension, ExtensionKind};
 use serde_json::json;
@@ -17,7 +18,10 @@ const TIMEOUT_DEFAULT: &str = "1s";
 
 /// Reads an extension; `None` for other extensions.
 pub(crate) fn of(extension: &Extension) -> Option<ExternalAuthorization> {
-    let is_one = matches!(extension.kind, ExtensionKind::GrpcAuthorization | ExtensionKind::HttpAuthorization);
+    let is_one = matches!(
+        extension.kind,
+        ExtensionKind::GrpcAuthorization | ExtensionKind::HttpAuthorization
+    );
     is_one.then(|| ExternalAuthorization::read(&extension.arguments).ok())?
 }
 
@@ -40,10 +44,12 @@ fn upstream_id(service: &str, protocol: &str) -> String {
     format!("ext_authz~{protocol}~{service}")
 }
 
-/// Returns the services of the mesh that the proxy asks: the ID of the upstream, its name and its protocol.
+/// Returns the services of the mesh that the proxy asks: the ID of the upstream, its name and its
+/// protocol.
 pub(crate) fn upstreams(snapshot: &Snapshot<'_>) -> Vec<(String, String, &'static str)> {
-    let services =
-        targets(snapshot).into_iter().filter_map(|(target, protocol)| Some((target.service?.name, protocol)));
+    let services = targets(snapshot)
+        .into_iter()
+        .filter_map(|(target, protocol)| Some((target.service?.name, protocol)));
     services.map(|(name, protocol)| (upstream_id(&name, protocol), name, protocol)).collect()
 }
 
@@ -57,7 +63,8 @@ pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
     targets(snapshot).into_iter().filter_map(cluster).collect()
 }
 
-/// Returns the cluster of a service. It does not exist if the chain of the service cannot be compiled.
+/// Returns the cluster of a service. It does not exist if the chain of the service cannot be
+/// compiled.
 fn cluster_name(snapshot: &Snapshot<'_>, target: &AuthorizationTarget, protocol: &str) -> String {
     let Some(service) = &target.service else {
         let (host, port) = target.address().unwrap_or_default();
@@ -100,7 +107,10 @@ pub(crate) fn http_filter(snapshot: &Snapshot<'_>, settings: &ExternalAuthorizat
 }
 
 /// Returns the filter for connections; `None` for an HTTP service, which cannot decide about them.
-pub(crate) fn network_filter(snapshot: &Snapshot<'_>, settings: &ExternalAuthorization) -> Option<Json> {
+pub(crate) fn network_filter(
+    snapshot: &Snapshot<'_>,
+    settings: &ExternalAuthorization,
+) -> Option<Json> {
     let filter = json!({
         "grpc_service": grpc(snapshot, settings.grpc_service.as_ref()?, settings.timeout.as_deref()),
         "transport_api_version": "V3",
@@ -112,7 +122,8 @@ pub(crate) fn network_filter(snapshot: &Snapshot<'_>, settings: &ExternalAuthori
 
 fn grpc(snapshot: &Snapshot<'_>, service: &GrpcAuthorization, timeout: Option<&str>) -> Json {
     let GrpcAuthorization { target, authority, initial_metadata } = service;
-    let authority = authority.as_ref().or(target.uri.as_ref()).or(target.service.as_ref().map(|it| &it.name));
+    let authority =
+        authority.as_ref().or(target.uri.as_ref()).or(target.service.as_ref().map(|it| &it.name));
     json!({
         "envoy_grpc": {"cluster_name": cluster_name(snapshot, target, "grpc"), "authority": authority},
         "timeout": target.timeout.as_deref().or(timeout).unwrap_or(TIMEOUT_DEFAULT),
@@ -121,7 +132,8 @@ fn grpc(snapshot: &Snapshot<'_>, service: &GrpcAuthorization, timeout: Option<&s
 }
 
 fn http(snapshot: &Snapshot<'_>, service: &HttpAuthorization, timeout: Option<&str>) -> Json {
-    let HttpAuthorization { target, path_prefix, authorization_request, authorization_response } = service;
+    let HttpAuthorization { target, path_prefix, authorization_request, authorization_response } =
+        service;
     // The filter itself has `allowed_headers`.
     let AuthorizationRequest { allowed_headers: _, headers_to_add } = authorization_request;
     let AuthorizationResponse {
@@ -152,12 +164,14 @@ fn headers(headers: &[HeaderValue]) -> Json {
 }
 
 fn names(matchers: &[NameMatcher]) -> Option<Json> {
-    let pattern = |NameMatcher { exact, prefix, suffix, contains, safe_regex, ignore_case }: &NameMatcher| {
-        let safe_regex = safe_regex.as_ref().map(|pattern| json!({"regex": pattern}));
-        json!({
-            "exact": exact, "prefix": prefix, "suffix": suffix, "contains": contains, "safe_regex": safe_regex,
-            "ignore_case": ignore_case,
-        })
-    };
-    (!matchers.is_empty()).then(|| json!({"patterns": matchers.iter().map(pattern).collect::<Vec<_>>()}))
+    let pattern =
+        |NameMatcher { exact, prefix, suffix, contains, safe_regex, ignore_case }: &NameMatcher| {
+            let safe_regex = safe_regex.as_ref().map(|pattern| json!({"regex": pattern}));
+            json!({
+                "exact": exact, "prefix": prefix, "suffix": suffix, "contains": contains, "safe_regex": safe_regex,
+                "ignore_case": ignore_case,
+            })
+        };
+    (!matchers.is_empty())
+        .then(|| json!({"patterns": matchers.iter().map(pattern).collect::<Vec<_>>()}))
 }

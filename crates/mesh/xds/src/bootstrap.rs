@@ -1,5 +1,5 @@
-//! Bootstrap configuration of Envoy: the agent's address, the proxy's identity and its metrics. Other programs parse
-//! it, so it has the format of `consul connect envoy -bootstrap`.
+//! Bootstrap configuration of Envoy: the agent's address, the proxy's identity and its metrics.
+//! Other programs parse it, so it has the format of `consul connect envoy -bootstrap`.
 
 use std::net::SocketAddr;
 
@@ -27,7 +27,8 @@ const DOG_STATSD: &str = "envoy.config.metrics.v3.DogStatsdSink";
 pub struct Bootstrap {
     /// ID of the proxy's registration.
     pub proxy_id: String,
-    /// Node with the registration, for a proxy that is registered only in the catalog; empty for one of the agent.
+    /// Node with the registration, for a proxy that is registered only in the catalog; empty for
+    /// one of the agent.
     pub node_name: String,
     /// Service that the proxy represents.
     pub service: String,
@@ -37,11 +38,14 @@ pub struct Bootstrap {
     pub agent: AgentAddress,
     /// CA certificates of the agent's gRPC port, PEM; `None` without TLS.
     pub agent_ca: Option<String>,
-    /// Trust domain of the mesh if `agent_ca` has its roots, which also sign the certificates of all services.
+    /// Trust domain of the mesh if `agent_ca` has its roots, which also sign the certificates of
+    /// all services.
     pub agent_trust_domain: Option<String>,
-    /// Node name of the agent, if the token may read it. Without it, the certificate of any agent is accepted.
+    /// Node name of the agent, if the token may read it. Without it, the certificate of any agent
+    /// is accepted.
     pub agent_node: Option<String>,
-    /// Address that answers `/ready`; `None` if health checks connect to the listener, as those of sidecars do.
+    /// Address that answers `/ready`; `None` if health checks connect to the listener, as those of
+    /// sidecars do.
     pub ready: Option<SocketAddr>,
     /// Address of Envoy's administration interface.
     pub admin: SocketAddr,
@@ -138,14 +142,20 @@ impl Bootstrap {
             let cause = "templates are not supported; use the envoy_extra_static_* settings";
             return Err(BootstrapError::new("envoy_bootstrap_json_tpl", cause));
         }
-        let mut sinks = elements("envoy_extra_stats_sinks_json", &settings.envoy_extra_stats_sinks_json)?;
+        let mut sinks =
+            elements("envoy_extra_stats_sinks_json", &settings.envoy_extra_stats_sinks_json)?;
         for (name, url, sink, message) in [
             ("envoy_statsd_url", &settings.envoy_statsd_url, "envoy.stat_sinks.statsd", STATSD),
-            ("envoy_dogstatsd_url", &settings.envoy_dogstatsd_url, "envoy.stat_sinks.dog_statsd", DOG_STATSD),
+            (
+                "envoy_dogstatsd_url",
+                &settings.envoy_dogstatsd_url,
+                "envoy.stat_sinks.dog_statsd",
+                DOG_STATSD,
+            ),
         ] {
             let Some(url) = url else { continue };
-            let address =
-                statsd_address(url, environment).map_err(|cause| BootstrapError::new(name, cause.to_string()))?;
+            let address = statsd_address(url, environment)
+                .map_err(|cause| BootstrapError::new(name, cause.to_string()))?;
             sinks.push(extension(sink, message, json!({"address": address})));
         }
         let mut document = json!({
@@ -171,8 +181,13 @@ impl Bootstrap {
             document["node"]["metadata"]["node_name"] = self.node_name.as_str().into();
         }
         let interval: Json = settings.envoy_stats_flush_interval.into();
-        let tracing = parse("envoy_tracing_json", settings.envoy_tracing_json.as_deref().unwrap_or("null"))?;
-        for (name, value) in [("stats_flush_interval", interval), ("tracing", tracing), ("stats_sinks", sinks.into())] {
+        let tracing =
+            parse("envoy_tracing_json", settings.envoy_tracing_json.as_deref().unwrap_or("null"))?;
+        for (name, value) in [
+            ("stats_flush_interval", interval),
+            ("tracing", tracing),
+            ("stats_sinks", sinks.into()),
+        ] {
             if !value.is_null() && value != json!([]) {
                 document[name] = value;
             }
@@ -183,25 +198,48 @@ impl Bootstrap {
     fn static_resources(&self, settings: &Settings) -> Result<Json, BootstrapError> {
         let (mut clusters, mut listeners) = (vec![self.agent_cluster()], Vec::new());
         let bind = |name: &str, given: &Option<String>| {
-            let invalid = |given| BootstrapError::new(name, format!("{given:?} is not of the form IP:port or :port"));
-            given.as_deref().map(|given| bind_address(given).ok_or_else(|| invalid(given))).transpose()
+            let invalid = |given| {
+                BootstrapError::new(name, format!("{given:?} is not of the form IP:port or :port"))
+            };
+            given
+                .as_deref()
+                .map(|given| bind_address(given).ok_or_else(|| invalid(given)))
+                .transpose()
         };
-        if let Some(bind) = bind("envoy_prometheus_bind_addr", &settings.envoy_prometheus_bind_addr)? {
+        if let Some(bind) =
+            bind("envoy_prometheus_bind_addr", &settings.envoy_prometheus_bind_addr)?
+        {
             listeners.push(self.prometheus.listener(bind));
-            clusters
-                .extend(self.prometheus.backend_port.map(|port| cluster(BACKEND, &address("127.0.0.1", port.into()))));
+            clusters.extend(
+                self.prometheus
+                    .backend_port
+                    .map(|port| cluster(BACKEND, &address("127.0.0.1", port.into()))),
+            );
         }
         if let Some(bind) = bind("envoy_stats_bind_addr", &settings.envoy_stats_bind_addr)? {
-            listeners.push(page_listener("envoy_stats_bind_addr", bind, "/stats", (ADMIN, "/stats")));
+            listeners.push(page_listener(
+                "envoy_stats_bind_addr",
+                bind,
+                "/stats",
+                (ADMIN, "/stats"),
+            ));
         }
-        if let Some(bind) = self.ready.or(bind("envoy_ready_bind_addr", &settings.envoy_ready_bind_addr)?) {
+        if let Some(bind) =
+            self.ready.or(bind("envoy_ready_bind_addr", &settings.envoy_ready_bind_addr)?)
+        {
             listeners.push(page_listener("envoy_ready", bind, "/ready", (ADMIN, "/ready")));
         }
         if !listeners.is_empty() {
             clusters.push(cluster(ADMIN, &socket(self.admin)));
         }
-        clusters.extend(elements("envoy_extra_static_clusters_json", &settings.envoy_extra_static_clusters_json)?);
-        listeners.extend(elements("envoy_extra_static_listeners_json", &settings.envoy_extra_static_listeners_json)?);
+        clusters.extend(elements(
+            "envoy_extra_static_clusters_json",
+            &settings.envoy_extra_static_clusters_json,
+        )?);
+        listeners.extend(elements(
+            "envoy_extra_static_listeners_json",
+            &settings.envoy_extra_static_listeners_json,
+        )?);
         Ok(json!({"clusters": clusters, "listeners": listeners}))
     }
 
@@ -215,7 +253,8 @@ impl Bootstrap {
             let mut validation = json!({"trusted_ca": {"inline_string": roots}});
             if let Some(domain) = &self.agent_trust_domain {
                 let own = |name: &String| {
-                    let (trust_domain, datacenter, name) = (domain.clone(), self.datacenter.clone(), name.clone());
+                    let (trust_domain, datacenter, name) =
+                        (domain.clone(), self.datacenter.clone(), name.clone());
                     json!({"exact": connect_ca::Identity::Agent { trust_domain, datacenter, name }.uri()})
                 };
                 let client = self
@@ -233,7 +272,8 @@ impl Bootstrap {
             let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
             let mut tls = json!({"common_tls_context": common});
             if let Some(domain) = &self.agent_trust_domain {
-                // Without such a name, a server shows the certificate of its configuration. Any datacenter will do.
+                // Without such a name, a server shows the certificate of its configuration. Any
+                // datacenter will do.
                 tls["sni"] = model::peering_server_name("local", domain).into();
             }
             agent["transport_socket"] = extension("tls", message, tls);
@@ -242,7 +282,8 @@ impl Bootstrap {
     }
 
     fn dynamic_resources(&self) -> Json {
-        let source = json!({"ads": {}, "initial_fetch_timeout": "0s", "resource_api_version": "V3"});
+        let source =
+            json!({"ads": {}, "initial_fetch_timeout": "0s", "resource_api_version": "V3"});
         json!({
             "lds_config": source,
             "cds_config": source,
@@ -259,7 +300,8 @@ impl Bootstrap {
         })
     }
 
-    /// Returns the tags of metrics: the source is always this service, the destination is in the names of clusters.
+    /// Returns the tags of metrics: the source is always this service, the destination is in the
+    /// names of clusters.
     fn statistics(&self, settings: &Settings) -> Result<Json, BootstrapError> {
         if let Some(own) = &settings.envoy_stats_config_json {
             return parse("envoy_stats_config_json", own);
@@ -271,8 +313,10 @@ impl Bootstrap {
             ("consul.source.partition", "default"),
             ("consul.source.datacenter", &self.datacenter),
         ];
-        let mut tags: Vec<Json> =
-            fixed.iter().map(|(name, value)| json!({"tag_name": name, "fixed_value": value})).collect();
+        let mut tags: Vec<Json> = fixed
+            .iter()
+            .map(|(name, value)| json!({"tag_name": name, "fixed_value": value}))
+            .collect();
         // cluster.[OVERRIDES~][SUBSET.]SERVICE.NAMESPACE.DATACENTER.internal.ID.consul
         let destination = ["service", "namespace", "datacenter", "routing_type", "trust_domain"];
         let parts = [PART, PART, PART, PART, "[^.]+[.]consul"];
@@ -299,13 +343,15 @@ impl Prometheus {
     fn listener(&self, bind: SocketAddr) -> Json {
         let Self { path, backend_port, tls } = self;
         let source = (if backend_port.is_some() { BACKEND } else { ADMIN }, "/stats/prometheus");
-        let mut listener =
-            page_listener("envoy_prometheus_bind_addr", bind, path.as_deref().unwrap_or("/metrics"), source);
+        let mut listener = page_listener(
+            "envoy_prometheus_bind_addr",
+            bind,
+            path.as_deref().unwrap_or("/metrics"),
+            source,
+        );
         if let Some(PrometheusTls { ca, cert_file, key_file }) = tls {
-            let certificate =
-                json!({"certificate_chain": {"filename": cert_file}, "private_key": {"filename": key_file}});
-            let common =
-                json!({"tls_certificates": [certificate], "validation_context": {"trusted_ca": {"inline_string": ca}}});
+            let certificate = json!({"certificate_chain": {"filename": cert_file}, "private_key": {"filename": key_file}});
+            let common = json!({"tls_certificates": [certificate], "validation_context": {"trusted_ca": {"inline_string": ca}}});
             let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
             listener["filter_chains"][0]["transport_socket"] =
                 extension("tls", message, json!({"common_tls_context": common}));
@@ -324,9 +370,11 @@ pub fn bind_address(given: &str) -> Option<SocketAddr> {
     }
 }
 
-/// Reads the URL of a StatsD server. As in Consul, it may be one environment variable, or contain `${HOST_IP}`.
+/// Reads the URL of a StatsD server. As in Consul, it may be one environment variable, or contain
+/// `${HOST_IP}`.
 fn statsd_address(given: &str, environment: Environment<'_>) -> Result<Json, InvalidSink> {
-    let variable = |name: &str| environment(name).ok_or_else(|| InvalidSink::Variable(name.to_owned()));
+    let variable =
+        |name: &str| environment(name).ok_or_else(|| InvalidSink::Variable(name.to_owned()));
     let url = match given.strip_prefix('$') {
         Some(name) => variable(name.trim_matches(['{', '}']))?,
         None if given.contains("${HOST_IP}") => {
@@ -347,7 +395,8 @@ fn statsd_address(given: &str, environment: Environment<'_>) -> Result<Json, Inv
 
 /// Parses a setting that contains JSON.
 fn parse<T: serde::de::DeserializeOwned>(name: &str, text: &str) -> Result<T, BootstrapError> {
-    serde_json::from_str(text).map_err(|error| BootstrapError::new(name, format!("invalid JSON: {error}")))
+    serde_json::from_str(text)
+        .map_err(|error| BootstrapError::new(name, format!("invalid JSON: {error}")))
 }
 
 /// Parses a setting that contains elements of a list, separated by commas.
@@ -357,7 +406,8 @@ fn elements(name: &str, text: &str) -> Result<Vec<Json>, BootstrapError> {
 
 /// Returns a listener that shows one page of a cluster, such as the metrics for a collector.
 fn page_listener(name: &str, bind: SocketAddr, path: &str, (cluster, page): (&str, &str)) -> Json {
-    let route = json!({"match": {"path": path}, "route": {"cluster": cluster, "prefix_rewrite": page}});
+    let route =
+        json!({"match": {"path": path}, "route": {"cluster": cluster, "prefix_rewrite": page}});
     let hosts = json!([{"name": name, "domains": ["*"], "routes": [route]}]);
     let router = extension("router", "envoy.extensions.filters.http.router.v3.Router", json!({}));
     let manager = json!({"stat_prefix": name, "route_config": {"virtual_hosts": hosts}, "http_filters": [router]});
@@ -378,10 +428,12 @@ fn cluster(name: &str, address: &Json) -> Json {
 /// Any part of the name of a metric.
 const PART: &str = "[^.]+";
 
-/// Returns the pattern that takes one part out of the name of a metric. Envoy removes what the first group matches from the name;
-/// the second group is the value of the tag.
+/// Returns the pattern that takes one part out of the name of a metric. Envoy removes what the
+/// first group matches from the name; the second group is the value of the tag.
 fn tag_pattern(before: &str, optional: &str, parts: &[&str], at: usize) -> String {
-    let part = |(position, part): (usize, &&str)| if position == at { format!("({part})") } else { (*part).to_owned() };
+    let part = |(position, part): (usize, &&str)| {
+        if position == at { format!("({part})") } else { (*part).to_owned() }
+    };
     let parts: Vec<String> = parts.iter().enumerate().map(part).collect();
     format!("^{before}[.]({optional}{}[.])", parts.join("[.]"))
 }
@@ -424,7 +476,10 @@ mod tests {
         assert_eq!(document["node"]["id"], "web-sidecar-proxy");
         assert_eq!(document["node"]["cluster"], "web");
         let service = &document["dynamic_resources"]["ads_config"]["grpc_services"][0];
-        assert_eq!(service["initial_metadata"][0], json!({"key": "x-consul-token", "value": "secret"}));
+        assert_eq!(
+            service["initial_metadata"][0],
+            json!({"key": "x-consul-token", "value": "secret"})
+        );
         let agent = &document["static_resources"]["clusters"][0];
         assert_eq!((&agent["name"], &agent["type"]), (&json!("local_agent"), &json!("STATIC")));
         assert!(document.get("stats_sinks").is_none());
@@ -433,10 +488,16 @@ mod tests {
     #[test]
     fn another_agent_cannot_pose_as_that_of_the_proxy() {
         let text = |text: &str| Some(text.to_owned());
-        let (agent_ca, agent_trust_domain, agent_node) = (text("roots"), text("a.consul"), text("n1"));
+        let (agent_ca, agent_trust_domain, agent_node) =
+            (text("roots"), text("a.consul"), text("n1"));
         let cluster =
-            Bootstrap { agent_ca, agent_trust_domain, agent_node, ..bootstrap(json!({})) }.agent_cluster().to_string();
-        assert!(cluster.contains(r#""exact":"spiffe://a.consul/agent/client/dc/dc1/id/n1""#), "{cluster}");
+            Bootstrap { agent_ca, agent_trust_domain, agent_node, ..bootstrap(json!({})) }
+                .agent_cluster()
+                .to_string();
+        assert!(
+            cluster.contains(r#""exact":"spiffe://a.consul/agent/client/dc/dc1/id/n1""#),
+            "{cluster}"
+        );
         assert!(!cluster.contains("prefix"), "{cluster}");
     }
 
@@ -449,10 +510,20 @@ mod tests {
         }));
         let document = document.document(&|_| None).unwrap();
         let names = |list: &Json| -> Vec<String> {
-            list.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect()
+            list.as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["name"].as_str().unwrap().to_owned())
+                .collect()
         };
-        assert_eq!(names(&document["static_resources"]["clusters"]), ["local_agent", "self_admin", "a", "b"]);
-        assert_eq!(names(&document["static_resources"]["listeners"]), ["envoy_prometheus_bind_addr"]);
+        assert_eq!(
+            names(&document["static_resources"]["clusters"]),
+            ["local_agent", "self_admin", "a", "b"]
+        );
+        assert_eq!(
+            names(&document["static_resources"]["listeners"]),
+            ["envoy_prometheus_bind_addr"]
+        );
         assert_eq!(names(&document["stats_sinks"]), ["envoy.stat_sinks.dog_statsd"]);
     }
 

@@ -1,4 +1,5 @@
-//! Clusters and their endpoints: the local service, and one cluster for each target of the upstreams.
+//! Clusters and their endpoints: the local service, and one cluster for each target of the
+//! upstreams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,8 +7,8 @@ use std::net::IpAddr;
 use model::entry::{BalancerPolicy, LeastRequest, LoadBalancer, RingHash};
 use model::protection::limit;
 use model::{
-    ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Locality, LocalityPolicy,
-    Proximity, QueryExecution, ServiceKind, Status,
+    ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Locality,
+    LocalityPolicy, Proximity, QueryExecution, ServiceKind, Status,
 };
 
 use serde_json::json;
@@ -52,12 +53,15 @@ pub(crate) struct Endpoint {
 
 /// Returns all clusters.
 pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
-    let mut clusters = Vec::from_iter((snapshot.role == Role::Sidecar).then(|| local_service(snapshot)));
+    let mut clusters =
+        Vec::from_iter((snapshot.role == Role::Sidecar).then(|| local_service(snapshot)));
     for path in snapshot.exposed_paths() {
-        let cluster = fixed_cluster(&exposed_cluster(&path), &address("127.0.0.1", path.local_path_port));
+        let cluster =
+            fixed_cluster(&exposed_cluster(&path), &address("127.0.0.1", path.local_path_port));
         clusters.push(with_protocol(cluster, &path.protocol));
     }
-    clusters.extend(target_clusters(snapshot).iter().map(|target| target_cluster(snapshot, target)));
+    clusters
+        .extend(target_clusters(snapshot).iter().map(|target| target_cluster(snapshot, target)));
     for chain in snapshot.upstreams.iter().filter_map(|upstream| upstream.chain.as_ref()) {
         for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
             clusters.extend(failover_cluster(chain, resolver));
@@ -80,19 +84,27 @@ pub(crate) fn endpoints(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
 
 /// Returns the name of the cluster of the local service, also in metrics.
 pub(crate) fn local_name<'s>(snapshot: &'s Snapshot<'_>) -> &'s str {
-    snapshot.config.envoy_local_cluster_json.as_ref().and_then(|own| own.0["name"].as_str()).unwrap_or("local_app")
+    snapshot
+        .config
+        .envoy_local_cluster_json
+        .as_ref()
+        .and_then(|own| own.0["name"].as_str())
+        .unwrap_or("local_app")
 }
 
 fn local_service(snapshot: &Snapshot<'_>) -> Json {
     let Snapshot { settings, config, .. } = snapshot;
     let port = settings.proxy.local_service_port;
-    let address =
-        match (settings.proxy.local_service_socket_path.as_str(), settings.proxy.local_service_address.as_str()) {
-            ("", "") => address("127.0.0.1", port),
-            ("", host) => address(host, port),
-            (path, _) => pipe(path),
-        };
-    let mut cluster = with_protocol(fixed_cluster(local_name(snapshot), &address), &config.protocol);
+    let address = match (
+        settings.proxy.local_service_socket_path.as_str(),
+        settings.proxy.local_service_address.as_str(),
+    ) {
+        ("", "") => address("127.0.0.1", port),
+        ("", host) => address(host, port),
+        (path, _) => pipe(path),
+    };
+    let mut cluster =
+        with_protocol(fixed_cluster(local_name(snapshot), &address), &config.protocol);
     if config.local_connect_timeout_ms > 0 {
         cluster["connect_timeout"] = milliseconds(config.local_connect_timeout_ms).into();
     }
@@ -105,7 +117,9 @@ fn local_service(snapshot: &Snapshot<'_>) -> Json {
 /// Returns a cluster with one address, which may have a host name.
 pub(crate) fn fixed_cluster(name: &str, address: &Json) -> Json {
     let endpoints = json!([{"lb_endpoints": [{"endpoint": {"address": address}}]}]);
-    let is_name = address["socket_address"]["address"].as_str().is_some_and(|host| host.parse::<IpAddr>().is_err());
+    let is_name = address["socket_address"]["address"]
+        .as_str()
+        .is_some_and(|host| host.parse::<IpAddr>().is_err());
     let mut cluster = json!({
         "name": name,
         "type": if is_name { "STRICT_DNS" } else { "STATIC" },
@@ -145,10 +159,12 @@ fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
     }
 }
 
-/// Returns the name of the cluster for a resolver; `None` for a target that the chain does not have.
+/// Returns the name of the cluster for a resolver; `None` for a target that the chain does not
+/// have.
 pub(crate) fn cluster_of(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<String> {
     let name = target_name(chain, chain.targets.get(&resolver.target)?);
-    // Envoy would use a changed list of targets before they are ready. Routes move to a new name only afterwards.
+    // Envoy would use a changed list of targets before they are ready. Routes move to a new name
+    // only afterwards.
     Some(match resolver.targets().count() {
         1 => name,
         count => format!("failover~{count}~{name}"),
@@ -174,10 +190,15 @@ fn target_clusters(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     }
     for upstream in &snapshot.upstreams {
         let of_query = || query_target(snapshot, upstream).into_iter().collect();
-        let found: Vec<_> = upstream.chain.as_ref().map_or_else(of_query, |it| chain_targets(snapshot, upstream, it));
+        let found: Vec<_> = upstream
+            .chain
+            .as_ref()
+            .map_or_else(of_query, |it| chain_targets(snapshot, upstream, it));
         // A listener of the user refers to the cluster of the user by its name.
-        let own = upstream.config.envoy_cluster_json.as_ref().map(|own| text(&own.0, "name").to_owned());
-        let renamed = own.zip(found.first()).map(|(name, first)| TargetCluster { name, ..first.clone() });
+        let own =
+            upstream.config.envoy_cluster_json.as_ref().map(|own| text(&own.0, "name").to_owned());
+        let renamed =
+            own.zip(found.first()).map(|(name, first)| TargetCluster { name, ..first.clone() });
         clusters.extend(found.into_iter().chain(renamed));
     }
     let mut names = BTreeSet::new();
@@ -185,8 +206,13 @@ fn target_clusters(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     clusters
 }
 
-/// Returns the clusters of a chain. A target in several positions of a failover has a cluster for each.
-fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &DiscoveryChain) -> Vec<TargetCluster> {
+/// Returns the clusters of a chain. A target in several positions of a failover has a cluster for
+/// each.
+fn chain_targets(
+    snapshot: &Snapshot<'_>,
+    upstream: &Upstream,
+    chain: &DiscoveryChain,
+) -> Vec<TargetCluster> {
     let mut clusters = Vec::new();
     for node in chain.nodes.values() {
         let Some(resolver) = &node.resolver else { continue };
@@ -196,7 +222,8 @@ fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &Discovery
             let Some(target) = chain.targets.get(target) else { continue };
             let (tls, endpoints) = if target.peer.is_empty() {
                 let uris = [snapshot.uri(&target.service, &target.datacenter)];
-                let endpoints = TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target);
+                let endpoints =
+                    TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target);
                 (outbound_tls(&snapshot.mesh, &target.sni, &uris), endpoints)
             } else {
                 let imported = Imported::new(snapshot, &target.peer, &target.service);
@@ -227,7 +254,8 @@ fn failover_name(position: usize, name: &str) -> String {
     format!("failover-target~{position}~{name}")
 }
 
-/// Returns a cluster that uses the first of several others with a healthy instance; `None` without failover.
+/// Returns a cluster that uses the first of several others with a healthy instance; `None` without
+/// failover.
 fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<Json> {
     // Without a second target there is no failover.
     resolver.targets().nth(1)?;
@@ -240,12 +268,16 @@ fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<
     let cluster_type = extension("envoy.clusters.aggregate", message, json!({"clusters": names}));
     let connect_timeout = &resolver.connect_timeout;
     let policy = "CLUSTER_PROVIDED";
-    Some(json!({"name": name, "cluster_type": cluster_type, "connect_timeout": connect_timeout, "lb_policy": policy}))
+    Some(
+        json!({"name": name, "cluster_type": cluster_type, "connect_timeout": connect_timeout, "lb_policy": policy}),
+    )
 }
 
 /// Returns the inputs with the endpoints of an upstream.
 pub(crate) fn inputs(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Vec<InputKey> {
-    let Some(chain) = &upstream.chain else { return Vec::from_iter(query_gateways(snapshot, upstream)) };
+    let Some(chain) = &upstream.chain else {
+        return Vec::from_iter(query_gateways(snapshot, upstream));
+    };
     let mut keys = Vec::new();
     for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
         let has_failover = resolver.targets().nth(1).is_some();
@@ -255,29 +287,35 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Vec<InputK
                 keys.extend(gateways_to_peer(snapshot, target));
                 continue;
             }
-            let TargetInputs { gateways, instances, outside } = TargetInputs::new(snapshot, target, has_failover);
+            let TargetInputs { gateways, instances, outside } =
+                TargetInputs::new(snapshot, target, has_failover);
             keys.extend([gateways, instances, outside].into_iter().flatten());
         }
     }
     keys
 }
 
-/// Returns the input with the mesh gateways in front of a datacenter; `None` if its instances are called directly.
+/// Returns the input with the mesh gateways in front of a datacenter; `None` if its instances are
+/// called directly.
 fn gateways(snapshot: &Snapshot<'_>, mode: &str, datacenter: &str) -> Option<InputKey> {
     let own = &snapshot.proxy.datacenter;
     match mode {
         "local" if datacenter != own => Some(InputKey::Gateways { datacenter: own.clone() }),
-        "remote" if datacenter != own => Some(InputKey::Gateways { datacenter: datacenter.to_owned() }),
+        "remote" if datacenter != own => {
+            Some(InputKey::Gateways { datacenter: datacenter.to_owned() })
+        }
         _ => None,
     }
 }
 
 /// Returns the input with the local mesh gateways if a service of a peer is called through them.
 fn gateways_to_peer(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<InputKey> {
-    (target.mesh_gateway.mode == "local").then(|| InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() })
+    (target.mesh_gateway.mode == "local")
+        .then(|| InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() })
 }
 
-/// The inputs of a target. A gateway is healthy whatever is behind it, so a failover also needs the instances there.
+/// The inputs of a target. A gateway is healthy whatever is behind it, so a failover also needs the
+/// instances there.
 struct TargetInputs {
     gateways: Option<InputKey>,
     instances: Option<InputKey>,
@@ -287,27 +325,33 @@ struct TargetInputs {
 
 impl TargetInputs {
     fn new(snapshot: &Snapshot<'_>, target: &ChainTarget, has_failover: bool) -> Self {
-        let (service, datacenter, filter) = (&target.service, &target.datacenter, &target.subset.filter);
+        let (service, datacenter, filter) =
+            (&target.service, &target.datacenter, &target.subset.filter);
         let gateways = gateways(snapshot, &target.mesh_gateway.mode, datacenter);
-        let instances = (gateways.is_none() || has_failover).then(|| InputKey::instances(service, datacenter, filter));
-        let outside =
-            (instances.is_some() && (has_failover || !filter.is_empty())).then(|| InputKey::InstancesOutside {
+        let instances = (gateways.is_none() || has_failover)
+            .then(|| InputKey::instances(service, datacenter, filter));
+        let outside = (instances.is_some() && (has_failover || !filter.is_empty())).then(|| {
+            InputKey::InstancesOutside {
                 service: service.clone(),
                 datacenter: datacenter.clone(),
                 filter: filter.clone(),
-            });
+            }
+        });
         Self { gateways, instances, outside }
     }
 
     /// Returns the healthy instances of the target, or the mesh gateways in front of them.
     fn endpoints(self, snapshot: &Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint> {
         let read = |key: Option<&InputKey>| snapshot.inputs.read::<Vec<CheckServiceNode>>(key?);
-        let (is_remote, only_passing) = (target.datacenter != snapshot.proxy.datacenter, target.subset.only_passing);
+        let (is_remote, only_passing) =
+            (target.datacenter != snapshot.proxy.datacenter, target.subset.only_passing);
         let is_down = |rows: Option<&[CheckServiceNode]>| {
             rows.is_some_and(|rows| healthy(rows, is_remote, only_passing).is_empty())
         };
         let mut rows = read(self.instances.as_ref());
-        if let Some(rows) = rows.as_mut().filter(|_| is_down(read(self.outside.as_ref()).as_deref())) {
+        if let Some(rows) =
+            rows.as_mut().filter(|_| is_down(read(self.outside.as_ref()).as_deref()))
+        {
             rows.retain(|row| row.service.kind != ServiceKind::TerminatingGateway);
         }
         match &self.gateways {
@@ -315,7 +359,8 @@ impl TargetInputs {
             Some(gateways) => gateway_endpoints(snapshot, gateways),
             None => {
                 let prefers_near = !is_remote
-                    && target.prioritize_by_locality.as_ref().and_then(|it| it.mode) == Some(LocalityPolicy::Failover);
+                    && target.prioritize_by_locality.as_ref().and_then(|it| it.mode)
+                        == Some(LocalityPolicy::Failover);
                 healthy_from(
                     snapshot.proxy.service.locality.as_ref().filter(|_| prefers_near),
                     &rows.unwrap_or_default(),
@@ -327,14 +372,20 @@ impl TargetInputs {
     }
 }
 
-/// Returns the healthy mesh gateways in an input. Those of this datacenter are called at their local address.
+/// Returns the healthy mesh gateways in an input. Those of this datacenter are called at their
+/// local address.
 fn gateway_endpoints(snapshot: &Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoint> {
-    let is_remote = *gateways != InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() };
+    let is_remote =
+        *gateways != InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() };
     healthy(&snapshot.inputs.rows(gateways), is_remote, false)
 }
 
 /// Returns the healthy instances in a response of `/v1/health`.
-pub(crate) fn healthy(rows: &[CheckServiceNode], is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
+pub(crate) fn healthy(
+    rows: &[CheckServiceNode],
+    is_remote: bool,
+    only_passing: bool,
+) -> Vec<Endpoint> {
     healthy_from(None, rows, is_remote, only_passing)
 }
 
@@ -367,11 +418,16 @@ fn endpoint(
     Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1), proximity })
 }
 
-/// Returns the input with the mesh gateways in front of the result of a prepared query, if it is called through some.
+/// Returns the input with the mesh gateways in front of the result of a prepared query, if it is
+/// called through some.
 fn query_gateways(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<InputKey> {
     query_cluster(upstream)?;
     let result: QueryExecution = snapshot.inputs.read(&upstream.input)?;
-    gateways(snapshot, &upstream.config.mesh_gateway.mode, Some(&result.datacenter).filter(|it| !it.is_empty())?)
+    gateways(
+        snapshot,
+        &upstream.config.mesh_gateway.mode,
+        Some(&result.datacenter).filter(|it| !it.is_empty())?,
+    )
 }
 
 /// Returns the instances that a prepared query has found.
@@ -380,12 +436,18 @@ fn query_target(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<TargetCl
     let result: Option<QueryExecution> = snapshot.inputs.read(&upstream.input);
     let (service, datacenter, rows) =
         result.map(|it| (it.service.to_string(), it.datacenter, it.nodes)).unwrap_or_default();
-    let datacenter = Some(&datacenter).filter(|it| !it.is_empty()).unwrap_or(&snapshot.proxy.datacenter);
-    let mut services: BTreeSet<String> =
-        rows.iter().filter_map(|row| row.service.mesh_destination()).map(|service| service.to_string()).collect();
-    // Envoy accepts any certificate if the list is empty, as it would be for a service behind a terminating gateway.
+    let datacenter =
+        Some(&datacenter).filter(|it| !it.is_empty()).unwrap_or(&snapshot.proxy.datacenter);
+    let mut services: BTreeSet<String> = rows
+        .iter()
+        .filter_map(|row| row.service.mesh_destination())
+        .map(|service| service.to_string())
+        .collect();
+    // Envoy accepts any certificate if the list is empty, as it would be for a service behind a
+    // terminating gateway.
     services.insert(service.clone());
-    let uris: Vec<String> = services.iter().map(|service| snapshot.uri(service, datacenter)).collect();
+    let uris: Vec<String> =
+        services.iter().map(|service| snapshot.uri(service, datacenter)).collect();
     let instances = healthy(&rows, *datacenter != snapshot.proxy.datacenter, false);
     let gateways = query_gateways(snapshot, upstream).filter(|_| !instances.is_empty());
     let timeout = Some(upstream.config.connect_timeout_ms).filter(|timeout| *timeout > 0);
@@ -401,7 +463,8 @@ fn query_target(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<TargetCl
 }
 
 impl TargetCluster {
-    /// Returns whether an instance has a host name, which Envoy resolves itself. Such endpoints cannot be sent separately.
+    /// Returns whether an instance has a host name, which Envoy resolves itself. Such endpoints
+    /// cannot be sent separately.
     fn has_host_names(&self) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.host.parse::<IpAddr>().is_err())
     }
@@ -418,16 +481,28 @@ fn load_assignment(cluster: &TargetCluster) -> Json {
     }
     let mut groups = groups.into_values();
     let nearest = json!({"lb_endpoints": groups.next().unwrap_or_default()});
-    let others = groups.zip(1..).map(|(endpoints, priority)| json!({"lb_endpoints": endpoints, "priority": priority}));
+    let others = groups
+        .zip(1..)
+        .map(|(endpoints, priority)| json!({"lb_endpoints": endpoints, "priority": priority}));
     json!({"cluster_name": cluster.name, "endpoints": std::iter::once(nearest).chain(others).collect::<Vec<_>>()})
 }
 
 fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
-    let TargetCluster { name, config, protocol, connect_timeout, load_balancer, tls, options, endpoints } = target;
+    let TargetCluster {
+        name,
+        config,
+        protocol,
+        connect_timeout,
+        load_balancer,
+        tls,
+        options,
+        endpoints,
+    } = target;
     let mut cluster = json!({
         "name": name,
         "connect_timeout": connect_timeout,
-        // Without a healthy instance, requests fail or go to the next target; unhealthy instances are never tried.
+        // Without a healthy instance, requests fail or go to the next target; unhealthy instances
+        // are never tried.
         "common_lb_config": {"healthy_panic_threshold": {"value": 0.0}},
         "circuit_breakers": limits(&config.limits),
         "outlier_detection": config.passive_health_check.as_ref().map_or_else(|| json!({}), outlier_detection),
@@ -436,8 +511,8 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
     });
     if target.has_host_names() {
         // Envoy takes only one name for a logical cluster.
-        let is_logical =
-            snapshot.config.envoy_dns_discovery_type == Some(DnsDiscovery::LogicalDns) && endpoints.len() == 1;
+        let is_logical = snapshot.config.envoy_dns_discovery_type == Some(DnsDiscovery::LogicalDns)
+            && endpoints.len() == 1;
         cluster["type"] = if is_logical { "LOGICAL_DNS" } else { "STRICT_DNS" }.into();
         cluster["dns_lookup_family"] = "V4_PREFERRED".into();
         cluster["load_assignment"] = load_assignment(target);
@@ -449,12 +524,17 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
         add_load_balancer(&mut cluster, load_balancer);
     }
     let cluster = with_protocol(cluster, protocol);
-    config.envoy_cluster_json.as_ref().map(|own| overrides::cluster(&own.0, &cluster)).unwrap_or(cluster)
+    config
+        .envoy_cluster_json
+        .as_ref()
+        .map(|own| overrides::cluster(&own.0, &cluster))
+        .unwrap_or(cluster)
 }
 
 fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {
     // Routes have the hash policies.
-    let LoadBalancer { policy, ring_hash_config, least_request_config, hash_policies: _ } = settings.clone();
+    let LoadBalancer { policy, ring_hash_config, least_request_config, hash_policies: _ } =
+        settings.clone();
     let Some(policy) = policy else { return };
     let (policy, details) = match policy {
         BalancerPolicy::RoundRobin => ("ROUND_ROBIN", None),
@@ -472,7 +552,8 @@ fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {
             )
         }
         BalancerPolicy::RingHash => {
-            let RingHash { minimum_ring_size, maximum_ring_size } = ring_hash_config.unwrap_or_default();
+            let RingHash { minimum_ring_size, maximum_ring_size } =
+                ring_hash_config.unwrap_or_default();
             let size = |size: u64| Some(size).filter(|size| *size > 0);
             // Envoy's default for the minimum may exceed a given maximum.
             let maximum = size(maximum_ring_size).unwrap_or(RING_SIZE_MAX).min(RING_SIZE_MAX);
@@ -490,7 +571,9 @@ fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {
 /// Returns the circuit breakers of a cluster; null without limits.
 pub(crate) fn limits(limits: &Limits) -> Json {
     let Limits { max_connections, max_pending_requests, max_concurrent_requests } = limits;
-    let given = |limit: &Option<i64>| limit.filter(|limit| *limit >= 0).map(|limit| limit.min(u32::MAX.into()));
+    let given = |limit: &Option<i64>| {
+        limit.filter(|limit| *limit >= 0).map(|limit| limit.min(u32::MAX.into()))
+    };
     match [max_connections, max_pending_requests, max_concurrent_requests].map(given) {
         [None, None, None] => Json::Null,
         [connections, pending, requests] => json!({"thresholds": [
@@ -519,7 +602,8 @@ fn outlier_detection(check: &PassiveHealthCheck) -> Json {
         "consecutive_gateway_failure": consecutive_gateway_failure,
         "enforcing_consecutive_gateway_failure": percent(enforcing_consecutive_gateway_failure),
         "max_ejection_percent": percent(max_ejection_percent),
-        // With Envoy's default of 10 percent, a service with fewer than ten instances would never lose one.
+        // With Envoy's default of 10 percent, a service with fewer than ten instances would never
+        // lose one.
         "always_eject_one_host": *max_ejection_percent != Some(0),
         "base_ejection_time": base_ejection_time.given(),
     })

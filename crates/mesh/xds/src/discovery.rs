@@ -105,7 +105,8 @@ pub struct Status {
     pub message: String,
 }
 
-/// Response with new, changed and removed resources (`envoy.service.discovery.v3.DeltaDiscoveryResponse`).
+/// Response with new, changed and removed resources
+/// (`envoy.service.discovery.v3.DeltaDiscoveryResponse`).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeltaDiscoveryResponse {
     /// New and changed resources.

@@ -1,7 +1,8 @@
 //! Encodes Envoy's configuration from JSON to protobuf.
 //!
-//! Resources are written as JSON in the form that Envoy's documentation uses. `messages.txt` lists their messages and fields with
-//! their numbers; `messages.py` generates it. So the crate needs no generated types, and the JSON can be shown to people as it is.
+//! Resources are written as JSON in the form that Envoy's documentation uses. `messages.txt` lists
+//! their messages and fields with their numbers; `messages.py` generates it. So the crate needs no
+//! generated types, and the JSON can be shown to people as it is.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -18,7 +19,8 @@ const TYPED_STRUCT: &str = "xds.type.v3.TypedStruct";
 /// Largest nesting of messages.
 const DEPTH_MAX: usize = 64;
 
-static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(|| parse(include_str!("messages.txt")));
+static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> =
+    LazyLock::new(|| parse(include_str!("messages.txt")));
 
 struct Field {
     number: u32,
@@ -125,7 +127,8 @@ fn encode_at(message: &str, json: &Json, depth: usize) -> Result<Vec<u8>, Encode
     let object = json.as_object().ok_or_else(|| EncodeError::Value(message.to_owned()))?;
     for (name, value) in object.iter().filter(|(_, value)| !value.is_null()) {
         let field = fields.iter().find(|field| field.name == name);
-        let field = field.or_else(|| fields.iter().find(|field| is_camel_case_of(field.name, name)));
+        let field =
+            field.or_else(|| fields.iter().find(|field| is_camel_case_of(field.name, name)));
         let unknown = || EncodeError::Field { message: message.to_owned(), field: name.clone() };
         let field = field.ok_or_else(unknown)?;
         let wrong = || EncodeError::Value(format!("{message}.{name}"));
@@ -154,24 +157,43 @@ fn is_camel_case_of(field: &str, given: &str) -> bool {
     let mut words = field.split('_');
     let first = words.next().unwrap_or_default().chars();
     let capitalized = |word: &str| {
-        word.chars().enumerate().map(|(at, c)| if at == 0 { c.to_ascii_uppercase() } else { c }).collect::<Vec<_>>()
+        word.chars()
+            .enumerate()
+            .map(|(at, c)| if at == 0 { c.to_ascii_uppercase() } else { c })
+            .collect::<Vec<_>>()
     };
     first.chain(words.flat_map(capitalized)).eq(given.chars())
 }
 
-fn encode_value(field: &Field, number: u32, value: &Json, depth: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+fn encode_value(
+    field: &Field,
+    number: u32,
+    value: &Json,
+    depth: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
     let wrong = || EncodeError::Value(format!("{}: {value}", field.name));
     match &field.kind {
         Kind::Text => put_bytes(number, value.as_str().ok_or_else(wrong)?.as_bytes(), out),
         Kind::Bytes => {
-            put_bytes(number, &value.as_str().and_then(|text| model::decode_base64(text).ok()).ok_or_else(wrong)?, out);
+            put_bytes(
+                number,
+                &value
+                    .as_str()
+                    .and_then(|text| model::decode_base64(text).ok())
+                    .ok_or_else(wrong)?,
+                out,
+            );
         }
         Kind::Bool => put_integer(number, value.as_bool().ok_or_else(wrong)?.into(), out),
         Kind::Integer => put_integer(number, integer(value).ok_or_else(wrong)?, out),
         Kind::Double => put_double(number, value.as_f64().ok_or_else(wrong)?, out),
         Kind::Enum(values) => {
             let given = value.as_str().unwrap_or_default();
-            let known = values.iter().find(|(name, _)| name.eq_ignore_ascii_case(given)).map(|(_, number)| *number);
+            let known = values
+                .iter()
+                .find(|(name, _)| name.eq_ignore_ascii_case(given))
+                .map(|(_, number)| *number);
             put_integer(number, known.or_else(|| value.as_u64()).ok_or_else(wrong)?, out);
         }
         Kind::Message(message) => put_bytes(number, &encode_at(message, value, depth + 1)?, out),
@@ -181,7 +203,12 @@ fn encode_value(field: &Field, number: u32, value: &Json, depth: usize, out: &mu
 
 /// Encodes the messages that have a JSON form of their own.
 /// See <https://protobuf.dev/programming-guides/json/>.
-fn well_known_message(name: &str, json: &Json, depth: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+fn well_known_message(
+    name: &str,
+    json: &Json,
+    depth: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
     let wrong = || EncodeError::Value(format!("{name}: {json}"));
     match name {
         "Any" => {
@@ -189,17 +216,22 @@ fn well_known_message(name: &str, json: &Json, depth: usize, out: &mut Vec<u8>) 
             let url = object.get("@type").and_then(Json::as_str).ok_or_else(wrong)?;
             let message = url.strip_prefix(TYPE_PREFIX).ok_or_else(wrong)?;
             let fields = object.iter().filter(|(name, _)| *name != "@type");
-            let fields = Json::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect());
+            let fields =
+                Json::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect());
             if !MESSAGES.contains_key(message) {
                 // Envoy converts it.
-                let wrapped = crate::envoy::any(TYPED_STRUCT, serde_json::json!({"type_url": url, "value": fields}));
+                let wrapped = crate::envoy::any(
+                    TYPED_STRUCT,
+                    serde_json::json!({"type_url": url, "value": fields}),
+                );
                 return well_known_message(name, &wrapped, depth, out);
             }
             put_bytes(1, url.as_bytes(), out);
             put_bytes(2, &encode_at(message, &fields, depth + 1)?, out);
         }
         "Duration" => {
-            let duration = model::parse_duration(json.as_str().ok_or_else(wrong)?).map_err(|_| wrong())?;
+            let duration =
+                model::parse_duration(json.as_str().ok_or_else(wrong)?).map_err(|_| wrong())?;
             put_integer(1, duration.as_secs(), out);
             put_integer(2, duration.subsec_nanos().into(), out);
         }
@@ -231,7 +263,9 @@ fn dynamic_value(json: &Json, depth: usize) -> Result<Vec<u8>, EncodeError> {
         Json::Number(number) => put_double(2, number.as_f64().unwrap_or_default(), &mut out),
         Json::String(text) => put_bytes(3, text.as_bytes(), &mut out),
         Json::Bool(value) => put_integer(4, (*value).into(), &mut out),
-        Json::Object(_) => put_bytes(5, &encode_at("google.protobuf.Struct", json, depth + 1)?, &mut out),
+        Json::Object(_) => {
+            put_bytes(5, &encode_at("google.protobuf.Struct", json, depth + 1)?, &mut out)
+        }
         Json::Array(values) => {
             let mut list = Vec::new();
             for value in values {
@@ -245,8 +279,11 @@ fn dynamic_value(json: &Json, depth: usize) -> Result<Vec<u8>, EncodeError> {
 
 /// Reads a whole number, also one that was written as text or with a fraction of zero.
 fn integer(json: &Json) -> Option<u64> {
-    let whole = json.as_f64().filter(|number| number.fract() == 0.0 && (0.0..9e15).contains(number));
-    json.as_u64().or_else(|| whole.map(|number| number as u64)).or_else(|| json.as_str()?.parse().ok())
+    let whole =
+        json.as_f64().filter(|number| number.fract() == 0.0 && (0.0..9e15).contains(number));
+    json.as_u64()
+        .or_else(|| whole.map(|number| number as u64))
+        .or_else(|| json.as_str()?.parse().ok())
 }
 
 fn put_integer(number: u32, value: u64, out: &mut Vec<u8>) {
@@ -277,7 +314,10 @@ mod tests {
             for field in fields {
                 assert!(field.number > 0 && !field.name.is_empty(), "{message}: {}", field.name);
                 if let Kind::Message(of) = &field.kind {
-                    assert!(of.starts_with("google.protobuf.") || MESSAGES.contains_key(of), "{message}: {of}");
+                    assert!(
+                        of.starts_with("google.protobuf.") || MESSAGES.contains_key(of),
+                        "{message}: {of}"
+                    );
                 }
             }
         }
@@ -288,11 +328,11 @@ mod tests {
         let socket = json!({"socket_address": {"address": "::1", "port_value": 300}});
         let address = encode("envoy.config.core.v3.Address", &socket).unwrap();
         assert_eq!(address, [0x0a, 8, 0x12, 3, b':', b':', b'1', 0x18, 0xac, 2]);
-        let source = json!({"initial_fetch_timeout": "1.5s", "resource_api_version": "V3", "ads": {}});
+        let source =
+            json!({"initial_fetch_timeout": "1.5s", "resource_api_version": "V3", "ads": {}});
         let source = encode("envoy.config.core.v3.ConfigSource", &source).unwrap();
         assert_eq!(source, [0x22, 8, 8, 1, 16, 0x80, 0xca, 0xb5, 0xee, 1, 0x30, 2, 0x1a, 0]);
-        let any =
-            json!({"name": "x", "typed_config": {"@type": "type.googleapis.com/envoy.type.v3.Percent", "value": 1.0}});
+        let any = json!({"name": "x", "typed_config": {"@type": "type.googleapis.com/envoy.type.v3.Percent", "value": 1.0}});
         let any = encode("envoy.config.core.v3.TransportSocket", &any).unwrap();
         assert!(any.ends_with(&[0x12, 9, 9, 0, 0, 0, 0, 0, 0, 0xf0, 0x3f]), "{any:?}");
     }
@@ -302,7 +342,10 @@ mod tests {
         let refused = |message: &str, json: Json| encode(message, &json).unwrap_err().to_string();
         assert_eq!(refused("x.Y", json!({})), "unsupported message type \"x.Y\"");
         let percent = "envoy.type.v3.Percent";
-        assert_eq!(refused(percent, json!({"x": 1})), "unsupported field \"x\" of envoy.type.v3.Percent");
+        assert_eq!(
+            refused(percent, json!({"x": 1})),
+            "unsupported field \"x\" of envoy.type.v3.Percent"
+        );
         assert_eq!(refused(percent, json!({"value": "x"})), "wrong value for value: \"x\"");
         let mut deep = json!({"any": true});
         for _ in 0..100 {

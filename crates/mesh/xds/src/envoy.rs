@@ -35,7 +35,8 @@ pub(crate) fn address(host: &str, port: i64) -> Json {
     json!({"socket_address": {"address": host, "port_value": port}})
 }
 
-/// Returns the address of a Unix socket. Its path may be relative to the working directory of Envoy.
+/// Returns the address of a Unix socket. Its path may be relative to the working directory of
+/// Envoy.
 pub(crate) fn pipe(path: &str) -> Json {
     json!({"pipe": {"path": path}})
 }
@@ -49,12 +50,14 @@ pub(crate) fn all_of(mut rules: Vec<Json>) -> Json {
     }
 }
 
-/// Returns the condition of an access rule that needs one of these conditions, of which there is at least one.
+/// Returns the condition of an access rule that needs one of these conditions, of which there is at
+/// least one.
 pub(crate) fn any_of(mut rules: Vec<Json>) -> Json {
     if rules.len() == 1 { rules.remove(0) } else { json!({"or_rules": {"rules": rules}}) }
 }
 
-/// Returns a filter whose settings are a resource of their own, so that they change without the listener.
+/// Returns a filter whose settings are a resource of their own, so that they change without the
+/// listener.
 pub(crate) fn separate_filter(name: &str, message: &str) -> Json {
     let type_urls = [format!("{TYPE_PREFIX}{message}")];
     json!({"name": name, "config_discovery": {"config_source": this_stream(), "type_urls": type_urls}})
@@ -62,11 +65,15 @@ pub(crate) fn separate_filter(name: &str, message: &str) -> Json {
 
 /// Returns the listener filter that reads the server name of a connection.
 pub(crate) fn tls_inspector() -> Json {
-    extension("tls_inspector", "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector", json!({}))
+    extension(
+        "tls_inspector",
+        "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector",
+        json!({}),
+    )
 }
 
-/// Returns TLS settings for accepted connections: callers must show a certificate that leads to the secret `roots`. `leaf` is
-/// the secret with the certificate that they see.
+/// Returns TLS settings for accepted connections: callers must show a certificate that leads to the
+/// secret `roots`. `leaf` is the secret with the certificate that they see.
 pub(crate) fn inbound_tls(mesh: &Mesh, leaf: &str, roots: &str) -> Json {
     let common = json!({
         "tls_params": tls_parameters(&[mesh.incoming_tls()]),
@@ -89,10 +96,12 @@ pub(crate) fn server_tls(tls: &ServerTls, is_http: bool) -> Json {
     extension("tls", message, json!({"common_tls_context": common}))
 }
 
-/// Returns the versions and algorithms of TLS from blocks of config entries. For each, the first block that sets it decides.
+/// Returns the versions and algorithms of TLS from blocks of config entries. For each, the first
+/// block that sets it decides.
 pub(crate) fn tls_parameters(blocks: &[TlsParameters]) -> Json {
-    let version =
-        |of: fn(&TlsParameters) -> Option<TlsVersion>| blocks.iter().filter_map(of).find(|it| *it != TlsVersion::Auto);
+    let version = |of: fn(&TlsParameters) -> Option<TlsVersion>| {
+        blocks.iter().filter_map(of).find(|it| *it != TlsVersion::Auto)
+    };
     let ciphers = blocks.iter().map(|block| &block.cipher_suites).find(|it| !it.is_empty());
     json!({
         "tls_minimum_protocol_version": version(|block| block.tls_min_version).unwrap_or(TlsVersion::Tls12),
@@ -105,25 +114,34 @@ pub(crate) fn tls_parameters(blocks: &[TlsParameters]) -> Json {
 
 /// Returns the versions and algorithms in the TLS settings of a gateway.
 pub(crate) fn parameters_of(tls: &GatewayTls) -> TlsParameters {
-    let GatewayTls { enabled: _, sds: _, tls_min_version, tls_max_version, cipher_suites } = tls.clone();
+    let GatewayTls { enabled: _, sds: _, tls_min_version, tls_max_version, cipher_suites } =
+        tls.clone();
     TlsParameters { tls_min_version, tls_max_version, cipher_suites, ecdh_curves: Vec::new() }
 }
 
-/// Returns Envoy's name of a cipher suite: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is `ECDHE-RSA-AES128-GCM-SHA256`.
+/// Returns Envoy's name of a cipher suite: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is
+/// `ECDHE-RSA-AES128-GCM-SHA256`.
 fn cipher(name: &str) -> String {
     let name = name.trim_start_matches("TLS_").replace("WITH_", "").replace("_CBC", "");
     let name = name.replace("AES_", "AES").replace("POLY1305_SHA256", "POLY1305");
     name.replace('_', "-")
 }
 
-/// Returns TLS settings for connections to a service, whose certificate must have one of these URIs.
+/// Returns TLS settings for connections to a service, whose certificate must have one of these
+/// URIs.
 pub(crate) fn outbound_tls(mesh: &Mesh, server_name: &str, uris: &[String]) -> Json {
     outbound_tls_with(mesh, server_name, uris, ROOTS)
 }
 
 /// Like [`outbound_tls`], with the roots in another secret.
-pub(crate) fn outbound_tls_with(mesh: &Mesh, server_name: &str, uris: &[String], roots: &str) -> Json {
-    let name = |uri: &String| json!({"san_type": "URI", "matcher": {"exact": uri, "ignore_case": true}});
+pub(crate) fn outbound_tls_with(
+    mesh: &Mesh,
+    server_name: &str,
+    uris: &[String],
+    roots: &str,
+) -> Json {
+    let name =
+        |uri: &String| json!({"san_type": "URI", "matcher": {"exact": uri, "ignore_case": true}});
     let names: Vec<Json> = uris.iter().map(name).collect();
     let common = json!({
         "tls_params": tls_parameters(&[mesh.outgoing_tls()]),
@@ -135,7 +153,8 @@ pub(crate) fn outbound_tls_with(mesh: &Mesh, server_name: &str, uris: &[String],
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
     // Without a name, only connections that pass no gateway work.
-    let server_name = if server_name.len() > crate::limits::SERVER_NAME_MAX { "" } else { server_name };
+    let server_name =
+        if server_name.len() > crate::limits::SERVER_NAME_MAX { "" } else { server_name };
     extension("tls", message, json!({"common_tls_context": common, "sni": server_name}))
 }
 
@@ -146,7 +165,9 @@ pub(crate) fn secret(name: &str) -> Json {
 
 /// Returns a pattern that matches only this text.
 pub(crate) fn literal_pattern(text: &str) -> String {
-    let escape = |c: char| if c.is_alphanumeric() || "-_/:%".contains(c) { c.to_string() } else { format!("\\{c}") };
+    let escape = |c: char| {
+        if c.is_alphanumeric() || "-_/:%".contains(c) { c.to_string() } else { format!("\\{c}") }
+    };
     text.chars().map(escape).collect()
 }
 

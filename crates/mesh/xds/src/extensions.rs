@@ -9,13 +9,26 @@ use crate::envoy::extension;
 use crate::snapshot::Snapshot;
 
 /// Returns the filters for requests in a direction, of a proxy with these settings.
-pub(crate) fn http_filters(snapshot: &Snapshot<'_>, settings: &MergedProxy, direction: Direction) -> Vec<Json> {
-    snapshot.enforcer(settings).extensions(direction).filter_map(|added| http_filter(snapshot, &added)).collect()
+pub(crate) fn http_filters(
+    snapshot: &Snapshot<'_>,
+    settings: &MergedProxy,
+    direction: Direction,
+) -> Vec<Json> {
+    snapshot
+        .enforcer(settings)
+        .extensions(direction)
+        .filter_map(|added| http_filter(snapshot, &added))
+        .collect()
 }
 
 /// Returns the filters for connections without requests.
-pub(crate) fn network_filters(snapshot: &Snapshot<'_>, settings: &MergedProxy, direction: Direction) -> Vec<Json> {
-    let filter = |added: Extension| authorization::network_filter(snapshot, &authorization::of(&added)?);
+pub(crate) fn network_filters(
+    snapshot: &Snapshot<'_>,
+    settings: &MergedProxy,
+    direction: Direction,
+) -> Vec<Json> {
+    let filter =
+        |added: Extension| authorization::network_filter(snapshot, &authorization::of(&added)?);
     snapshot.enforcer(settings).extensions(direction).filter_map(filter).collect()
 }
 
@@ -23,7 +36,11 @@ fn http_filter(snapshot: &Snapshot<'_>, added: &Extension) -> Option<Json> {
     match added.kind {
         ExtensionKind::Lua => {
             let code = json!({"inline_string": setting(&added.arguments, "Script").as_str().unwrap_or_default()});
-            Some(extension("lua", "envoy.extensions.filters.http.lua.v3.Lua", json!({"default_source_code": code})))
+            Some(extension(
+                "lua",
+                "envoy.extensions.filters.http.lua.v3.Lua",
+                json!({"default_source_code": code}),
+            ))
         }
         ExtensionKind::RateLimit => {
             let message = "envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit";
@@ -38,8 +55,7 @@ fn http_filter(snapshot: &Snapshot<'_>, added: &Extension) -> Option<Json> {
 }
 
 fn rate_limit(arguments: &Json) -> Json {
-    let percent =
-        |name: &str| json!({"default_value": {"numerator": decode::<u32>(&setting(arguments, name)).unwrap_or(100)}});
+    let percent = |name: &str| json!({"default_value": {"numerator": decode::<u32>(&setting(arguments, name)).unwrap_or(100)}});
     json!({
         "stat_prefix": "rate_limit",
         "token_bucket": {

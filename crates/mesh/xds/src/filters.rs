@@ -31,23 +31,32 @@ pub(crate) struct Inbound<'a> {
 }
 
 impl Inbound<'_> {
-    /// Returns all filters for its connections. `action` has the cluster, and further settings for requests.
+    /// Returns all filters for its connections. `action` has the cluster, and further settings for
+    /// requests.
     pub(crate) fn filters(&self, statistics: &str, mut action: Json) -> Vec<Json> {
         let idle_timeout = self.config.local_idle_timeout_ms.map(milliseconds);
         let mut filters = self.connection_guards();
         if !self.config.is_http() {
-            let mut proxy = tcp_proxy(self.snapshot, statistics, action["cluster"].as_str().unwrap_or_default());
+            let mut proxy = tcp_proxy(
+                self.snapshot,
+                statistics,
+                action["cluster"].as_str().unwrap_or_default(),
+            );
             proxy["typed_config"]["idle_timeout"] = idle_timeout.into();
             filters.push(proxy);
             return filters;
         }
-        if let Some(timeout) = self.config.local_request_timeout_ms.filter(|_| action["timeout"].is_null()) {
+        if let Some(timeout) =
+            self.config.local_request_timeout_ms.filter(|_| action["timeout"].is_null())
+        {
             action["timeout"] = milliseconds(timeout).into();
         }
         action["idle_timeout"] = idle_timeout.into();
         let mut manager = http_manager(self.snapshot, statistics, Vec::new());
-        manager["route_config"] =
-            routes::configuration(statistics, &rate_limits::routes(&self.settings.rate_limits, &action));
+        manager["route_config"] = routes::configuration(
+            statistics,
+            &rate_limits::routes(&self.settings.rate_limits, &action),
+        );
         self.guard_requests(&mut manager);
         filters.push(extension("http", HTTP_MANAGER, manager));
         filters
@@ -58,17 +67,23 @@ impl Inbound<'_> {
         let mut filters = Vec::from_iter(connection_limit(self.settings));
         if !self.config.is_http() {
             filters.push(separate_filter(&self.filter_name, NETWORK_FILTER));
-            filters.extend(extensions::network_filters(self.snapshot, self.settings, Direction::Inbound));
+            filters.extend(extensions::network_filters(
+                self.snapshot,
+                self.settings,
+                Direction::Inbound,
+            ));
         }
         filters
     }
 
-    /// Adds everything that decides about a request to an HTTP manager, before the filters that it has.
+    /// Adds everything that decides about a request to an HTTP manager, before the filters that it
+    /// has.
     pub(crate) fn guard_requests(&self, manager: &mut Json) {
         let snapshot = self.snapshot;
         let mut filters = Vec::new();
         if jwt::has_providers(snapshot.inputs) {
-            let intentions = snapshot.intentions(&self.intentions, self.service).unwrap_or_default();
+            let intentions =
+                snapshot.intentions(&self.intentions, self.service).unwrap_or_default();
             filters.extend(jwt::filter(snapshot.inputs, &jwt::providers_of(&intentions)));
         }
         filters.push(separate_filter(&self.filter_name, HTTP_FILTER));
@@ -81,14 +96,16 @@ impl Inbound<'_> {
         }
         // Callers cannot claim another identity than that of their certificate.
         let forwards = !snapshot.mesh.hides_client_certificates();
-        manager["forward_client_cert_details"] = if forwards { "SANITIZE_SET" } else { "SANITIZE" }.into();
+        manager["forward_client_cert_details"] =
+            if forwards { "SANITIZE_SET" } else { "SANITIZE" }.into();
         manager["set_current_client_cert_details"] =
             json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
         normalize_requests(snapshot, manager);
     }
 }
 
-/// Adds the settings of the `mesh` entry for incoming requests. As in Consul, only RFC 3986 applies by default.
+/// Adds the settings of the `mesh` entry for incoming requests. As in Consul, only RFC 3986 applies
+/// by default.
 pub(crate) fn normalize_requests(snapshot: &Snapshot<'_>, manager: &mut Json) {
     let RequestNormalization {
         insecure_disable_path_normalization,
@@ -100,17 +117,20 @@ pub(crate) fn normalize_requests(snapshot: &Snapshot<'_>, manager: &mut Json) {
     if merge_slashes {
         manager["merge_slashes"] = true.into();
     }
-    if let Some(action) = Some(path_with_escaped_slashes_action).filter(|action| !action.is_empty()) {
+    if let Some(action) = Some(path_with_escaped_slashes_action).filter(|action| !action.is_empty())
+    {
         manager["path_with_escaped_slashes_action"] = action.into();
     }
-    if let Some(action) = Some(headers_with_underscores_action).filter(|action| !action.is_empty()) {
+    if let Some(action) = Some(headers_with_underscores_action).filter(|action| !action.is_empty())
+    {
         let mut options = crate::overrides::fields(manager["common_http_protocol_options"].take());
         options["headers_with_underscores_action"] = action.into();
         manager["common_http_protocol_options"] = options;
     }
 }
 
-/// Returns the filter that limits the connections to a proxy with these settings, if it has a limit.
+/// Returns the filter that limits the connections to a proxy with these settings, if it has a
+/// limit.
 pub(crate) fn connection_limit(settings: &MergedProxy) -> Option<Json> {
     let connections = limit(&settings.proxy.config, "max_inbound_connections")?;
     let message = "envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit";
@@ -119,13 +139,19 @@ pub(crate) fn connection_limit(settings: &MergedProxy) -> Option<Json> {
 }
 
 /// Returns the filters for connections into the mesh.
-pub(crate) fn outbound_connections(snapshot: &Snapshot<'_>, statistics: &str, cluster: &str) -> Vec<Json> {
-    let mut filters = extensions::network_filters(snapshot, &snapshot.settings, Direction::Outbound);
+pub(crate) fn outbound_connections(
+    snapshot: &Snapshot<'_>,
+    statistics: &str,
+    cluster: &str,
+) -> Vec<Json> {
+    let mut filters =
+        extensions::network_filters(snapshot, &snapshot.settings, Direction::Outbound);
     filters.push(tcp_proxy(snapshot, statistics, cluster));
     filters
 }
 
-/// Returns the HTTP manager for requests into the mesh, whose routes are a resource of their own. `guards` come first.
+/// Returns the HTTP manager for requests into the mesh, whose routes are a resource of their own.
+/// `guards` come first.
 pub(crate) fn outbound_requests(
     snapshot: &Snapshot<'_>,
     statistics: &str,
@@ -144,10 +170,16 @@ pub(crate) fn tcp_proxy(snapshot: &Snapshot<'_>, statistics: &str, cluster: &str
 }
 
 /// Returns the settings that every HTTP listener has, with these filters before the router.
-pub(crate) fn http_manager(snapshot: &Snapshot<'_>, statistics: &str, mut filters: Vec<Json>) -> Json {
+pub(crate) fn http_manager(
+    snapshot: &Snapshot<'_>,
+    statistics: &str,
+    mut filters: Vec<Json>,
+) -> Json {
     filters.push(extension("router", "envoy.extensions.filters.http.router.v3.Router", json!({})));
-    // As in Consul, the tracer of the bootstrap configuration only continues the traces that callers have started.
-    let of_bootstrap = || snapshot.config.envoy_tracing_json.as_ref().map(|_| json!({"random_sampling": {}}));
+    // As in Consul, the tracer of the bootstrap configuration only continues the traces that
+    // callers have started.
+    let of_bootstrap =
+        || snapshot.config.envoy_tracing_json.as_ref().map(|_| json!({"random_sampling": {}}));
     json!({
         "stat_prefix": statistics,
         "access_log": snapshot.access_logs(),

@@ -1,10 +1,12 @@
-//! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two ways: listeners for callers
-//! outside of the mesh, and the services behind them.
+//! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two
+//! ways: listeners for callers outside of the mesh, and the services behind them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::entry::{CertificateService, EntryBody, EntryFields, ServiceResolver, Subset, UpstreamLimits};
+use model::entry::{
+    CertificateService, EntryBody, EntryFields, ServiceResolver, Subset, UpstreamLimits,
+};
 use model::{ConfigEntry, EntryKind, FreeForm, Json};
 use serde_json::json;
 
@@ -59,9 +61,15 @@ pub(crate) struct Destination {
 
 impl Destination {
     /// Reads the limits of a service; those of the gateway apply where it has none.
-    pub(crate) fn new(service: &str, own: Option<&UpstreamLimits>, defaults: Option<&UpstreamLimits>) -> Self {
+    pub(crate) fn new(
+        service: &str,
+        own: Option<&UpstreamLimits>,
+        defaults: Option<&UpstreamLimits>,
+    ) -> Self {
         let levels = || own.into_iter().chain(defaults);
-        let given = |of: fn(&UpstreamLimits) -> Option<i64>| levels().filter_map(of).find(|limit| *limit != 0);
+        let given = |of: fn(&UpstreamLimits) -> Option<i64>| {
+            levels().filter_map(of).find(|limit| *limit != 0)
+        };
         let limits = UpstreamLimits {
             max_connections: given(|it| it.max_connections),
             max_pending_requests: given(|it| it.max_pending_requests),
@@ -70,14 +78,19 @@ impl Destination {
         };
         let mut config = FreeForm::default();
         config.set("limits", model::to_value(&limits));
-        config.set("passive_health_check", model::to_value(&levels().find_map(|it| it.passive_health_check.as_ref())));
+        config.set(
+            "passive_health_check",
+            model::to_value(&levels().find_map(|it| it.passive_health_check.as_ref())),
+        );
         Self { service: service.to_owned(), config }
     }
 }
 
-/// Returns the reference to the secret in the `SDS` of these `TLS` blocks; `None` if they have none. For each of its fields,
-/// the first block that sets it decides.
-pub(crate) fn external_certificate(blocks: &[Option<&CertificateService>]) -> Result<Option<Json>, &'static str> {
+/// Returns the reference to the secret in the `SDS` of these `TLS` blocks; `None` if they have
+/// none. For each of its fields, the first block that sets it decides.
+pub(crate) fn external_certificate(
+    blocks: &[Option<&CertificateService>],
+) -> Result<Option<Json>, &'static str> {
     let cluster = blocks.iter().flatten().map(|it| &it.cluster_name).find(|it| !it.is_empty());
     let resource = blocks.iter().flatten().map(|it| &it.cert_resource).find(|it| !it.is_empty());
     let (cluster, name) = match (cluster, resource) {
@@ -86,8 +99,11 @@ pub(crate) fn external_certificate(blocks: &[Option<&CertificateService>]) -> Re
         _ => return Err("TLS.SDS without ClusterName or CertResource"),
     };
     let services = json!([{"envoy_grpc": {"cluster_name": cluster}}]);
-    let source = json!({"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": services});
-    Ok(Some(json!({"name": name, "sds_config": {"api_config_source": source, "resource_api_version": "V3"}})))
+    let source =
+        json!({"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": services});
+    Ok(Some(
+        json!({"name": name, "sds_config": {"api_config_source": source, "resource_api_version": "V3"}}),
+    ))
 }
 
 /// A `service-resolver` entry as it applies at the destination, in a mesh or terminating gateway.
@@ -102,32 +118,58 @@ impl Resolver {
     }
 
     /// Returns a cluster without TLS.
-    pub(crate) fn cluster(&self, snapshot: &Snapshot<'_>, name: String, endpoints: Vec<Endpoint>) -> TargetCluster {
-        let of_gateway = Some(snapshot.config.connect_timeout_ms).filter(|timeout| *timeout > 0).map(milliseconds);
-        let connect_timeout =
-            self.0.connect_timeout.given().or(of_gateway).unwrap_or_else(|| CONNECT_TIMEOUT.to_owned());
+    pub(crate) fn cluster(
+        &self,
+        snapshot: &Snapshot<'_>,
+        name: String,
+        endpoints: Vec<Endpoint>,
+    ) -> TargetCluster {
+        let of_gateway = Some(snapshot.config.connect_timeout_ms)
+            .filter(|timeout| *timeout > 0)
+            .map(milliseconds);
+        let connect_timeout = self
+            .0
+            .connect_timeout
+            .given()
+            .or(of_gateway)
+            .unwrap_or_else(|| CONNECT_TIMEOUT.to_owned());
         let load_balancer = self.0.load_balancer.clone();
-        TargetCluster { name, connect_timeout, load_balancer, endpoints, ..TargetCluster::default() }
+        TargetCluster {
+            name,
+            connect_timeout,
+            load_balancer,
+            endpoints,
+            ..TargetCluster::default()
+        }
     }
 }
 
 /// Returns the addresses on which a gateway listens; all with `port` if a listener has its own.
-pub(crate) fn bind_addresses(snapshot: &Snapshot<'_>, port: Option<i64>) -> BTreeSet<(String, i64)> {
+pub(crate) fn bind_addresses(
+    snapshot: &Snapshot<'_>,
+    port: Option<i64>,
+) -> BTreeSet<(String, i64)> {
     let (config, mut all) = (&snapshot.config, Vec::new());
     if !config.envoy_gateway_no_default_bind {
         all.push((snapshot.bind_host(), 0));
     }
     if config.envoy_gateway_bind_tagged_addresses {
-        all.extend(snapshot.proxy.service.tagged_addresses.values().map(|it| (it.address.clone(), it.port)));
+        all.extend(
+            snapshot
+                .proxy
+                .service
+                .tagged_addresses
+                .values()
+                .map(|it| (it.address.clone(), it.port)),
+        );
     }
     let named = config.envoy_gateway_bind_addresses.values();
-    all.extend(
-        named.map(|BindAddress { address, port }| {
-            (if address.is_empty() { "0.0.0.0" } else { address }.to_owned(), *port)
-        }),
-    );
-    let with_port =
-        |(host, own): (String, i64)| (host, port.unwrap_or(if own > 0 { own } else { snapshot.bind_port() }));
+    all.extend(named.map(|BindAddress { address, port }| {
+        (if address.is_empty() { "0.0.0.0" } else { address }.to_owned(), *port)
+    }));
+    let with_port = |(host, own): (String, i64)| {
+        (host, port.unwrap_or(if own > 0 { own } else { snapshot.bind_port() }))
+    };
     all.into_iter().filter(|(host, _)| host.parse::<IpAddr>().is_ok()).map(with_port).collect()
 }
 
@@ -156,14 +198,22 @@ pub(crate) fn entry<T: EntryFields>(snapshot: &Snapshot<'_>) -> T {
 
 /// Returns the host names that the certificate of the gateway's service must have.
 pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
-    if snapshot.role == Role::IngressGateway { ingress_gateway::host_names(snapshot) } else { Vec::new() }
+    if snapshot.role == Role::IngressGateway {
+        ingress_gateway::host_names(snapshot)
+    } else {
+        Vec::new()
+    }
 }
 
-/// Returns the config entries with certificates that the listeners use, by the names of their secrets.
+/// Returns the config entries with certificates that the listeners use, by the names of their
+/// secrets.
 pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
     let Role::ApiGateway = snapshot.role else { return Vec::new() };
     let names = api_gateway::certificates(&entry(snapshot));
-    names.into_iter().map(|(kind, name)| (secret_name(kind, &name), InputKey::ConfigEntry { kind, name })).collect()
+    names
+        .into_iter()
+        .map(|(kind, name)| (secret_name(kind, &name), InputKey::ConfigEntry { kind, name }))
+        .collect()
 }
 
 /// Returns the name of the secret with the certificate of a config entry.

@@ -1,10 +1,11 @@
-//! Listeners of `ingress-gateway` entries: each service has its own host names, and its own routes apply.
+//! Listeners of `ingress-gateway` entries: each service has its own host names, and its own routes
+//! apply.
 
 use std::collections::BTreeSet;
 
 use model::entry::{
-    CertificateService, IngressDefaults, IngressGateway, IngressListener, IngressService, PassiveHealthCheck,
-    TrafficChanges, UpstreamLimits,
+    CertificateService, IngressDefaults, IngressGateway, IngressListener, IngressService,
+    PassiveHealthCheck, TrafficChanges, UpstreamLimits,
 };
 use model::{GatewayLink, Json, WILDCARD};
 use serde_json::json;
@@ -27,21 +28,36 @@ fn settings<'e>(listener: &'e IngressListener, link: &GatewayLink) -> Option<&'e
 }
 
 /// Returns the certificate that only one service of a listener has.
-fn own_certificate<'e>(listener: &'e IngressListener, link: &GatewayLink) -> Option<&'e CertificateService> {
+fn own_certificate<'e>(
+    listener: &'e IngressListener,
+    link: &GatewayLink,
+) -> Option<&'e CertificateService> {
     settings(listener, link)?.tls.as_ref()?.sds.as_ref()
 }
 
 fn limits(given: [u64; 3], passive_health_check: Option<PassiveHealthCheck>) -> UpstreamLimits {
     let [max_connections, max_pending_requests, max_concurrent_requests] =
         given.map(|limit| Some(i64::try_from(limit).unwrap_or(i64::MAX)));
-    UpstreamLimits { max_connections, max_pending_requests, max_concurrent_requests, passive_health_check }
+    UpstreamLimits {
+        max_connections,
+        max_pending_requests,
+        max_concurrent_requests,
+        passive_health_check,
+    }
 }
 
 pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
     let entry: IngressGateway = gateway::entry(snapshot);
-    let IngressDefaults { max_connections, max_pending_requests, max_concurrent_requests, passive_health_check } =
-        entry.defaults.unwrap_or_default();
-    let defaults = limits([max_connections, max_pending_requests, max_concurrent_requests], passive_health_check);
+    let IngressDefaults {
+        max_connections,
+        max_pending_requests,
+        max_concurrent_requests,
+        passive_health_check,
+    } = entry.defaults.unwrap_or_default();
+    let defaults = limits(
+        [max_connections, max_pending_requests, max_concurrent_requests],
+        passive_health_check,
+    );
     let destination = |link: GatewayLink| {
         let listener = entry.listeners.iter().find(|listener| listener.port == link.port);
         let own = listener.and_then(|listener| settings(listener, &link)).map(|it| {
@@ -62,15 +78,19 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
         let port = settings.port;
         // A service with its own certificate is only reachable with that certificate.
         let has_own = |link: &&GatewayLink| own_certificate(settings, link).is_some();
-        let (separate, shared): (Vec<_>, Vec<_>) = links.iter().filter(|link| link.port == port).partition(has_own);
+        let (separate, shared): (Vec<_>, Vec<_>) =
+            links.iter().filter(|link| link.port == port).partition(has_own);
         if !shared.is_empty() || separate.is_empty() {
             all.extend(listener(snapshot, &entry, settings, &shared, None));
         }
         for link in separate {
             let own = own_certificate(settings, link);
-            let Some(mut found) = listener(snapshot, &entry, settings, &[link], own) else { continue };
+            let Some(mut found) = listener(snapshot, &entry, settings, &[link], own) else {
+                continue;
+            };
             found.name = format!("{port}_{}", link.service.name);
-            found.host_names = hosts(link).filter(|host| *host != WILDCARD).map(str::to_owned).collect();
+            found.host_names =
+                hosts(link).filter(|host| *host != WILDCARD).map(str::to_owned).collect();
             if found.host_names.is_empty() && settings.services.len() > 1 {
                 found.blocked_by = Some("TLS.SDS of a service without Hosts");
             }
@@ -80,7 +100,8 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     all
 }
 
-/// Returns a listener for some of the services in its settings. `own` is the certificate of such a service.
+/// Returns a listener for some of the services in its settings. `own` is the certificate of such a
+/// service.
 fn listener(
     snapshot: &Snapshot<'_>,
     entry: &IngressGateway,
@@ -90,13 +111,15 @@ fn listener(
 ) -> Option<GatewayListener> {
     let port = settings.port;
     let traffic = if is_http(settings.protocol.as_str()) {
-        let hosts = links.iter().filter_map(|link| virtual_host(snapshot, settings, link)).collect();
+        let hosts =
+            links.iter().filter_map(|link| virtual_host(snapshot, settings, link)).collect();
         Traffic::Requests { guards: Vec::new(), hosts }
     } else {
         Traffic::Connections(links.first()?.service.name.clone())
     };
     let blocks = [settings.tls.clone().unwrap_or_default(), entry.tls.clone()];
-    let external = gateway::external_certificate(&[own, blocks[0].sds.as_ref(), blocks[1].sds.as_ref()]);
+    let external =
+        gateway::external_certificate(&[own, blocks[0].sds.as_ref(), blocks[1].sds.as_ref()]);
     let blocked_by = external.as_ref().err().copied();
     let of_mesh = || blocks.iter().any(|tls| tls.enabled).then(|| secret(LEAF));
     let certificate = external.ok().flatten().or_else(of_mesh);
@@ -113,10 +136,15 @@ fn hosts(link: &GatewayLink) -> impl Iterator<Item = &str> {
     link.hosts.iter().filter_map(|host| host.split(':').next()).collect::<BTreeSet<_>>().into_iter()
 }
 
-fn virtual_host(snapshot: &Snapshot<'_>, listener: &IngressListener, link: &GatewayLink) -> Option<Json> {
+fn virtual_host(
+    snapshot: &Snapshot<'_>,
+    listener: &IngressListener,
+    link: &GatewayLink,
+) -> Option<Json> {
     let service = &link.service.name;
     let chain = snapshot.chain_of(service)?;
-    let mut host = json!({"name": service, "domains": domains(link), "routes": routes::routes_of(chain)?});
+    let mut host =
+        json!({"name": service, "domains": domains(link), "routes": routes::routes_of(chain)?});
     let changes = settings(listener, link)
         .map(|it| TrafficChanges::new(it.request_headers.as_ref(), it.response_headers.as_ref()));
     routes::add_header_changes(&mut host, &changes.unwrap_or_default());
@@ -125,18 +153,30 @@ fn virtual_host(snapshot: &Snapshot<'_>, listener: &IngressListener, link: &Gate
 
 /// Returns the host names of a service, as in Consul.
 fn domains(link: &GatewayLink) -> Vec<String> {
-    if link.hosts.is_empty() { vec![format!("{}.ingress.*", link.service.name)] } else { link.hosts.clone() }
+    if link.hosts.is_empty() {
+        vec![format!("{}.ingress.*", link.service.name)]
+    } else {
+        link.hosts.clone()
+    }
 }
 
-/// Returns the names in the certificate for callers: those of the services, and those that DNS answers for gateways.
+/// Returns the names in the certificate for callers: those of the services, and those that DNS
+/// answers for gateways.
 pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
     let entry: IngressGateway = gateway::entry(snapshot);
-    if !entry.listeners.iter().filter_map(|listener| listener.tls.as_ref()).chain([&entry.tls]).any(|tls| tls.enabled) {
+    if !entry
+        .listeners
+        .iter()
+        .filter_map(|listener| listener.tls.as_ref())
+        .chain([&entry.tls])
+        .any(|tls| tls.enabled)
+    {
         return Vec::new();
     }
     let (datacenter, domain) = (&snapshot.proxy.datacenter, &snapshot.proxy.dns_domain);
     let mut names = vec![format!("*.ingress.{domain}"), format!("*.ingress.{datacenter}.{domain}")];
-    let hosts = links(snapshot).into_iter().flat_map(|link| link.hosts).filter(|host| host != WILDCARD);
+    let hosts =
+        links(snapshot).into_iter().flat_map(|link| link.hosts).filter(|host| host != WILDCARD);
     names.extend(hosts.filter_map(|host| host.split(':').next().map(str::to_owned)));
     names.sort_unstable();
     names.dedup();

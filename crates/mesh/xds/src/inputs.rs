@@ -1,4 +1,5 @@
-//! The inputs of a proxy's configuration. Many proxies share them, and each can be followed with a blocking query.
+//! The inputs of a proxy's configuration. Many proxies share them, and each can be followed with a
+//! blocking query.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,7 +80,8 @@ pub enum InputKey {
     Datacenters,
     /// Intentions with the proxy's service as their source.
     IntentionsFrom,
-    /// Local instances of a service in the mesh, by whose addresses a transparent proxy recognizes it.
+    /// Local instances of a service in the mesh, by whose addresses a transparent proxy recognizes
+    /// it.
     Addresses {
         /// Name of the service.
         service: String,
@@ -106,11 +108,15 @@ pub enum InputKey {
 }
 
 impl InputKey {
-    /// Returns the input with the instances of a subset. A terminating gateway stands for all subsets of its services.
+    /// Returns the input with the instances of a subset. A terminating gateway stands for all
+    /// subsets of its services.
     pub(crate) fn instances(service: &str, datacenter: &str, filter: &str) -> Self {
         let filter = match filter {
             "" => String::new(),
-            filter => format!("({filter}) or Service.Kind == {:?}", ServiceKind::TerminatingGateway.as_str()),
+            filter => format!(
+                "({filter}) or Service.Kind == {:?}",
+                ServiceKind::TerminatingGateway.as_str()
+            ),
         };
         Self::Instances { service: service.to_owned(), datacenter: datacenter.to_owned(), filter }
     }
@@ -120,13 +126,16 @@ impl InputKey {
             Self::ServiceDefaults | Self::ProxyDefaults | Self::ConfigEntry { .. } => {
                 serde_json::from_slice::<Option<ConfigEntry>>(document).is_err()
             }
-            Self::ConfigEntries { .. } => serde_json::from_slice::<Option<Vec<ConfigEntry>>>(document).is_err(),
+            Self::ConfigEntries { .. } => {
+                serde_json::from_slice::<Option<Vec<ConfigEntry>>>(document).is_err()
+            }
             _ => false,
         }
     }
 
-    /// Returns whether a proxy keeps its configuration until the servers have answered for this input. The others concern
-    /// one destination or certificate, whose failure must not block the rest.
+    /// Returns whether a proxy keeps its configuration until the servers have answered for this
+    /// input. The others concern one destination or certificate, whose failure must not block the
+    /// rest.
     #[must_use]
     pub fn is_essential(&self) -> bool {
         match self {
@@ -182,14 +191,15 @@ struct Input {
 }
 
 impl Inputs {
-    /// Stores the current JSON of an input; `None` if it cannot be read. That never replaces a known document. Returns
-    /// whether anything has changed.
+    /// Stores the current JSON of an input; `None` if it cannot be read. That never replaces a
+    /// known document. Returns whether anything has changed.
     pub fn set(&mut self, key: impl Into<Arc<InputKey>>, document: Option<Bytes>) -> bool {
         let key = key.into();
         let known = self.0.get(&key);
         let is_new = known.is_none_or(|known| document.is_some() && known.document != document);
         if is_new {
-            let is_invalid = document.as_ref().is_some_and(|document| key.has_invalid_entry(document));
+            let is_invalid =
+                document.as_ref().is_some_and(|document| key.has_invalid_entry(document));
             self.0.insert(key, Input { document, is_invalid });
         }
         is_new
@@ -216,19 +226,27 @@ impl Inputs {
         self.read(key).unwrap_or_default()
     }
 
-    /// Returns the fields of a config entry; the defaults if there is none. See [`Self::invalid_entry`].
+    /// Returns the fields of a config entry; the defaults if there is none. See
+    /// [`Self::invalid_entry`].
     pub(crate) fn entry<T: EntryFields>(&self, key: &InputKey) -> T {
         self.read::<ConfigEntry>(key).and_then(|entry| entry.get().cloned()).unwrap_or_default()
     }
 
     /// Returns all config entries of a kind with their names.
     pub(crate) fn entries<T: EntryFields>(&self) -> Vec<(String, T)> {
-        let all: Vec<ConfigEntry> = self.read(&InputKey::ConfigEntries { kind: T::KIND }).unwrap_or_default();
-        all.iter().filter_map(|entry| Some((entry.name.clone(), entry.get::<T>()?.clone()))).collect()
+        let all: Vec<ConfigEntry> =
+            self.read(&InputKey::ConfigEntries { kind: T::KIND }).unwrap_or_default();
+        all.iter()
+            .filter_map(|entry| Some((entry.name.clone(), entry.get::<T>()?.clone())))
+            .collect()
     }
 
-    /// Returns the reason to deny all traffic if a config entry cannot be decoded, because it may protect something.
+    /// Returns the reason to deny all traffic if a config entry cannot be decoded, because it may
+    /// protect something.
     pub(crate) fn invalid_entry(&self) -> Option<String> {
-        self.0.values().any(|input| input.is_invalid).then(|| "a config entry that it cannot decode".to_owned())
+        self.0
+            .values()
+            .any(|input| input.is_invalid)
+            .then(|| "a config entry that it cannot decode".to_owned())
     }
 }

@@ -19,10 +19,12 @@ pub(crate) const HTTP_FILTER: &str = "envoy.extensions.filters.http.rbac.v3.RBAC
 /// Envoy's name for the header `Host`.
 const AUTHORITY: &str = ":authority";
 
-/// Permissions that are compared in one list. Each repeats the denials before it, so longer lists are split.
+/// Permissions that are compared in one list. Each repeats the denials before it, so longer lists
+/// are split.
 const FLAT_PERMISSIONS_MAX: usize = 16;
 
-/// Returns the name of the filter for requests or connections, which is also that of the resource with its settings.
+/// Returns the name of the filter for requests or connections, which is also that of the resource
+/// with its settings.
 pub(crate) fn filter_name(is_http: bool) -> &'static str {
     if is_http { "intentions-http" } else { "intentions-tcp" }
 }
@@ -35,7 +37,8 @@ pub(crate) struct Policy {
     allows_by_default: bool,
     /// Condition on tokens that the entry of the service has for all callers.
     tokens: Option<Json>,
-    /// The same of the entry for all services. It does not apply to the callers in `decided_by_service`.
+    /// The same of the entry for all services. It does not apply to the callers in
+    /// `decided_by_service`.
     general_tokens: Option<Json>,
     decided_by_service: Vec<String>,
     /// The callers have certificates of a peer.
@@ -43,18 +46,34 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// Builds the policy of a service from the intentions that match it. Rules for requests deny where the service is not HTTP.
-    pub(crate) fn new(mut intentions: Vec<Intention>, allows_by_default: bool, is_http: bool) -> Self {
+    /// Builds the policy of a service from the intentions that match it. Rules for requests deny
+    /// where the service is not HTTP.
+    pub(crate) fn new(
+        mut intentions: Vec<Intention>,
+        allows_by_default: bool,
+        is_http: bool,
+    ) -> Self {
         let others = if allows_by_default { Rule::Allow } else { Rule::Deny };
         let [mut tokens, mut general_tokens] = [None, None];
         // Tokens that are left in the intentions deny.
         for intention in intentions.iter_mut().filter(|it| is_http && it.jwt.is_some()) {
-            let required = if intention.destination_name == WILDCARD { &mut general_tokens } else { &mut tokens };
+            let required = if intention.destination_name == WILDCARD {
+                &mut general_tokens
+            } else {
+                &mut tokens
+            };
             *required = intention.jwt.take().as_ref().and_then(jwt::permission);
         }
         let (callers, decided_by_service) = (BTreeMap::new(), Vec::new());
-        let mut policy =
-            Self { callers, others, allows_by_default, tokens, general_tokens, decided_by_service, is_of_peer: false };
+        let mut policy = Self {
+            callers,
+            others,
+            allows_by_default,
+            tokens,
+            general_tokens,
+            decided_by_service,
+            is_of_peer: false,
+        };
         for intention in Intention::effective(intentions) {
             let rule = match intention.rule() {
                 Rule::Http(_) if !is_http => Rule::Deny,
@@ -74,8 +93,14 @@ impl Policy {
     }
 
     /// Like [`Policy::new`], for the callers of a peer.
-    pub(crate) fn of_peer(intentions: Vec<Intention>, peer: &str, allows_by_default: bool, is_http: bool) -> Self {
-        let (intentions, allows_by_default) = Intention::for_peer(intentions, peer, allows_by_default);
+    pub(crate) fn of_peer(
+        intentions: Vec<Intention>,
+        peer: &str,
+        allows_by_default: bool,
+        is_http: bool,
+    ) -> Self {
+        let (intentions, allows_by_default) =
+            Intention::for_peer(intentions, peer, allows_by_default);
         Self { is_of_peer: true, ..Self::new(intentions, allows_by_default, is_http) }
     }
 
@@ -84,13 +109,13 @@ impl Policy {
         Self::new(Vec::new(), false, false)
     }
 
-    /// Returns the policy in which all callers with a regular expression in their permissions are denied.
+    /// Returns the policy in which all callers with a regular expression in their permissions are
+    /// denied.
     pub(crate) fn without_patterns(&self) -> Self {
         let has_pattern = |permission: &Permission| {
-            permission
-                .http
-                .iter()
-                .any(|http| !http.path_regex.is_empty() || http.header.iter().any(|it| !it.regex.is_empty()))
+            permission.http.iter().any(|http| {
+                !http.path_regex.is_empty() || http.header.iter().any(|it| !it.regex.is_empty())
+            })
         };
         let mut policy = self.clone();
         for rule in policy.callers.values_mut().chain([&mut policy.others]) {
@@ -103,7 +128,11 @@ impl Policy {
 
     /// Returns the callers that are denied by name, and whether the others are.
     pub(crate) fn denied(&self) -> Vec<&str> {
-        let denied = self.callers.iter().filter(|(_, rule)| **rule == Rule::Deny).map(|(name, _)| name.as_str());
+        let denied = self
+            .callers
+            .iter()
+            .filter(|(_, rule)| **rule == Rule::Deny)
+            .map(|(name, _)| name.as_str());
         denied.chain((self.others == Rule::Deny).then_some(WILDCARD)).collect()
     }
 
@@ -113,20 +142,30 @@ impl Policy {
         let caller = |trust_domain, name| caller(trust_domain, name, self.is_of_peer);
         let mut add = |name: &str, rule: &Rule, caller: Json| {
             if let Some(permission) = self.permission(rule) {
-                let general =
-                    self.general_tokens.iter().filter(|_| !self.decided_by_service.iter().any(|it| it == name));
-                let permission = all_of(self.tokens.iter().chain(general).cloned().chain([permission]).collect());
-                policies.insert(name.to_owned(), json!({"permissions": [permission], "principals": [caller]}));
+                let general = self
+                    .general_tokens
+                    .iter()
+                    .filter(|_| !self.decided_by_service.iter().any(|it| it == name));
+                let permission = all_of(
+                    self.tokens.iter().chain(general).cloned().chain([permission]).collect(),
+                );
+                policies.insert(
+                    name.to_owned(),
+                    json!({"permissions": [permission], "principals": [caller]}),
+                );
             }
         };
         for (name, rule) in &self.callers {
             add(name, rule, caller(trust_domain, Some(name)));
         }
-        let named: Vec<Json> = self.callers.keys().map(|name| caller(trust_domain, Some(name))).collect();
+        let named: Vec<Json> =
+            self.callers.keys().map(|name| caller(trust_domain, Some(name))).collect();
         let any_caller = caller(trust_domain, None);
         let others = match named.is_empty() {
             true => any_caller,
-            false => json!({"and_ids": {"ids": [any_caller, {"not_id": {"or_ids": {"ids": named}}}]}}),
+            false => {
+                json!({"and_ids": {"ids": [any_caller, {"not_id": {"or_ids": {"ids": named}}}]}})
+            }
         };
         add(WILDCARD, &self.others, others);
         json!({"action": "ALLOW", "policies": policies})
@@ -134,7 +173,9 @@ impl Policy {
 
     /// Returns the requests that a rule allows; `None` for none.
     fn permission(&self, rule: &Rule) -> Option<Json> {
-        let Rule::Http(permissions) = rule else { return (*rule == Rule::Allow).then(|| json!({"any": true})) };
+        let Rule::Http(permissions) = rule else {
+            return (*rule == Rule::Allow).then(|| json!({"any": true}));
+        };
         let mut decisions = Vec::new();
         if permissions
             .iter()
@@ -144,11 +185,15 @@ impl Policy {
             decisions.push((false, PathRule::Pattern(&traversal()).permission()));
         }
         for Permission { action, http, jwt } in permissions {
-            let (allows, http) = (*action == IntentionAction::Allow, &http.clone().unwrap_or_default());
+            let (allows, http) =
+                (*action == IntentionAction::Allow, &http.clone().unwrap_or_default());
             match jwt.as_ref().and_then(jwt::permission).filter(|_| allows) {
                 // Without the token, no later permission allows these requests.
                 Some(token) => {
-                    decisions.extend([(true, all_of(vec![request(http, true), token])), (false, request(http, false))]);
+                    decisions.extend([
+                        (true, all_of(vec![request(http, true), token])),
+                        (false, request(http, false)),
+                    ]);
                 }
                 None => decisions.push((allows, request(http, allows))),
             }
@@ -160,7 +205,8 @@ impl Policy {
     }
 }
 
-/// Matches the requests for which the first matching decision is to allow; `None` if there are none.
+/// Matches the requests for which the first matching decision is to allow; `None` if there are
+/// none.
 fn first_match_allows(decisions: &[(bool, Json)]) -> Option<Json> {
     let denials = |before: &[(bool, Json)]| -> Vec<Json> {
         before.iter().filter(|(allows, _)| !allows).map(|(_, request)| request.clone()).collect()
@@ -171,7 +217,9 @@ fn first_match_allows(decisions: &[(bool, Json)]) -> Option<Json> {
         first_match_allows(first).into_iter().chain(later).collect()
     } else {
         let allowing = decisions.iter().enumerate().filter(|(_, (allows, _))| *allows);
-        allowing.map(|(at, (_, request))| except(request.clone(), &denials(&decisions[..at]))).collect()
+        allowing
+            .map(|(at, (_, request))| except(request.clone(), &denials(&decisions[..at])))
+            .collect()
     };
     (!allowed.is_empty()).then(|| json!({"or_rules": {"rules": allowed}}))
 }
@@ -183,11 +231,12 @@ fn except(permission: Json, denied: &[Json]) -> Json {
     json!({"and_rules": {"rules": [permission, {"not_rule": {"or_rules": {"rules": denied}}}]}})
 }
 
-/// Matches the certificate of a caller; of any service of the mesh without a name. Certificates of all datacenters count,
-/// and names are compared without case. Envoy limits the size of regular expressions, so this uses none.
+/// Matches the certificate of a caller; of any service of the mesh without a name. Certificates of
+/// all datacenters count, and names are compared without case. Envoy limits the size of regular
+/// expressions, so this uses none.
 ///
-/// The roots of its filter chain identify a peer. Its certificates must not name this mesh, because services and extensions
-/// see their URIs.
+/// The roots of its filter chain identify a peer. Its certificates must not name this mesh, because
+/// services and extensions see their URIs.
 fn caller(trust_domain: &str, name: Option<&str>, is_of_peer: bool) -> Json {
     let uri = |way: &str, part: String| json!({"authenticated": {"principal_name": {way: part, "ignore_case": true}}});
     let of_mesh = if is_of_peer {
@@ -197,7 +246,9 @@ fn caller(trust_domain: &str, name: Option<&str>, is_of_peer: bool) -> Json {
         uri("prefix", Identity::service_prefix(trust_domain))
     };
     match name {
-        Some(name) => json!({"and_ids": {"ids": [uri("suffix", Identity::service_suffix(name)), of_mesh]}}),
+        Some(name) => {
+            json!({"and_ids": {"ids": [uri("suffix", Identity::service_suffix(name)), of_mesh]}})
+        }
         None => of_mesh,
     }
 }
@@ -210,7 +261,10 @@ fn request(http: &HttpPermission, allows: bool) -> Json {
         PathRule::Any => {}
         path if allows => {
             rules.push(path.permission());
-            rules.extend(path.misleading_spellings().map(|it| json!({"not_rule": PathRule::Pattern(it).permission()})));
+            rules.extend(
+                path.misleading_spellings()
+                    .map(|it| json!({"not_rule": PathRule::Pattern(it).permission()})),
+            );
         }
         path => {
             let others = path.other_spellings().map(|it| PathRule::Pattern(&it).permission());
@@ -218,7 +272,8 @@ fn request(http: &HttpPermission, allows: bool) -> Json {
         }
     }
     rules.extend(headers.iter().map(|header| header_rule(header, allows)));
-    let method = |method: &String| json!({"header": {"name": ":method", "string_match": {"exact": method}}});
+    let method =
+        |method: &String| json!({"header": {"name": ":method", "string_match": {"exact": method}}});
     let methods: Vec<Json> = methods.iter().map(method).collect();
     if !methods.is_empty() {
         rules.push(json!({"or_rules": {"rules": methods}}));
@@ -235,7 +290,8 @@ fn header_rule(header: &HeaderPermission, allows: bool) -> Json {
         let any_spelling = any_of(host_spellings(&plain).iter().map(rule).collect());
         return if header.invert { json!({"not_rule": any_spelling}) } else { any_spelling };
     }
-    // Envoy's inverted comparisons do not match a missing header, so a caller could avoid a denial by leaving it out.
+    // Envoy's inverted comparisons do not match a missing header, so a caller could avoid a denial
+    // by leaving it out.
     if header.invert && !allows { json!({"not_rule": rule(&plain)}) } else { rule(header) }
 }
 
@@ -243,9 +299,14 @@ fn is_host(header: &str) -> bool {
     header.eq_ignore_ascii_case("host") || header.eq_ignore_ascii_case(AUTHORITY)
 }
 
-/// Returns conditions that match a host in any case, with a final dot, and with any port unless it has one.
+/// Returns conditions that match a host in any case, with a final dot, and with any port unless it
+/// has one.
 fn host_spellings(header: &HeaderPermission) -> Vec<HeaderPermission> {
-    let any = || HeaderPermission { name: header.name.clone(), ignore_case: true, ..HeaderPermission::default() };
+    let any = || HeaderPermission {
+        name: header.name.clone(),
+        ignore_case: true,
+        ..HeaderPermission::default()
+    };
     let mut all = vec![HeaderPermission { ignore_case: true, ..header.clone() }];
     let is_exact = !header.exact.is_empty();
     let given = if is_exact { &header.exact } else { &header.suffix };
@@ -266,14 +327,20 @@ fn host_spellings(header: &HeaderPermission) -> Vec<HeaderPermission> {
         };
         let with_port = given.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
         let host = with_port.map_or(given.as_str(), |(host, _)| host).trim_end_matches('.');
-        for host in [host.to_owned(), format!("{host}.")].into_iter().filter(|host| !host.is_empty()) {
+        for host in
+            [host.to_owned(), format!("{host}.")].into_iter().filter(|host| !host.is_empty())
+        {
             match with_port {
                 Some((_, port)) => all.push(ending(format!("{host}:{port}"))),
                 None => all.extend([going_on(format!("{host}:")), ending(host)]),
             }
         }
     } else if !header.regex.is_empty() {
-        let pattern = header.regex.strip_suffix('$').filter(|it| !it.ends_with('\\')).unwrap_or(&header.regex);
+        let pattern = header
+            .regex
+            .strip_suffix('$')
+            .filter(|it| !it.ends_with('\\'))
+            .unwrap_or(&header.regex);
         all.push(HeaderPermission { regex: format!(r"(?:{pattern})\.?(?::[0-9]*)?"), ..any() });
     }
     all
@@ -288,7 +355,17 @@ pub(crate) fn method_matcher(methods: &[String]) -> Json {
 /// Matches a header as intentions and routes describe it.
 pub(crate) fn header_matcher(header: &HeaderPermission) -> Json {
     // A header without a comparison must be present.
-    let HeaderPermission { name, present: _, exact, prefix, suffix, contains, regex, invert, ignore_case } = header;
+    let HeaderPermission {
+        name,
+        present: _,
+        exact,
+        prefix,
+        suffix,
+        contains,
+        regex,
+        invert,
+        ignore_case,
+    } = header;
     let ways = [("exact", exact), ("prefix", prefix), ("suffix", suffix), ("contains", contains)];
     let way = ways.into_iter().find(|(_, value)| !value.is_empty());
     let mut matcher = json!({"name": if is_host(name) { AUTHORITY } else { name }});
@@ -325,9 +402,11 @@ impl IntentionFilter {
         self.with_rules(&self.policy, self.dry_run.as_ref(), trust_domain)
     }
 
-    /// Returns what replaces the resource if Envoy rejects it, in order. None of them allows more than the resource.
+    /// Returns what replaces the resource if Envoy rejects it, in order. None of them allows more
+    /// than the resource.
     pub(crate) fn replacements(&self, trust_domain: &str) -> [Json; 2] {
-        [self.policy.without_patterns(), Policy::closed()].map(|policy| self.with_rules(&policy, None, trust_domain))
+        [self.policy.without_patterns(), Policy::closed()]
+            .map(|policy| self.with_rules(&policy, None, trust_domain))
     }
 
     fn with_rules(&self, policy: &Policy, dry_run: Option<&Policy>, trust_domain: &str) -> Json {
@@ -351,12 +430,21 @@ mod tests {
     use crate::envoy::list;
 
     fn intention(source: &str, action: &str, precedence: i64) -> Intention {
-        Intention { source_name: source.to_owned(), action: action.into(), precedence, ..Intention::default() }
+        Intention {
+            source_name: source.to_owned(),
+            action: action.into(),
+            precedence,
+            ..Intention::default()
+        }
     }
 
     #[test]
     fn the_closest_intention_decides() {
-        let intentions = vec![intention("*", "deny", 8), intention("web", "allow", 9), intention("web", "deny", 6)];
+        let intentions = vec![
+            intention("*", "deny", 8),
+            intention("web", "allow", 9),
+            intention("web", "deny", 6),
+        ];
         let policy = Policy::new(intentions, true, false);
         assert_eq!(policy.callers, BTreeMap::from([("web".to_owned(), Rule::Allow)]));
         assert_eq!(policy.denied(), ["*"]);
@@ -365,12 +453,17 @@ mod tests {
         assert_eq!(names, ["web"]);
         let parts = &rbac["policies"]["web"]["principals"][0]["and_ids"]["ids"];
         assert_eq!(parts[0]["authenticated"]["principal_name"]["suffix"], "/svc/web");
-        assert_eq!(parts[1]["authenticated"]["principal_name"]["prefix"], "spiffe://x.consul/ns/default/dc/");
+        assert_eq!(
+            parts[1]["authenticated"]["principal_name"]["prefix"],
+            "spiffe://x.consul/ns/default/dc/"
+        );
     }
 
     #[test]
     fn without_intentions_the_default_decides() {
-        let policies = |allows| Policy::new(Vec::new(), allows, true).rbac("x")["policies"].as_object().unwrap().len();
+        let policies = |allows| {
+            Policy::new(Vec::new(), allows, true).rbac("x")["policies"].as_object().unwrap().len()
+        };
         assert_eq!((policies(true), policies(false)), (1, 0));
     }
 
@@ -380,7 +473,8 @@ mod tests {
             {"Action": "deny", "HTTP": {"PathPrefix": "/admin"}},
             {"Action": "allow", "HTTP": {"PathExact": "/", "Methods": ["GET", "HEAD"]}},
         ]);
-        let web = Intention { permissions: decode(&permissions).unwrap(), ..intention("web", "", 9) };
+        let web =
+            Intention { permissions: decode(&permissions).unwrap(), ..intention("web", "", 9) };
         let on_http = Policy::new(vec![web.clone()], false, true);
         let allowed = on_http.permission(&on_http.callers["web"]).unwrap();
         let root = json!({"and_rules": {"rules": [
@@ -390,18 +484,26 @@ mod tests {
                 {"header": {"name": ":method", "string_match": {"exact": "HEAD"}}},
             ]}},
         ]}});
-        let (admin, traversal) = (request(&decode(&json!({"PathPrefix": "/admin"})).unwrap(), false), traversal());
+        let (admin, traversal) =
+            (request(&decode(&json!({"PathPrefix": "/admin"})).unwrap(), false), traversal());
         let denied = [PathRule::Pattern(&traversal).permission(), admin];
-        let expected = json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": denied}}}]}});
+        let expected =
+            json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": denied}}}]}});
         assert_eq!(allowed, json!({"or_rules": {"rules": [expected]}}));
-        assert_eq!(Policy::new(vec![web], true, false).callers["web"], Rule::Deny, "there are no requests");
+        assert_eq!(
+            Policy::new(vec![web], true, false).callers["web"],
+            Rule::Deny,
+            "there are no requests"
+        );
     }
 
     /// Evaluates rules whose leaves are lists of the requests that they match.
     fn matches(rule: &Json, request: usize) -> bool {
         match rule.as_object().and_then(|rule| rule.iter().next()) {
             Some((way, rule)) if way == "not_rule" => !matches(rule, request),
-            Some((way, set)) if way == "or_rules" => list(set, "rules").iter().any(|rule| matches(rule, request)),
+            Some((way, set)) if way == "or_rules" => {
+                list(set, "rules").iter().any(|rule| matches(rule, request))
+            }
             Some((_, set)) => list(set, "rules").iter().all(|rule| matches(rule, request)),
             None => rule.as_array().unwrap().contains(&request.into()),
         }
@@ -414,7 +516,11 @@ mod tests {
         let rule = first_match_allows(&decisions).unwrap();
         for request in 0..500 {
             let first = decisions.iter().find(|(_, rule)| matches(rule, request));
-            assert_eq!(matches(&rule, request), first.is_some_and(|(allows, _)| *allows), "{request}");
+            assert_eq!(
+                matches(&rule, request),
+                first.is_some_and(|(allows, _)| *allows),
+                "{request}"
+            );
         }
         assert!(rule.to_string().len() < 50_000);
     }

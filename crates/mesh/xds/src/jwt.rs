@@ -1,12 +1,13 @@
-//! JSON Web Tokens of requests. One filter verifies them and rejects nothing; access rules then require its results. So a
-//! provider that is missing denies.
+//! JSON Web Tokens of requests. One filter verifies them and rejects nothing; access rules then
+//! require its results. So a provider that is missing denies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::entry::{
-    BackOff, DiscoveryType, Forwarding, HeaderLocation, JwtProvider, JwtRequirement, KeySet, KeysCluster, KeysTls,
-    LocalKeys, RemoteKeys, RequiredClaim, RequiredProvider, RetryPolicy, TokenCache, TokenLocation, TrustedCa,
+    BackOff, DiscoveryType, Forwarding, HeaderLocation, JwtProvider, JwtRequirement, KeySet,
+    KeysCluster, KeysTls, LocalKeys, RemoteKeys, RequiredClaim, RequiredProvider, RetryPolicy,
+    TokenCache, TokenLocation, TrustedCa,
 };
 use model::{EntryKind, Json};
 
@@ -33,7 +34,8 @@ pub(crate) fn provider_names(requirement: &JwtRequirement) -> impl Iterator<Item
     requirement.providers.iter().map(|provider| provider.name.clone())
 }
 
-/// Returns the condition of an access rule for the requests that meet a requirement; `None` if it requires nothing.
+/// Returns the condition of an access rule for the requests that meet a requirement; `None` if it
+/// requires nothing.
 pub(crate) fn permission(requirement: &JwtRequirement) -> Option<Json> {
     let JwtRequirement { providers } = requirement.clone();
     let of_provider = |RequiredProvider { name, verify_claims }: RequiredProvider| {
@@ -59,7 +61,8 @@ fn cluster_name(provider: &str) -> String {
     format!("{CLUSTER_PREFIX}{provider}")
 }
 
-/// Returns the providers by name. One with a source of certificates that is not supported verifies no token.
+/// Returns the providers by name. One with a source of certificates that is not supported verifies
+/// no token.
 fn providers(inputs: &Inputs) -> Vec<(String, JwtProvider)> {
     let plug_in = |it: &JwtProvider| {
         let cluster = it.json_web_key_set.as_ref()?.remote.as_ref()?.jwks_cluster.as_ref()?;
@@ -91,9 +94,15 @@ pub(crate) fn filter(inputs: &Inputs, names: &BTreeSet<String>) -> Option<Json> 
         wanted.filter_map(|(name, it)| Some((name.clone(), provider(&name, it)?))).collect();
     let tried = |name: &String| json!({"requires_any": {"requirements": [{"provider_name": name}, {"allow_missing_or_failed": {}}]}});
     let mut all: Vec<Json> = providers.keys().map(tried).collect();
-    let requires = if all.len() > 1 { json!({"requires_all": {"requirements": all}}) } else { all.pop()? };
-    let settings = json!({"providers": providers, "rules": [{"match": {"prefix": ""}, "requires": requires}]});
-    Some(extension(METADATA, "envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication", settings))
+    let requires =
+        if all.len() > 1 { json!({"requires_all": {"requirements": all}}) } else { all.pop()? };
+    let settings =
+        json!({"providers": providers, "rules": [{"match": {"prefix": ""}, "requires": requires}]});
+    Some(extension(
+        METADATA,
+        "envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication",
+        settings,
+    ))
 }
 
 /// Returns the clusters from which Envoy fetches keys.
@@ -130,19 +139,26 @@ fn provider(name: &str, entry: JwtProvider) -> Option<Json> {
     match json_web_key_set? {
         KeySet { local: Some(LocalKeys { jwks, filename }), remote: _ } => {
             provider["local_jwks"] = match given(jwks) {
-                Some(keys) => json!({"inline_string": String::from_utf8(model::decode_base64(&keys).ok()?).ok()?}),
+                Some(keys) => {
+                    json!({"inline_string": String::from_utf8(model::decode_base64(&keys).ok()?).ok()?})
+                }
                 None => json!({"filename": given(filename)?}),
             };
         }
-        KeySet { local: None, remote } => provider["remote_jwks"] = remote_keys(remote?, &cluster_name(name))?,
+        KeySet { local: None, remote } => {
+            provider["remote_jwks"] = remote_keys(remote?, &cluster_name(name))?
+        }
     }
     for TokenLocation { header, query_param, cookie } in locations {
         let header = header.map(|HeaderLocation { name, value_prefix, forward }| {
             provider["forward"] = (forward || provider["forward"] == true).into();
             json!({"name": name, "value_prefix": value_prefix})
         });
-        let [parameter, cookie] = [query_param, cookie].map(|named| named.map(|it| Json::from(it.name)));
-        for (field, found) in [("from_headers", header), ("from_params", parameter), ("from_cookies", cookie)] {
+        let [parameter, cookie] =
+            [query_param, cookie].map(|named| named.map(|it| Json::from(it.name)));
+        for (field, found) in
+            [("from_headers", header), ("from_params", parameter), ("from_cookies", cookie)]
+        {
             provider[field] = list(&provider, field).iter().cloned().chain(found).collect();
         }
     }
@@ -176,7 +192,9 @@ fn remote_keys(keys: RemoteKeys, cluster: &str) -> Option<Json> {
     }))
 }
 
-fn trusted_source(TrustedCa { filename, environment_variable, inline_string, inline_bytes }: TrustedCa) -> Json {
+fn trusted_source(
+    TrustedCa { filename, environment_variable, inline_string, inline_bytes }: TrustedCa,
+) -> Json {
     json!({
         "filename": given(filename),
         "environment_variable": given(environment_variable),
@@ -187,10 +205,13 @@ fn trusted_source(TrustedCa { filename, environment_variable, inline_string, inl
 
 /// Returns the cluster of the server with the keys; `None` if the URI is invalid.
 fn keys_cluster(keys: RemoteKeys, name: &str) -> Option<Json> {
-    let KeysCluster { discovery_type, tls_certificates, connect_timeout } = keys.jwks_cluster.unwrap_or_default();
-    let KeysTls { trusted_ca, ca_certificate_provider_instance: _ } = tls_certificates.unwrap_or_default();
+    let KeysCluster { discovery_type, tls_certificates, connect_timeout } =
+        keys.jwks_cluster.unwrap_or_default();
+    let KeysTls { trusted_ca, ca_certificate_provider_instance: _ } =
+        tls_certificates.unwrap_or_default();
     let (scheme, rest) = keys.uri.split_once("://")?;
-    let (is_tls, authority) = (!scheme.eq_ignore_ascii_case("http"), rest.split(['/', '?']).next()?);
+    let (is_tls, authority) =
+        (!scheme.eq_ignore_ascii_case("http"), rest.split(['/', '?']).next()?);
     let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
         Some((host, port)) => (host, port.parse().ok()?),
         None => (authority, if is_tls { 443 } else { 80 }),
@@ -207,7 +228,8 @@ fn keys_cluster(keys: RemoteKeys, name: &str) -> Option<Json> {
     if is_tls {
         let server_name = (is_name && (keys.use_sni || trusted_ca.is_none())).then_some(host);
         let names = json!([{"san_type": if is_name { "DNS" } else { "IP_ADDRESS" }, "matcher": {"exact": host}}]);
-        let trusted = trusted_ca.map_or_else(|| json!({"filename": SYSTEM_CA_FILE}), trusted_source);
+        let trusted =
+            trusted_ca.map_or_else(|| json!({"filename": SYSTEM_CA_FILE}), trusted_source);
         let common = json!({
             "tls_params": {"tls_maximum_protocol_version": "TLSv1_3"},
             "validation_context": {"trusted_ca": trusted, "match_typed_subject_alt_names": names},

@@ -1,7 +1,8 @@
 //! The configuration of Envoy proxies (xDS). Pure: no sockets, no clock.
 //!
-//! `inputs` are what a proxy's configuration depends on, `snapshot` computes the resources from them, `session` decides what is
-//! sent to the proxy. `encode` turns the JSON of resources into protobuf. `bootstrap` is the configuration that Envoy starts with.
+//! `inputs` are what a proxy's configuration depends on, `snapshot` computes the resources from
+//! them, `session` decides what is sent to the proxy. `encode` turns the JSON of resources into
+//! protobuf. `bootstrap` is the configuration that Envoy starts with.
 
 mod access_log;
 mod api_gateway;

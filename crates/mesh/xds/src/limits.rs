@@ -14,7 +14,8 @@ pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// Names to which a stream can subscribe, for each kind of resource.
 pub const NAMES_MAX: usize = 20_000;
 
-/// Largest regular expression that Envoy accepts, in instructions of RE2. Envoy's default of 100 is too small for a UUID.
+/// Largest regular expression that Envoy accepts, in instructions of RE2. Envoy's default of 100 is
+/// too small for a UUID.
 pub const PATTERN_SIZE_MAX: u32 = 1 << 20;
 
 /// Time for the first request of a stream.

@@ -1,12 +1,14 @@
-//! Listeners: of a sidecar one for callers, one for each upstream and one for each exposed path; of a gateway one for each
-//! port and address.
+//! Listeners: of a sidecar one for callers, one for each upstream and one for each exposed path; of
+//! a gateway one for each port and address.
 
 use std::collections::BTreeMap;
 
 use model::{ExposedPath, Json, PeerMeta};
 use serde_json::json;
 
-use crate::envoy::{LEAF, address, extension, inbound_tls, list, pipe, server_tls, text, tls_inspector};
+use crate::envoy::{
+    LEAF, address, extension, inbound_tls, list, pipe, server_tls, text, tls_inspector,
+};
 use crate::filters::{self, HTTP_MANAGER, Inbound};
 use crate::gateway::{self, GatewayListener, Traffic};
 use crate::inputs::InputKey;
@@ -23,10 +25,20 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     let listeners = match snapshot.role {
         Role::Sidecar => of_sidecar(snapshot),
         Role::IngressGateway | Role::ApiGateway => of_edge(snapshot),
-        Role::TerminatingGateway => {
-            of_gateway(snapshot, "terminating_gateway", None, "INBOUND", &terminating_gateway::chains(snapshot))
-        }
-        Role::MeshGateway => of_gateway(snapshot, "mesh_gateway", None, "UNSPECIFIED", &mesh_gateway::chains(snapshot)),
+        Role::TerminatingGateway => of_gateway(
+            snapshot,
+            "terminating_gateway",
+            None,
+            "INBOUND",
+            &terminating_gateway::chains(snapshot),
+        ),
+        Role::MeshGateway => of_gateway(
+            snapshot,
+            "mesh_gateway",
+            None,
+            "UNSPECIFIED",
+            &mesh_gateway::chains(snapshot),
+        ),
     };
     listeners.into_iter().map(|listener| (text(&listener, "name").to_owned(), listener)).collect()
 }
@@ -39,8 +51,15 @@ fn of_sidecar(snapshot: &Snapshot<'_>) -> Vec<Json> {
     listeners
 }
 
-/// Returns a listener with these chains for each address of a gateway, on `port` or else on the port of that address.
-fn of_gateway(snapshot: &Snapshot<'_>, name: &str, port: Option<i64>, direction: &str, chains: &[Json]) -> Vec<Json> {
+/// Returns a listener with these chains for each address of a gateway, on `port` or else on the
+/// port of that address.
+fn of_gateway(
+    snapshot: &Snapshot<'_>,
+    name: &str,
+    port: Option<i64>,
+    direction: &str,
+    chains: &[Json],
+) -> Vec<Json> {
     let at = |(host, port): (String, i64)| {
         let mut found = listener(name, &host, port, direction, chains);
         if chains.iter().any(|chain| chain.get("filter_chain_match").is_some()) {
@@ -48,19 +67,32 @@ fn of_gateway(snapshot: &Snapshot<'_>, name: &str, port: Option<i64>, direction:
         }
         balanced(found, snapshot.config.balance_inbound_connections)
     };
-    gateway::bind_addresses(snapshot, port).into_iter().filter(|_| !chains.is_empty()).map(at).collect()
+    gateway::bind_addresses(snapshot, port)
+        .into_iter()
+        .filter(|_| !chains.is_empty())
+        .map(at)
+        .collect()
 }
 
-/// Returns the listeners of a gateway into the mesh. Those with one port are one for Envoy, which chooses by the server name
-/// of a connection.
+/// Returns the listeners of a gateway into the mesh. Those with one port are one for Envoy, which
+/// chooses by the server name of a connection.
 fn of_edge(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let mut ports: BTreeMap<i64, Vec<GatewayListener>> = BTreeMap::new();
-    for listener in gateway::listeners(snapshot).into_iter().filter(|listener| listener.blocked_by.is_none()) {
+    for listener in
+        gateway::listeners(snapshot).into_iter().filter(|listener| listener.blocked_by.is_none())
+    {
         ports.entry(listener.port).or_default().push(listener);
     }
     let listeners = |(port, group): (i64, Vec<GatewayListener>)| {
-        let chains: Vec<Json> = group.iter().filter_map(|listener| edge_chain(snapshot, listener)).collect();
-        of_gateway(snapshot, group.first().map_or("", |first| &first.name), Some(port), "OUTBOUND", &chains)
+        let chains: Vec<Json> =
+            group.iter().filter_map(|listener| edge_chain(snapshot, listener)).collect();
+        of_gateway(
+            snapshot,
+            group.first().map_or("", |first| &first.name),
+            Some(port),
+            "OUTBOUND",
+            &chains,
+        )
     };
     ports.into_iter().flat_map(listeners).collect()
 }
@@ -69,8 +101,14 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
     let mut filters = Vec::from_iter(filters::connection_limit(&snapshot.settings));
     match &listener.traffic {
         Traffic::Requests { guards, hosts: _ } => {
-            let mut manager = filters::outbound_requests(snapshot, &listener.name, &listener.name, guards.clone());
-            // Callers cannot control Envoy with its headers, but those of a load balancer are passed on.
+            let mut manager = filters::outbound_requests(
+                snapshot,
+                &listener.name,
+                &listener.name,
+                guards.clone(),
+            );
+            // Callers cannot control Envoy with its headers, but those of a load balancer are
+            // passed on.
             manager["use_remote_address"] = true.into();
             manager["xff_num_trusted_hops"] = 1.into();
             manager["preserve_external_request_id"] = true.into();
@@ -87,7 +125,8 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
     }
     let mut chain = json!({"filters": filters});
     if let Some(tls) = &listener.tls {
-        chain["transport_socket"] = server_tls(tls, matches!(listener.traffic, Traffic::Requests { .. }));
+        chain["transport_socket"] =
+            server_tls(tls, matches!(listener.traffic, Traffic::Requests { .. }));
     }
     if !listener.host_names.is_empty() {
         chain["filter_chain_match"] = json!({"server_names": listener.host_names});
@@ -95,8 +134,8 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
     Some(chain)
 }
 
-/// Returns the listener for callers: mutual TLS, then the intentions, then the local service. `None` if the user's listener
-/// cannot enforce the intentions.
+/// Returns the listener for callers: mutual TLS, then the intentions, then the local service.
+/// `None` if the user's listener cannot enforce the intentions.
 pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
     let Snapshot { service, settings, config, .. } = snapshot;
     let (inbound, mut chain) = public_chain(snapshot, Callers::Local);
@@ -105,7 +144,9 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
         let loses_limits = settings.rate_limits.has_routes();
         return overrides::public_listener(&own.0, &inbound, &chain).filter(|_| !loses_limits);
     }
-    let filters = |inbound: &Inbound<'_>| inbound.filters(PUBLIC, json!({"cluster": clusters::local_name(snapshot)}));
+    let filters = |inbound: &Inbound<'_>| {
+        inbound.filters(PUBLIC, json!({"cluster": clusters::local_name(snapshot)}))
+    };
     chain["filters"] = filters(&inbound).into();
     let mut chains = vec![chain];
     for callers in peers::callers(snapshot, service) {
@@ -116,14 +157,17 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
             json!({"server_names": [PeerMeta::server_name(service, peer, &snapshot.trust_domain)]});
         chains.push(chain);
     }
-    let mut found = listener(PUBLIC, &snapshot.bind_host(), snapshot.bind_port(), "INBOUND", &chains);
+    let mut found =
+        listener(PUBLIC, &snapshot.bind_host(), snapshot.bind_port(), "INBOUND", &chains);
     let plain_port = transparent::admit_plain_callers(snapshot, &mut found);
     if chains.len() > 1 {
         let mut inspector = tls_inspector();
         // Callers without TLS may wait for the service to speak first.
-        inspector["filter_disabled"] =
-            plain_port.map(|port| json!({"destination_port_range": {"start": port, "end": port + 1}})).into();
-        found["listener_filters"] = list(&found, "listener_filters").iter().cloned().chain([inspector]).collect();
+        inspector["filter_disabled"] = plain_port
+            .map(|port| json!({"destination_port_range": {"start": port, "end": port + 1}}))
+            .into();
+        found["listener_filters"] =
+            list(&found, "listener_filters").iter().cloned().chain([inspector]).collect();
     }
     Some(balanced(found, config.balance_inbound_connections))
 }
@@ -132,13 +176,26 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
 fn public_chain<'s>(snapshot: &'s Snapshot<'s>, callers: Callers<'_>) -> (Inbound<'s>, Json) {
     let Snapshot { service, settings, config, .. } = snapshot;
     let filter_name = callers.name(crate::intentions::filter_name(config.is_http()));
-    let mut chain = json!({"transport_socket": inbound_tls(&snapshot.mesh, LEAF, &callers.roots())});
+    let mut chain =
+        json!({"transport_socket": inbound_tls(&snapshot.mesh, LEAF, &callers.roots())});
     if !config.is_http() {
-        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
-        chain["name"] =
-            callers.name(&format!("denied: {}", snapshot.own_policies(callers).0.denied().join(", "))).into();
+        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives
+        // the chain another name.
+        chain["name"] = callers
+            .name(&format!("denied: {}", snapshot.own_policies(callers).0.denied().join(", ")))
+            .into();
     }
-    (Inbound { snapshot, service, settings, config, intentions: InputKey::Intentions, filter_name }, chain)
+    (
+        Inbound {
+            snapshot,
+            service,
+            settings,
+            config,
+            intentions: InputKey::Intentions,
+            filter_name,
+        },
+        chain,
+    )
 }
 
 fn balanced(mut listener: Json, balance: Option<Balance>) -> Json {
@@ -170,14 +227,20 @@ fn outbound(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> {
 /// Returns the filters for connections to an upstream; `None` if it cannot be called.
 pub(crate) fn upstream_filters(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Vec<Json>> {
     let statistics = match &upstream.chain {
-        Some(chain) => format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter),
-        None => clusters::query_cluster(upstream).map(|_| format!("upstream.{}", upstream.id.replace(':', "_")))?,
+        Some(chain) => {
+            format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter)
+        }
+        None => clusters::query_cluster(upstream)
+            .map(|_| format!("upstream.{}", upstream.id.replace(':', "_")))?,
     };
     if upstream.is_http() {
         let manager = filters::outbound_requests(snapshot, &statistics, &upstream.id, Vec::new());
         return Some(vec![extension("http", HTTP_MANAGER, manager)]);
     }
-    let cluster = upstream.chain.as_ref().map_or_else(|| clusters::query_cluster(upstream), clusters::first_cluster)?;
+    let cluster = upstream
+        .chain
+        .as_ref()
+        .map_or_else(|| clusters::query_cluster(upstream), clusters::first_cluster)?;
     Some(filters::outbound_connections(snapshot, &statistics, &cluster))
 }
 
@@ -191,7 +254,13 @@ fn exposed_path(snapshot: &Snapshot<'_>, path: &ExposedPath) -> Json {
     listener(&name, &snapshot.bind_host(), path.listener_port, "INBOUND", &[chain])
 }
 
-pub(crate) fn listener(name: &str, host: &str, port: i64, direction: &str, chains: &[Json]) -> Json {
+pub(crate) fn listener(
+    name: &str,
+    host: &str,
+    port: i64,
+    direction: &str,
+    chains: &[Json],
+) -> Json {
     json!({
         "name": format!("{name}:{host}:{port}"),
         "address": address(host, port),

@@ -1,4 +1,5 @@
-//! Listeners and clusters that users write in Envoy's JSON. They keep the mutual TLS and the intentions of the mesh.
+//! Listeners and clusters that users write in Envoy's JSON. They keep the mutual TLS and the
+//! intentions of the mesh.
 
 use model::Json;
 
@@ -6,15 +7,23 @@ use crate::encode::TYPE_PREFIX;
 use crate::envoy::{list, text};
 use crate::filters::{HTTP_MANAGER, Inbound};
 
-/// Returns a message with the names of its fields in snake case, so that a field that is set here replaces the user's.
+/// Returns a message with the names of its fields in snake case, so that a field that is set here
+/// replaces the user's.
 pub(crate) fn fields(message: Json) -> Json {
     let Json::Object(message) = message else { return Json::Object(serde_json::Map::new()) };
-    let snake = |c: char| c.is_ascii_uppercase().then_some('_').into_iter().chain([c.to_ascii_lowercase()]);
-    Json::Object(message.into_iter().map(|(name, value)| (name.chars().flat_map(snake).collect(), value)).collect())
+    let snake =
+        |c: char| c.is_ascii_uppercase().then_some('_').into_iter().chain([c.to_ascii_lowercase()]);
+    Json::Object(
+        message
+            .into_iter()
+            .map(|(name, value)| (name.chars().flat_map(snake).collect(), value))
+            .collect(),
+    )
 }
 
-/// Returns a user's listener for callers, in which each chain has the fields of `base` and the guards of the service.
-/// `None` if a chain of an HTTP service has no HTTP manager, which enforces its intentions.
+/// Returns a user's listener for callers, in which each chain has the fields of `base` and the
+/// guards of the service. `None` if a chain of an HTTP service has no HTTP manager, which enforces
+/// its intentions.
 pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) -> Option<Json> {
     let guarded = |chain: &Json| {
         let mut chain = fields(chain.clone());
@@ -27,7 +36,10 @@ pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) 
                 return None;
             }
             // An upgrade with its own filters would not pass the guards.
-            if list(manager, "upgrade_configs").iter().any(|upgrade| upgrade.get("filters").is_some()) {
+            if list(manager, "upgrade_configs")
+                .iter()
+                .any(|upgrade| upgrade.get("filters").is_some())
+            {
                 return None;
             }
             inbound.guard_requests(manager);
@@ -38,15 +50,16 @@ pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) 
         Some(chain)
     };
     let mut listener = fields(given.clone());
-    listener["filter_chains"] = list(&listener, "filter_chains").iter().map(guarded).collect::<Option<_>>()?;
+    listener["filter_chains"] =
+        list(&listener, "filter_chains").iter().map(guarded).collect::<Option<_>>()?;
     if !listener["default_filter_chain"].is_null() {
         listener["default_filter_chain"] = guarded(&listener["default_filter_chain"])?;
     }
     Some(listener)
 }
 
-/// Returns a user's cluster with the name and TLS of the one that it replaces, and with its limits and protocol unless the
-/// user's has some.
+/// Returns a user's cluster with the name and TLS of the one that it replaces, and with its limits
+/// and protocol unless the user's has some.
 pub(crate) fn cluster(given: &Json, replaced: &Json) -> Json {
     let mut cluster = fields(given.clone());
     for field in ["name", "transport_socket", "transport_socket_matches"] {

@@ -1,7 +1,8 @@
 //! Conditions on paths that hold however a service reads the path.
 //!
-//! Services get `%2F`, `//` and `;parameters` as they were sent, and some of them take such a path for another one. So a
-//! rule that restricts applies to all spellings of its path, and a rule that allows applies only to its own.
+//! Services get `%2F`, `//` and `;parameters` as they were sent, and some of them take such a path
+//! for another one. So a rule that restricts applies to all spellings of its path, and a rule that
+//! allows applies only to its own.
 
 use std::fmt::Write as _;
 
@@ -15,10 +16,12 @@ const SLASH: &str = r"(?:/|\\|%2[fF]|%5[cC])";
 const PARAMETERS: &str = r"(?:(?:;|%3[bB])[^/]*)?";
 /// Any bytes. Unlike `.*`, it also matches those that are not UTF-8.
 const REST: &str = r"\C*";
-/// Paths that a service may take for others: with two slashes, parameters, or an escaped separator, letter or digit.
+/// Paths that a service may take for others: with two slashes, parameters, or an escaped separator,
+/// letter or digit.
 const AMBIGUOUS: &str = r"\C*(?://|[;\\]|%(?i:2[d-f]|3[0-9b]|[46][1-9a-f]|[57][0-9a]|5[cf]|7e))\C*";
 
-/// Returns the pattern of paths with a segment `.` or `..` in any spelling, which can lead anywhere.
+/// Returns the pattern of paths with a segment `.` or `..` in any spelling, which can lead
+/// anywhere.
 pub(crate) fn traversal() -> String {
     format!(r"{REST}{SLASH}(?:\.|%2[eE]){{1,2}}(?:(?:;|%3[bB]|{SLASH}){REST})?")
 }
@@ -73,7 +76,8 @@ impl<'a> PathRule<'a> {
         json!({"url_path": {"path": matcher}})
     }
 
-    /// Returns the pattern of further paths that a service may take for one that matches, apart from a [`traversal`].
+    /// Returns the pattern of further paths that a service may take for one that matches, apart
+    /// from a [`traversal`].
     pub(crate) fn other_spellings(self) -> Option<String> {
         match self.simplified() {
             Self::Any => None,
@@ -83,7 +87,8 @@ impl<'a> PathRule<'a> {
         }
     }
 
-    /// Returns the pattern of paths that may match although a service takes them for one that does not.
+    /// Returns the pattern of paths that may match although a service takes them for one that does
+    /// not.
     pub(crate) fn misleading_spellings(self) -> Option<&'static str> {
         matches!(self.simplified(), Self::Pattern(_)).then_some(AMBIGUOUS)
     }
@@ -93,7 +98,8 @@ impl<'a> PathRule<'a> {
         let Self::Pattern(pattern) = self else { return self };
         let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
         let prefix = pattern.strip_suffix('$').unwrap_or(pattern).strip_suffix(".*");
-        let is_literal = |prefix: &&str| prefix.chars().all(|c| c.is_ascii_alphanumeric() || "/-_".contains(c));
+        let is_literal =
+            |prefix: &&str| prefix.chars().all(|c| c.is_ascii_alphanumeric() || "/-_".contains(c));
         prefix.filter(is_literal).map_or(self, |prefix| Self::new("", prefix, ""))
     }
 }
@@ -104,7 +110,8 @@ fn spellings(path: &str) -> String {
     let mut previous = None;
     for character in unescaped(path).chars() {
         if character != '/' {
-            let escaped: String = character.to_string().bytes().map(|byte| format!("%{byte:02x}")).collect();
+            let escaped: String =
+                character.to_string().bytes().map(|byte| format!("%{byte:02x}")).collect();
             // Writing to a string cannot fail.
             let _ = write!(pattern, r"(?:\x{{{:x}}}|(?i:{escaped}))", u32::from(character));
         } else if previous != Some('/') {
@@ -119,7 +126,10 @@ fn unescaped(path: &str) -> String {
     let mut parts = path.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        match part.split_at_checked(2).and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest))) {
+        match part
+            .split_at_checked(2)
+            .and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest)))
+        {
             Some((byte, rest)) => bytes.extend([byte].into_iter().chain(rest.bytes())),
             None => bytes.extend(b"%".iter().copied().chain(part.bytes())),
         }

@@ -1,12 +1,13 @@
-//! Traffic between peered clusters. Mutual TLS reaches from the caller to the proxy of the service. The server name
-//! contains the name of the peering, so the destination verifies a caller with the roots of that peer alone.
+//! Traffic between peered clusters. Mutual TLS reaches from the caller to the proxy of the service.
+//! The server name contains the name of the peering, so the destination verifies a caller with the
+//! roots of that peer alone.
 
 use std::collections::BTreeMap;
 
 use model::entry::Mesh;
 use model::{
-    ChainNode, ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, Json, MeshGatewayConfig, MeshPeer,
-    PeerMeta, same_name,
+    ChainNode, ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, Json,
+    MeshGatewayConfig, MeshPeer, PeerMeta, same_name,
 };
 
 use crate::clusters::{self, CONNECT_TIMEOUT, Endpoint};
@@ -58,16 +59,21 @@ pub(crate) fn read(inputs: &Inputs, role: Role) -> Vec<MeshPeer> {
     peers
 }
 
-/// Returns the origins of the callers of a service: the local mesh, and then the peers to which it is exported.
+/// Returns the origins of the callers of a service: the local mesh, and then the peers to which it
+/// is exported.
 pub(crate) fn callers<'s>(snapshot: &'s Snapshot<'_>, service: &str) -> Vec<Callers<'s>> {
-    let peers = snapshot.peers.iter().filter(|peer| peer.exported.iter().any(|name| same_name(name, service)));
+    let peers = snapshot
+        .peers
+        .iter()
+        .filter(|peer| peer.exported.iter().any(|name| same_name(name, service)));
     std::iter::once(Callers::Local).chain(peers.map(|peer| Callers::Peer(&peer.name))).collect()
 }
 
 /// A service that a peer exports to this cluster.
 pub(crate) struct Imported {
     rows: Vec<CheckServiceNode>,
-    /// `None` if the peer is unknown, does not export it, or describes it in a way that cannot be used.
+    /// `None` if the peer is unknown, does not export it, or describes it in a way that cannot be
+    /// used.
     meta: Option<PeerMeta>,
     roots: String,
 }
@@ -82,16 +88,21 @@ impl Imported {
         let meta = rows.first().and_then(|row| row.service.connect.peer_meta.clone());
         // A peer must not claim a name of this mesh, which gateways would route to it.
         let is_usable = |meta: &PeerMeta| {
-            let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
+            let is_plain = |byte: u8| {
+                byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte)
+            };
             let is_foreign = |name: &String| {
                 name.contains(".external.")
                     && name.len() <= SERVER_NAME_MAX
                     && name.bytes().all(is_plain)
                     && !name.ends_with(&snapshot.trust_domain)
             };
-            meta.server_names.first().is_some_and(is_foreign) && meta.uris.first().is_some_and(|uri| !uri.is_empty())
+            meta.server_names.first().is_some_and(is_foreign)
+                && meta.uris.first().is_some_and(|uri| !uri.is_empty())
         };
-        let meta = meta.filter(|meta| is_usable(meta) && snapshot.peers.iter().any(|known| known.name == peer));
+        let meta = meta.filter(|meta| {
+            is_usable(meta) && snapshot.peers.iter().any(|known| known.name == peer)
+        });
         Self { rows, meta, roots: Callers::Peer(peer).roots() }
     }
 
@@ -105,7 +116,8 @@ impl Imported {
         self.meta.as_ref().map(|_| clusters::healthy(&self.rows, true, false)).unwrap_or_default()
     }
 
-    /// Returns the TLS settings for connections to it. They accept no server while it cannot be called.
+    /// Returns the TLS settings for connections to it. They accept no server while it cannot be
+    /// called.
     pub(crate) fn tls(&self, mesh: &Mesh) -> Json {
         match self.meta.as_ref().zip(self.server_name()) {
             Some((meta, name)) => outbound_tls_with(mesh, name, &meta.uris[..1], &self.roots),
@@ -114,9 +126,17 @@ impl Imported {
     }
 }
 
-/// Returns the chain of an upstream with `DestinationPeer`. Local config entries do not apply to it.
-pub(crate) fn chain(snapshot: &Snapshot<'_>, peer: &str, service: &str, config: &UpstreamConfig) -> DiscoveryChain {
-    let exported = || Imported::new(snapshot, peer, service).meta.map(|meta| meta.protocol).unwrap_or_default();
+/// Returns the chain of an upstream with `DestinationPeer`. Local config entries do not apply to
+/// it.
+pub(crate) fn chain(
+    snapshot: &Snapshot<'_>,
+    peer: &str,
+    service: &str,
+    config: &UpstreamConfig,
+) -> DiscoveryChain {
+    let exported = || {
+        Imported::new(snapshot, peer, service).meta.map(|meta| meta.protocol).unwrap_or_default()
+    };
     let timeout = Some(config.connect_timeout_ms).filter(|timeout| *timeout > 0);
     let resolver = ChainResolver {
         connect_timeout: timeout.map_or_else(|| CONNECT_TIMEOUT.to_owned(), milliseconds),
@@ -136,7 +156,10 @@ pub(crate) fn chain(snapshot: &Snapshot<'_>, peer: &str, service: &str, config: 
         // A redirect to the same service has other settings, and so another cluster.
         customization_hash: "upstream".to_owned(),
         start_node: service.to_owned(),
-        nodes: BTreeMap::from([(service.to_owned(), ChainNode { resolver: Some(resolver), ..ChainNode::default() })]),
+        nodes: BTreeMap::from([(
+            service.to_owned(),
+            ChainNode { resolver: Some(resolver), ..ChainNode::default() },
+        )]),
         targets: BTreeMap::from([(service.to_owned(), target)]),
         ..DiscoveryChain::default()
     }
@@ -144,9 +167,14 @@ pub(crate) fn chain(snapshot: &Snapshot<'_>, peer: &str, service: &str, config: 
 
 /// Returns the services of peers that the upstreams lead to, but that cannot be called.
 pub(crate) fn unreachable(snapshot: &Snapshot<'_>) -> Vec<String> {
-    let targets = snapshot.upstreams.iter().filter_map(|it| it.chain.as_ref()).flat_map(|chain| chain.targets.values());
-    let missing =
-        targets.filter(|it| !it.peer.is_empty() && Imported::new(snapshot, &it.peer, &it.service).meta.is_none());
+    let targets = snapshot
+        .upstreams
+        .iter()
+        .filter_map(|it| it.chain.as_ref())
+        .flat_map(|chain| chain.targets.values());
+    let missing = targets.filter(|it| {
+        !it.peer.is_empty() && Imported::new(snapshot, &it.peer, &it.service).meta.is_none()
+    });
     missing
         .map(|it| {
             format!(
@@ -169,8 +197,11 @@ mod tests {
 
     #[test]
     fn a_peer_cannot_take_the_names_of_this_mesh() {
-        let service =
-            NodeService { kind: model::ServiceKind::MeshGateway.into(), port: 8443, ..NodeService::default() };
+        let service = NodeService {
+            kind: model::ServiceKind::MeshGateway.into(),
+            port: 8443,
+            ..NodeService::default()
+        };
         let (datacenter, dns_domain) = ("dc1".to_owned(), "consul".to_owned());
         let proxy = Proxy {
             service: Arc::new(service),
@@ -192,10 +223,16 @@ mod tests {
             ] {
                 inputs.set(key, Some(document.to_string().into()));
             }
-            json!(Snapshot::new(&proxy, &inputs).documents(Kind::Listener)).to_string().contains(name)
+            json!(Snapshot::new(&proxy, &inputs).documents(Kind::Listener))
+                .to_string()
+                .contains(name)
         };
         assert!(routes("db.default.default.west.external.other.consul"));
-        for name in ["db.external.dc1.internal.own.consul", "db.external.OWN.consul", "*.external.other.consul"] {
+        for name in [
+            "db.external.dc1.internal.own.consul",
+            "db.external.OWN.consul",
+            "*.external.other.consul",
+        ] {
             assert!(!routes(name), "{name}");
         }
     }

@@ -1,4 +1,5 @@
-//! Settings that protect a service, and the traffic that is denied because one of them cannot be enforced.
+//! Settings that protect a service, and the traffic that is denied because one of them cannot be
+//! enforced.
 
 use model::entry::ProxyDefaults;
 use model::protection::{Direction, Enforcer, Extension, ExtensionKind, Program, is_set, setting};
@@ -8,18 +9,20 @@ use crate::resource::{Kind, OnRejection};
 use crate::snapshot::{Proxy, Role, Snapshot, Upstream};
 use crate::{gateway, jwt, listeners, mesh_gateway, terminating_gateway};
 
-/// Removes the extensions for callers of sidecars from `proxy-defaults`, for gateways into the mesh. Their listeners have all
-/// other extensions, whatever the direction.
+/// Removes the extensions for callers of sidecars from `proxy-defaults`, for gateways into the
+/// mesh. Their listeners have all other extensions, whatever the direction.
 pub(crate) fn retain_extensions_of(proxy: &Proxy, defaults: &mut ProxyDefaults) {
     if proxy.service.kind.known().is_some_and(ServiceKind::is_edge) {
-        let is_of_sidecars = |it: Extension| it.direction == Some(Direction::Inbound) && it.proxy_kind.is_none();
+        let is_of_sidecars =
+            |it: Extension| it.direction == Some(Direction::Inbound) && it.proxy_kind.is_none();
         defaults.envoy_extensions.retain(|extension| !is_of_sidecars(Extension::read(extension)));
     }
 }
 
 /// Returns whether traffic must not pass without an extension.
 fn is_essential(extension: &Extension) -> bool {
-    extension.is_required || !matches!(extension.kind, ExtensionKind::Lua | ExtensionKind::Dispensable)
+    extension.is_required
+        || !matches!(extension.kind, ExtensionKind::Lua | ExtensionKind::Dispensable)
 }
 
 impl Snapshot<'_> {
@@ -51,22 +54,31 @@ impl Snapshot<'_> {
             let needed = own.and(enforcer.extensions(Direction::Outbound).find(is_essential))?;
             Some(format!("{} in envoy_listener_json", needed.field()))
         };
-        enforcer.blocks_upstream(config, is_http).or_else(of_edge).or_else(lost).or_else(|| self.inputs.invalid_entry())
+        enforcer
+            .blocks_upstream(config, is_http)
+            .or_else(of_edge)
+            .or_else(lost)
+            .or_else(|| self.inputs.invalid_entry())
     }
 
-    /// Returns the settings that have no effect although they are given, because they are invalid or not supported.
+    /// Returns the settings that have no effect although they are given, because they are invalid
+    /// or not supported.
     #[must_use]
     pub fn ignored(&self) -> Vec<String> {
-        let of_upstreams = self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
+        let of_upstreams =
+            self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
         let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
         let proxy = &self.settings.proxy;
-        let has_namespace = |it: &model::Upstream| !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE);
+        let has_namespace = |it: &model::Upstream| {
+            !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE)
+        };
         let unsupported = [
             ("DestinationNamespace", proxy.upstreams.iter().any(has_namespace)),
             ("DestinationPort", proxy.upstreams.iter().any(|it| !it.destination_port.is_empty())),
             ("LocalServicePorts", !proxy.local_service_ports.is_empty()),
         ];
-        let unsupported = unsupported.into_iter().filter_map(|(field, is_given)| is_given.then_some(field));
+        let unsupported =
+            unsupported.into_iter().filter_map(|(field, is_given)| is_given.then_some(field));
         self.ignored
             .iter()
             .cloned()
@@ -76,12 +88,14 @@ impl Snapshot<'_> {
             .collect()
     }
 
-    /// Returns the traffic that the proxy denies because it cannot enforce a setting, each with that setting.
+    /// Returns the traffic that the proxy denies because it cannot enforce a setting, each with
+    /// that setting.
     #[must_use]
     pub fn blocked(&self) -> Vec<(String, String)> {
         let own = match self.role {
             Role::Sidecar => self.blocks_callers().or_else(|| {
-                let is_lost = self.config.envoy_public_listener_json.is_some() && listeners::public(self).is_none();
+                let is_lost = self.config.envoy_public_listener_json.is_some()
+                    && listeners::public(self).is_none();
                 is_lost.then(|| "the rules for requests in envoy_public_listener_json".to_owned())
             }),
             Role::MeshGateway => mesh_gateway::blocked_by(self),
@@ -89,33 +103,51 @@ impl Snapshot<'_> {
         };
         let mut callers = Vec::from_iter(own.map(|setting| (self.service.clone(), setting)));
         callers.extend(terminating_gateway::blocked(self));
-        let is_custom = self.role == Role::Sidecar && self.config.envoy_public_listener_json.is_some();
+        let is_custom =
+            self.role == Role::Sidecar && self.config.envoy_public_listener_json.is_some();
         if is_custom && crate::peers::callers(self, &self.service).len() > 1 {
-            callers.push((format!("{} in peered clusters", self.service), "envoy_public_listener_json".to_owned()));
+            callers.push((
+                format!("{} in peered clusters", self.service),
+                "envoy_public_listener_json".to_owned(),
+            ));
         }
-        let callers = callers.into_iter().map(|(service, setting)| (format!("callers of {service}"), setting));
-        let upstreams =
-            self.upstreams.iter().filter_map(|it| Some((format!("calls of {}", it.id), it.blocked_by.clone()?)));
+        let callers = callers
+            .into_iter()
+            .map(|(service, setting)| (format!("callers of {service}"), setting));
+        let upstreams = self
+            .upstreams
+            .iter()
+            .filter_map(|it| Some((format!("calls of {}", it.id), it.blocked_by.clone()?)));
         let listeners = gateway::listeners(self).into_iter();
-        let listeners = listeners.filter_map(|it| Some((format!("port {}", it.port), it.blocked_by?.to_owned())));
+        let listeners = listeners
+            .filter_map(|it| Some((format!("port {}", it.port), it.blocked_by?.to_owned())));
         callers.chain(upstreams).chain(listeners).collect()
     }
 
-    /// Returns what happens to a resource that Envoy rejects. Its previous version may lack a protection that this one has.
+    /// Returns what happens to a resource that Envoy rejects. Its previous version may lack a
+    /// protection that this one has.
     pub(crate) fn on_rejection(&self, kind: Kind, document: &Json) -> OnRejection {
         let is_gateway = self.role != Role::Sidecar;
         let protects = match kind {
             Kind::Listener => {
-                let keys = ["max_inbound_connections", "max_request_headers_kb", "envoy_public_listener_json"];
+                let keys = [
+                    "max_inbound_connections",
+                    "max_request_headers_kb",
+                    "envoy_public_listener_json",
+                ];
                 is_gateway
                     || !self.peers.is_empty()
                     || self.dialed.is_some()
                     || self.mesh.tls.is_some()
                     || self.mesh.http.is_some()
                     || self.settings.rate_limits.is_set()
-                    || Extension::all(&self.settings.proxy.envoy_extensions).any(|extension| is_essential(&extension))
+                    || Extension::all(&self.settings.proxy.envoy_extensions)
+                        .any(|extension| is_essential(&extension))
                     || keys.iter().any(|key| is_set(&setting(&self.settings.proxy.config, key)))
-                    || self.upstreams.iter().any(|upstream| upstream.config.envoy_listener_json.is_some())
+                    || self
+                        .upstreams
+                        .iter()
+                        .any(|upstream| upstream.config.envoy_listener_json.is_some())
                     || jwt::has_providers(self.inputs)
             }
             Kind::Cluster => {
@@ -123,7 +155,9 @@ impl Snapshot<'_> {
                     || is_set(&document["circuit_breakers"])
                     || self.role == Role::TerminatingGateway
                     || self.config.envoy_local_cluster_json.is_some()
-                    || document["name"].as_str().is_some_and(|name| name.starts_with(jwt::CLUSTER_PREFIX))
+                    || document["name"]
+                        .as_str()
+                        .is_some_and(|name| name.starts_with(jwt::CLUSTER_PREFIX))
             }
             // Those of a gateway decide what callers outside of the mesh can reach.
             Kind::Routes => is_gateway,
@@ -143,10 +177,16 @@ mod tests {
     use super::*;
     use crate::{InputKey, Inputs};
 
-    /// Returns the text of the resources of a kind for the proxy of `api`, with entries that were stored without validation.
+    /// Returns the text of the resources of a kind for the proxy of `api`, with entries that were
+    /// stored without validation.
     fn rendered(proxy_kind: ServiceKind, entries: &[(InputKey, Json)], kind: Kind) -> String {
         let proxy = serde_json::from_value(json!({"DestinationServiceName": "api"})).unwrap();
-        let service = NodeService { kind: proxy_kind.into(), service: "api".into(), proxy, ..NodeService::default() };
+        let service = NodeService {
+            kind: proxy_kind.into(),
+            service: "api".into(),
+            proxy,
+            ..NodeService::default()
+        };
         let proxy = Proxy {
             service: Arc::new(service),
             datacenter: "dc1".to_owned(),
@@ -157,9 +197,12 @@ mod tests {
         let mut link = model::GatewayLink::default();
         link.service.name = "api".to_owned();
         let mut inputs = Inputs::default();
-        let intentions = [InputKey::Intentions, InputKey::IntentionsOf { service: "api".to_owned() }];
+        let intentions =
+            [InputKey::Intentions, InputKey::IntentionsOf { service: "api".to_owned() }];
         let always = intentions.map(|key| (key, json!({"api": []})));
-        for (key, document) in always.iter().chain(&[(InputKey::GatewayServices, json!([link]))]).chain(entries) {
+        for (key, document) in
+            always.iter().chain(&[(InputKey::GatewayServices, json!([link]))]).chain(entries)
+        {
             let mut document = document.clone();
             match key {
                 InputKey::ServiceDefaults => document["Kind"] = "service-defaults".into(),
@@ -174,21 +217,32 @@ mod tests {
 
     #[test]
     fn stored_settings_that_are_not_enforced_deny_all_callers() {
-        let of_service = InputKey::ConfigEntry { kind: EntryKind::ServiceDefaults, name: "api".to_owned() };
-        let authorization = json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Required": true}]});
-        let lua = json!({"EnvoyExtensions": [{"Name": "builtin/lua", "Arguments": {"Script": "x"}}]});
-        for (kind, own) in
-            [(ServiceKind::ConnectProxy, InputKey::ServiceDefaults), (ServiceKind::TerminatingGateway, of_service)]
-        {
+        let of_service =
+            InputKey::ConfigEntry { kind: EntryKind::ServiceDefaults, name: "api".to_owned() };
+        let authorization =
+            json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Required": true}]});
+        let lua =
+            json!({"EnvoyExtensions": [{"Name": "builtin/lua", "Arguments": {"Script": "x"}}]});
+        for (kind, own) in [
+            (ServiceKind::ConnectProxy, InputKey::ServiceDefaults),
+            (ServiceKind::TerminatingGateway, of_service),
+        ] {
             let denies = |defaults: &Json, global: &Json| {
-                let entries = [(own.clone(), defaults.clone()), (InputKey::ProxyDefaults, global.clone())];
+                let entries =
+                    [(own.clone(), defaults.clone()), (InputKey::ProxyDefaults, global.clone())];
                 rendered(kind, &entries, Kind::Filter).contains(r#""policies":{}"#)
             };
             assert!(!denies(&lua, &Json::Null));
             assert!(denies(&authorization, &Json::Null));
             assert!(denies(&json!({"MutualTLSMode": "of a later version"}), &Json::Null));
-            assert!(denies(&lua, &authorization), "a service cannot replace the extensions of the mesh");
-            assert!(denies(&json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), &Json::Null));
+            assert!(
+                denies(&lua, &authorization),
+                "a service cannot replace the extensions of the mesh"
+            );
+            assert!(denies(
+                &json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}),
+                &Json::Null
+            ));
             assert!(denies(&Json::Null, &json!({"Config": {"envoy_public_listener_json": "{"}})));
         }
     }
@@ -197,13 +251,15 @@ mod tests {
     fn a_listener_of_an_api_gateway_that_asks_for_tls_is_never_plain() {
         let key = InputKey::ConfigEntry { kind: EntryKind::ApiGateway, name: "api".to_owned() };
         let listens = |gateway: &Json, own: &Json| {
-            let entry =
-                json!({"TLS": gateway, "Listeners": [{"Name": "a", "Port": 80, "Protocol": "http", "TLS": own}]});
+            let entry = json!({"TLS": gateway, "Listeners": [{"Name": "a", "Port": 80, "Protocol": "http", "TLS": own}]});
             rendered(ServiceKind::ApiGateway, &[(key.clone(), entry)], Kind::Listener) != "[]"
         };
         let (none, sds) = (Json::Null, json!({"SDS": {"CertResource": "a"}}));
         assert!(listens(&none, &none));
         assert!(!listens(&sds, &none) && !listens(&none, &sds));
-        assert!(!listens(&json!({"Enabled": true}), &none) && !listens(&none, &json!({"MinVersion": "TLSv1_3"})));
+        assert!(
+            !listens(&json!({"Enabled": true}), &none)
+                && !listens(&none, &json!({"MinVersion": "TLSv1_3"}))
+        );
     }
 }

@@ -104,7 +104,8 @@ pub struct Resource {
     pub on_rejection: OnRejection,
 }
 
-/// Reaction to the rejection of a resource. Without one, Envoy keeps the previous version, which may allow more.
+/// Reaction to the rejection of a resource. Without one, Envoy keeps the previous version, which
+/// may allow more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnRejection {
     /// The proxy keeps the previous version.
@@ -119,9 +120,15 @@ impl Resource {
     /// Encodes a resource.
     ///
     /// # Errors
-    /// Fails when the JSON has a part that Concord does not know, which only settings of users can cause.
+    /// Fails when the JSON has a part that Concord does not know, which only settings of users can
+    /// cause.
     pub fn new(kind: Kind, name: &str, json: &Json) -> Result<Self, EncodeError> {
         let bytes = Bytes::from(encode(kind.message(), json)?);
-        Ok(Self { name: name.to_owned(), version: Version::of(&bytes), bytes, on_rejection: OnRejection::Keep })
+        Ok(Self {
+            name: name.to_owned(),
+            version: Version::of(&bytes),
+            bytes,
+            on_rejection: OnRejection::Keep,
+        })
     }
 }

@@ -1,8 +1,8 @@
 //! Routes of HTTP requests, from the routers and splitters of a discovery chain.
 
 use model::entry::{
-    Cookie, HashField, HashPolicy, HeaderChanges, HeaderMatch, HeaderPermission, HttpMatch, LoadBalancer, QueryMatch,
-    RouteDestination, TrafficChanges,
+    Cookie, HashField, HashPolicy, HeaderChanges, HeaderMatch, HeaderPermission, HttpMatch,
+    LoadBalancer, QueryMatch, RouteDestination, TrafficChanges,
 };
 use model::{ChainNode, ChainRoute, ChainSplit, DiscoveryChain, ExposedPath, Json};
 use serde_json::json;
@@ -23,11 +23,18 @@ pub(crate) fn routes(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     let of_upstream = |upstream: &Upstream| {
         let routes = match &upstream.chain {
             Some(chain) => routes_of(chain)?,
-            None => vec![json!({"match": {"prefix": "/"}, "route": {"cluster": clusters::query_cluster(upstream)?}})],
+            None => vec![
+                json!({"match": {"prefix": "/"}, "route": {"cluster": clusters::query_cluster(upstream)?}}),
+            ],
         };
         Some((upstream.id.clone(), configuration(&upstream.id, &routes)))
     };
-    snapshot.upstreams.iter().filter(|upstream| upstream.is_http()).filter_map(of_upstream).collect()
+    snapshot
+        .upstreams
+        .iter()
+        .filter(|upstream| upstream.is_http())
+        .filter_map(of_upstream)
+        .collect()
 }
 
 fn of_gateway(listener: gateway::GatewayListener) -> Option<(String, Json)> {
@@ -78,7 +85,8 @@ pub(crate) fn routes_of(chain: &DiscoveryChain) -> Option<Vec<Json>> {
     Some(routes.iter().filter_map(defined).collect())
 }
 
-/// Returns the clusters of a service with their shares in percent and their changes of headers. Its own routes do not apply.
+/// Returns the clusters of a service with their shares in percent and their changes of headers. Its
+/// own routes do not apply.
 pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64, TrafficChanges)> {
     let start = chain.nodes.get(&chain.start_node);
     let default = start.and_then(|node| chain.nodes.get(&node.routes.as_ref()?.last()?.next_node));
@@ -89,9 +97,10 @@ pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64, TrafficChanges
     };
     match (&node.splits, &node.resolver) {
         (Some(splits), _) => splits.iter().filter_map(share).collect(),
-        (None, Some(resolver)) => {
-            cluster_of(chain, resolver).map(|name| (name, 100.0, TrafficChanges::default())).into_iter().collect()
-        }
+        (None, Some(resolver)) => cluster_of(chain, resolver)
+            .map(|name| (name, 100.0, TrafficChanges::default()))
+            .into_iter()
+            .collect(),
         (None, None) => Vec::new(),
     }
 }
@@ -121,9 +130,11 @@ pub(crate) fn route(http: &HttpMatch, destination: &RouteDestination, mut action
         retry_on: _,
     } = destination;
     let rewrite = Some(prefix_rewrite.clone()).filter(|it| !it.is_empty());
-    for (name, value) in
-        [("prefix_rewrite", rewrite), ("timeout", request_timeout.given()), ("idle_timeout", idle_timeout.given())]
-    {
+    for (name, value) in [
+        ("prefix_rewrite", rewrite),
+        ("timeout", request_timeout.given()),
+        ("idle_timeout", idle_timeout.given()),
+    ] {
         if let Some(value) = value {
             action[name] = value.into();
         }
@@ -132,7 +143,10 @@ pub(crate) fn route(http: &HttpMatch, destination: &RouteDestination, mut action
         action["retry_policy"] = policy;
     }
     let mut found = json!({"match": matcher(http), "route": action});
-    add_header_changes(&mut found, &TrafficChanges::new(request_headers.as_ref(), response_headers.as_ref()));
+    add_header_changes(
+        &mut found,
+        &TrafficChanges::new(request_headers.as_ref(), response_headers.as_ref()),
+    );
     found
 }
 
@@ -156,9 +170,12 @@ fn action(chain: &DiscoveryChain, node: &ChainNode) -> Option<Json> {
         None => json!({"cluster": cluster_of(chain, node.resolver.as_ref()?)?}),
     };
     // The splits of a route share its timeout.
-    let of_splits = node.splits.iter().flatten().filter_map(|split| chain.nodes.get(&split.next_node));
+    let of_splits =
+        node.splits.iter().flatten().filter_map(|split| chain.nodes.get(&split.next_node));
     let resolvers = of_splits.chain([node]).filter_map(|node| node.resolver.as_ref());
-    let timeout = resolvers.filter_map(|resolver| model::parse_duration(&resolver.request_timeout).ok()).max();
+    let timeout = resolvers
+        .filter_map(|resolver| model::parse_duration(&resolver.request_timeout).ok())
+        .max();
     if let Some(timeout) = timeout.filter(|timeout| !timeout.is_zero()) {
         action["timeout"] = model::format_duration(timeout).into();
     }
@@ -182,13 +199,30 @@ fn weighted_cluster(chain: &DiscoveryChain, split: &ChainSplit) -> Option<Json> 
 
 /// Returns the conditions of a route.
 pub(crate) fn matcher(http: &HttpMatch) -> Json {
-    let HttpMatch { path_exact, path_prefix, path_regex, case_insensitive, header, query_param, methods } = http;
+    let HttpMatch {
+        path_exact,
+        path_prefix,
+        path_regex,
+        case_insensitive,
+        header,
+        query_param,
+        methods,
+    } = http;
     let mut matcher = PathRule::new(path_exact, path_prefix, path_regex).route_match();
     if *case_insensitive {
         matcher["case_sensitive"] = false.into();
     }
     let of_header = |HeaderMatch { name, present, exact, prefix, suffix, regex, invert }| {
-        header_matcher(&HeaderPermission { name, present, exact, prefix, suffix, regex, invert, ..Default::default() })
+        header_matcher(&HeaderPermission {
+            name,
+            present,
+            exact,
+            prefix,
+            suffix,
+            regex,
+            invert,
+            ..Default::default()
+        })
     };
     let mut headers: Vec<Json> = header.iter().cloned().map(of_header).collect();
     if !methods.is_empty() {
@@ -224,7 +258,9 @@ fn retry_policy(destination: &RouteDestination) -> Option<Json> {
     if reasons.is_empty() {
         reasons.push("connect-failure");
     }
-    Some(json!({"retry_on": reasons.join(","), "num_retries": retries, "retriable_status_codes": codes}))
+    Some(
+        json!({"retry_on": reasons.join(","), "num_retries": retries, "retriable_status_codes": codes}),
+    )
 }
 
 /// Returns the headers to add or set, and those to remove.
@@ -233,7 +269,8 @@ fn header_changes(HeaderChanges { add, set, remove }: HeaderChanges) -> (Json, J
         let headers = headers.into_iter();
         headers.map(|(key, value)| json!({"header": {"key": key, "value": value}, "append_action": action})).collect()
     };
-    let added = [of(add, "APPEND_IF_EXISTS_OR_ADD"), of(set, "OVERWRITE_IF_EXISTS_OR_ADD")].concat();
+    let added =
+        [of(add, "APPEND_IF_EXISTS_OR_ADD"), of(set, "OVERWRITE_IF_EXISTS_OR_ADD")].concat();
     (added.into(), remove.into())
 }
 

@@ -1,4 +1,5 @@
-//! Certificates as resources of their own, so that their renewal changes no listener and no cluster.
+//! Certificates as resources of their own, so that their renewal changes no listener and no
+//! cluster.
 
 use model::{CaRoots, Json};
 use serde::Deserialize;
@@ -19,8 +20,8 @@ struct Leaf {
     key: String,
 }
 
-/// Returns the certificate of the service, the roots that certificates of others are verified with, and the certificates that a
-/// gateway shows to callers outside of the mesh.
+/// Returns the certificate of the service, the roots that certificates of others are verified with,
+/// and the certificates that a gateway shows to callers outside of the mesh.
 pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     let of_services = terminating_gateway::certificates(snapshot);
     let mut secrets = Vec::new();
@@ -41,7 +42,8 @@ pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     }
     for peer in &snapshot.peers {
         let (name, roots) = (Callers::Peer(&peer.name).roots(), peer.roots.join("\n"));
-        let secret = json!({"name": name, "validation_context": {"trusted_ca": {"inline_string": roots}}});
+        let secret =
+            json!({"name": name, "validation_context": {"trusted_ca": {"inline_string": roots}}});
         secrets.push((name, secret));
     }
     for (name, key) in gateway::certificates(snapshot) {

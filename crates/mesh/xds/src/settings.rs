@@ -1,5 +1,5 @@
-//! The settings of proxies and upstreams as types. Their fields are visible only in this crate, so the compiler reports a
-//! field that nothing reads.
+//! The settings of proxies and upstreams as types. Their fields are visible only in this crate, so
+//! the compiler reports a field that nothing reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use model::{Json, MergedProxy, MeshGatewayConfig};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// `Config` of a proxy or gateway, without the limits that all proxies share ([`model::protection::limit`]) and the
-/// settings of the bootstrap configuration.
+/// `Config` of a proxy or gateway, without the limits that all proxies share
+/// ([`model::protection::limit`]) and the settings of the bootstrap configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct ProxyConfig {
@@ -107,7 +107,8 @@ pub(crate) struct EnvoyJson(pub Json);
 impl<'de> Deserialize<'de> for EnvoyJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let mut message: serde_json::Map<String, Json> = serde_json::from_str(&text).map_err(D::Error::custom)?;
+        let mut message: serde_json::Map<String, Json> =
+            serde_json::from_str(&text).map_err(D::Error::custom)?;
         message.shift_remove("@type");
         Ok(Self(message.into()))
     }
@@ -157,14 +158,21 @@ impl<T: serde::de::DeserializeOwned + Default> Decoded<T> {
             protecting.iter().any(|name| is_set(&model::protection::setting(&key, name)))
         };
         let (blocking, ignored): (Vec<String>, _) = invalid.into_iter().partition(protects);
-        Self { config, ignored, blocked_by: blocking.first().map(|key| format!("the value of {key}")) }
+        Self {
+            config,
+            ignored,
+            blocked_by: blocking.first().map(|key| format!("the value of {key}")),
+        }
     }
 }
 
 impl ProxyConfig {
     /// Reads the `Config` in the settings of a proxy.
     pub(crate) fn read(settings: &MergedProxy) -> Decoded<Self> {
-        Decoded::new(&settings.proxy.config, &["envoy_public_listener_json", "envoy_local_cluster_json"])
+        Decoded::new(
+            &settings.proxy.config,
+            &["envoy_public_listener_json", "envoy_local_cluster_json"],
+        )
     }
 
     /// Returns whether the service speaks a protocol with HTTP requests.
@@ -184,7 +192,12 @@ impl UpstreamConfig {
 #[must_use]
 pub fn proxy_keys() -> BTreeSet<&'static str> {
     let limits = ["max_inbound_connections", "max_request_headers_kb"];
-    keys::<ProxyConfig>().iter().chain(keys::<crate::bootstrap::Settings>()).copied().chain(limits).collect()
+    keys::<ProxyConfig>()
+        .iter()
+        .chain(keys::<crate::bootstrap::Settings>())
+        .copied()
+        .chain(limits)
+        .collect()
 }
 
 /// Returns the keys that Envoy proxies read from the `Config` of an upstream.

@@ -1,4 +1,5 @@
-//! The configuration of one proxy, computed from its registration and inputs. Pure: the same inputs give the same resources.
+//! The configuration of one proxy, computed from its registration and inputs. Pure: the same inputs
+//! give the same resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,8 +9,9 @@ use connect_ca::Identity;
 pub(crate) use model::entry::is_http;
 use model::entry::{Mesh, ServiceDefaults};
 use model::{
-    CaRoots, ChainResponse, DiscoveryChain, EntryKind, ExposedPath, FreeForm, Intention, Json, MergedProxy, MeshPeer,
-    NodeService, ProxyMode, ServiceKind, merge_central_config, upstream_config,
+    CaRoots, ChainResponse, DiscoveryChain, EntryKind, ExposedPath, FreeForm, Intention, Json,
+    MergedProxy, MeshPeer, NodeService, ProxyMode, ServiceKind, merge_central_config,
+    upstream_config,
 };
 use serde::de::IgnoredAny;
 
@@ -22,8 +24,8 @@ use crate::resource::{Kind, OnRejection, Resource};
 use crate::settings::{Decoded, ProxyConfig, UpstreamConfig};
 use crate::transparent::{self, Dialed};
 use crate::{
-    access_log, authorization, clusters, gateway, jwt, listeners, mesh_gateway, protections, routes, secrets,
-    terminating_gateway,
+    access_log, authorization, clusters, gateway, jwt, listeners, mesh_gateway, protections,
+    routes, secrets, terminating_gateway,
 };
 
 /// A proxy and its place.
@@ -127,7 +129,8 @@ pub struct Snapshot<'a> {
     pub(crate) dialed: Option<Vec<Dialed>>,
 }
 
-/// Returns the inputs that a proxy needs, based on the known ones. Call it again whenever an input changes.
+/// Returns the inputs that a proxy needs, based on the known ones. Call it again whenever an input
+/// changes.
 #[must_use]
 pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     // The others follow from these.
@@ -135,12 +138,21 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     let mut wanted = BTreeSet::from([InputKey::Roots, mesh_entry(), peers::input(proxy.role())]);
     let entry = |kind| InputKey::ConfigEntry { kind, name: proxy.identity() };
     match proxy.role() {
-        Role::Sidecar => wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]),
-        Role::IngressGateway => first.extend([entry(EntryKind::IngressGateway), InputKey::GatewayServices]),
-        Role::TerminatingGateway => first.extend([entry(EntryKind::TerminatingGateway), InputKey::GatewayServices]),
+        Role::Sidecar => {
+            wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }])
+        }
+        Role::IngressGateway => {
+            first.extend([entry(EntryKind::IngressGateway), InputKey::GatewayServices])
+        }
+        Role::TerminatingGateway => {
+            first.extend([entry(EntryKind::TerminatingGateway), InputKey::GatewayServices])
+        }
         Role::ApiGateway => {
             first.push(entry(EntryKind::ApiGateway));
-            first.extend([EntryKind::HttpRoute, EntryKind::TcpRoute].map(|kind| InputKey::ConfigEntries { kind }));
+            first.extend(
+                [EntryKind::HttpRoute, EntryKind::TcpRoute]
+                    .map(|kind| InputKey::ConfigEntries { kind }),
+            );
         }
         Role::MeshGateway => first.extend(mesh_gateway::FIRST_INPUTS),
     }
@@ -154,7 +166,9 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
         Role::MeshGateway => wanted.extend(mesh_gateway::inputs(&snapshot)),
         Role::Sidecar if !snapshot.config.is_http() => wanted.extend([snapshot.leaf()]),
         Role::IngressGateway => wanted.extend([snapshot.leaf()]),
-        Role::Sidecar | Role::ApiGateway | Role::TerminatingGateway => wanted.extend([snapshot.leaf(), jwt::PROVIDERS]),
+        Role::Sidecar | Role::ApiGateway | Role::TerminatingGateway => {
+            wanted.extend([snapshot.leaf(), jwt::PROVIDERS])
+        }
     }
     wanted.extend(gateway::certificates(&snapshot).into_iter().map(|(_, key)| key));
     wanted.extend(terminating_gateway::inputs(&snapshot));
@@ -215,7 +229,9 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::Datacenters
         | InputKey::IntentionsFrom
         | InputKey::Imported { .. }
-        | InputKey::Addresses { .. } => &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes],
+        | InputKey::Addresses { .. } => {
+            &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes]
+        }
         // Instances with a host name are part of their cluster.
         InputKey::Instances { .. }
         | InputKey::InstancesOutside { .. }
@@ -228,17 +244,23 @@ impl<'a> Snapshot<'a> {
     /// Reads the inputs. Missing ones are omitted and never make anything reachable.
     #[must_use]
     pub fn new(proxy: &'a Proxy, inputs: &'a Inputs) -> Self {
-        let (defaults, mut global) = (inputs.entry(&InputKey::ServiceDefaults), inputs.entry(&InputKey::ProxyDefaults));
+        let (defaults, mut global) =
+            (inputs.entry(&InputKey::ServiceDefaults), inputs.entry(&InputKey::ProxyDefaults));
         protections::retain_extensions_of(proxy, &mut global);
         let settings = merge_central_config(&proxy.service.proxy, &defaults, &global);
-        let is_transparent = proxy.role() == Role::Sidecar && settings.proxy.mode == ProxyMode::Transparent;
+        let is_transparent =
+            proxy.role() == Role::Sidecar && settings.proxy.mode == ProxyMode::Transparent;
         let Decoded { config, ignored, blocked_by } = ProxyConfig::read(&settings);
         let mut snapshot = Self {
             proxy,
             inputs,
             role: proxy.role(),
             service: proxy.identity(),
-            trust_domain: inputs.read::<CaRoots>(&InputKey::Roots).unwrap_or_default().trust_domain.to_lowercase(),
+            trust_domain: inputs
+                .read::<CaRoots>(&InputKey::Roots)
+                .unwrap_or_default()
+                .trust_domain
+                .to_lowercase(),
             settings,
             config,
             ignored,
@@ -253,13 +275,21 @@ impl<'a> Snapshot<'a> {
         snapshot
     }
 
-    /// Returns the upstreams of the registration, and the services that the proxy calls without being told.
+    /// Returns the upstreams of the registration, and the services that the proxy calls without
+    /// being told.
     fn all_upstreams(&self, defaults: &ServiceDefaults) -> Vec<Upstream> {
         let registered = self.settings.proxy.upstreams.iter();
-        let mut all: Vec<Upstream> = registered.filter_map(|upstream| self.registered_upstream(upstream)).collect();
-        let behind = gateway::destinations(self).into_iter().map(|it| (it.service.clone(), it.service, it.config));
+        let mut all: Vec<Upstream> =
+            registered.filter_map(|upstream| self.registered_upstream(upstream)).collect();
+        let behind = gateway::destinations(self)
+            .into_iter()
+            .map(|it| (it.service.clone(), it.service, it.config));
         let dialed = self.dialed.iter().flatten().map(|Dialed { service, .. }| {
-            (service.clone(), service.clone(), upstream_config(&self.proxy.service.proxy, defaults, service))
+            (
+                service.clone(),
+                service.clone(),
+                upstream_config(&self.proxy.service.proxy, defaults, service),
+            )
         });
         let authorizing = authorization::upstreams(self).into_iter();
         let authorizing = authorizing.map(|(id, name, protocol)| {
@@ -268,7 +298,9 @@ impl<'a> Snapshot<'a> {
             (id, name, config)
         });
         let mut ids: BTreeSet<String> = all.iter().map(|upstream| upstream.id.clone()).collect();
-        for (id, name, config) in behind.chain(dialed).chain(authorizing).filter(|(id, ..)| ids.insert(id.clone())) {
+        for (id, name, config) in
+            behind.chain(dialed).chain(authorizing).filter(|(id, ..)| ids.insert(id.clone()))
+        {
             all.push(self.read_upstream(
                 id,
                 None,
@@ -280,10 +312,16 @@ impl<'a> Snapshot<'a> {
 
     /// Reads an upstream; `None` if it has no listener.
     fn registered_upstream(&self, upstream: &model::Upstream) -> Option<Upstream> {
-        let bind = match (upstream.local_bind_socket_path.as_str(), upstream.local_bind_address.as_str()) {
+        let bind = match (
+            upstream.local_bind_socket_path.as_str(),
+            upstream.local_bind_address.as_str(),
+        ) {
             ("", host) => {
                 let port = Some(upstream.local_bind_port).filter(|port| *port != 0)?;
-                Bind::Port { host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port }
+                Bind::Port {
+                    host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(),
+                    port,
+                }
             }
             (path, _) => {
                 let mode = u32::from_str_radix(upstream.local_bind_socket_mode.as_str(), 8).ok();
@@ -302,12 +340,17 @@ impl<'a> Snapshot<'a> {
 
     fn read_upstream(&self, id: String, bind: Option<Bind>, given: &model::Upstream) -> Upstream {
         let Decoded { mut config, ignored, blocked_by } = UpstreamConfig::read(&given.config);
-        let modes =
-            [given.mesh_gateway.mode.as_str(), &config.mesh_gateway.mode, &self.settings.proxy.mesh_gateway.mode];
+        let modes = [
+            given.mesh_gateway.mode.as_str(),
+            &config.mesh_gateway.mode,
+            &self.settings.proxy.mesh_gateway.mode,
+        ];
         let mode = modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
         config.mesh_gateway.mode = mode;
         let name = given.destination_name.clone();
-        let datacenter = Some(given.datacenter.as_str()).filter(|it| !it.is_empty()).unwrap_or(&self.proxy.datacenter);
+        let datacenter = Some(given.datacenter.as_str())
+            .filter(|it| !it.is_empty())
+            .unwrap_or(&self.proxy.datacenter);
         let peer = given.destination_peer.as_str();
         let (input, chain) = if !peer.is_empty() {
             (Imported::input(peer, &name), Some(peers::chain(self, peer, &name, &config)))
@@ -325,7 +368,8 @@ impl<'a> Snapshot<'a> {
             (input, chain)
         };
         let mut upstream = Upstream { id, bind, config, input, chain, blocked_by, ignored };
-        upstream.blocked_by = upstream.blocked_by.take().or_else(|| self.blocks_upstream(&upstream, &given.config));
+        upstream.blocked_by =
+            upstream.blocked_by.take().or_else(|| self.blocks_upstream(&upstream, &given.config));
         // Without a chain, it gets no resources.
         upstream.chain.take_if(|_| upstream.blocked_by.is_some());
         upstream
@@ -355,7 +399,8 @@ impl<'a> Snapshot<'a> {
             .collect()
     }
 
-    /// Returns the server name for TLS, by which gateways choose a service. `subset` is empty for all instances.
+    /// Returns the server name for TLS, by which gateways choose a service. `subset` is empty for
+    /// all instances.
     pub(crate) fn server_name(&self, subset: &str, service: &str, datacenter: &str) -> String {
         let dot = if subset.is_empty() { "" } else { "." };
         format!("{subset}{dot}{service}.default.{datacenter}.internal.{}", self.trust_domain)
@@ -372,12 +417,20 @@ impl<'a> Snapshot<'a> {
         let hosts = [self.config.bind_address.as_str(), &self.proxy.service.address];
         // A name must not open the listener on all addresses.
         let otherwise = if self.config.bind_address.is_empty() { "0.0.0.0" } else { "127.0.0.1" };
-        hosts.into_iter().find(|host| host.parse::<IpAddr>().is_ok()).unwrap_or(otherwise).to_owned()
+        hosts
+            .into_iter()
+            .find(|host| host.parse::<IpAddr>().is_ok())
+            .unwrap_or(otherwise)
+            .to_owned()
     }
 
     /// Returns the port that callers connect to.
     pub(crate) fn bind_port(&self) -> i64 {
-        if self.config.bind_port > 0 { self.config.bind_port.into() } else { self.proxy.service.port }
+        if self.config.bind_port > 0 {
+            self.config.bind_port.into()
+        } else {
+            self.proxy.service.port
+        }
     }
 
     /// Returns the paths that can be requested without a certificate.
@@ -391,7 +444,8 @@ impl<'a> Snapshot<'a> {
         matching.remove(&model::qualified_name(service)).map(Option::unwrap_or_default)
     }
 
-    /// Returns the policy for callers of a service, and the policy including dry-run intentions if there are any.
+    /// Returns the policy for callers of a service, and the policy including dry-run intentions if
+    /// there are any.
     pub(crate) fn policies(
         &self,
         intentions: &InputKey,
@@ -400,12 +454,17 @@ impl<'a> Snapshot<'a> {
         is_http: bool,
     ) -> (Policy, Option<Policy>) {
         // The unknown intentions could deny any caller.
-        let Some(all) = self.intentions(intentions, service) else { return (Policy::closed(), None) };
+        let Some(all) = self.intentions(intentions, service) else {
+            return (Policy::closed(), None);
+        };
         let policy = |intentions| match callers {
             Callers::Local => Policy::new(intentions, self.proxy.allows_by_default, is_http),
-            Callers::Peer(peer) => Policy::of_peer(intentions, peer, self.proxy.allows_by_default, is_http),
+            Callers::Peer(peer) => {
+                Policy::of_peer(intentions, peer, self.proxy.allows_by_default, is_http)
+            }
         };
-        let enforced: Vec<Intention> = all.iter().filter(|intention| !intention.dry_run).cloned().collect();
+        let enforced: Vec<Intention> =
+            all.iter().filter(|intention| !intention.dry_run).cloned().collect();
         let has_dry_run = enforced.len() < all.len();
         (policy(enforced), has_dry_run.then(|| policy(all)))
     }
@@ -425,7 +484,12 @@ impl<'a> Snapshot<'a> {
         }
         let filter = |callers: Callers<'_>| {
             let ((policy, dry_run), is_http) = (self.own_policies(callers), self.config.is_http());
-            IntentionFilter { name: callers.name(intentions::filter_name(is_http)), policy, dry_run, is_http }
+            IntentionFilter {
+                name: callers.name(intentions::filter_name(is_http)),
+                policy,
+                dry_run,
+                is_http,
+            }
         };
         peers::callers(self, &self.service).into_iter().map(filter).collect()
     }
@@ -442,20 +506,25 @@ impl<'a> Snapshot<'a> {
             Kind::Cluster => clusters::clusters(self),
             Kind::Endpoints => clusters::endpoints(self),
             Kind::Secret => secrets::secrets(self),
-            Kind::Filter => {
-                self.intention_filters().iter().map(|it| (it.name.clone(), it.document(&self.trust_domain))).collect()
-            }
+            Kind::Filter => self
+                .intention_filters()
+                .iter()
+                .map(|it| (it.name.clone(), it.document(&self.trust_domain)))
+                .collect(),
             Kind::Listener => listeners::listeners(self),
             Kind::Routes => routes::routes(self),
         }
     }
 
-    /// Returns all resources of a kind, encoded, and the errors of those that cannot be: only settings that users write as
-    /// JSON of Envoy can cause them.
+    /// Returns all resources of a kind, encoded, and the errors of those that cannot be: only
+    /// settings that users write as JSON of Envoy can cause them.
     #[must_use]
     pub fn resources(&self, kind: Kind) -> (Vec<Resource>, Vec<(String, EncodeError)>) {
         let encoded: Vec<_> = if kind == Kind::Filter {
-            self.intention_filters().iter().map(|filter| (filter.name.clone(), self.encode_filter(filter))).collect()
+            self.intention_filters()
+                .iter()
+                .map(|filter| (filter.name.clone(), self.encode_filter(filter)))
+                .collect()
         } else {
             let encode = |(name, document): (String, Json)| {
                 let resource = self.encode(kind, &name, &document);
@@ -476,18 +545,20 @@ impl<'a> Snapshot<'a> {
     fn encode(&self, kind: Kind, name: &str, document: &Json) -> Result<Resource, EncodeError> {
         let on_rejection = match self.on_rejection(kind, document) {
             // Envoy keeps routes that are removed.
-            OnRejection::Remove if kind == Kind::Routes => {
-                OnRejection::Replace(Box::new(Resource::new(kind, name, &serde_json::json!({"name": name}))?))
-            }
+            OnRejection::Remove if kind == Kind::Routes => OnRejection::Replace(Box::new(
+                Resource::new(kind, name, &serde_json::json!({"name": name}))?,
+            )),
             other => other,
         };
         Ok(Resource { on_rejection, ..Resource::new(kind, name, document)? })
     }
 
-    /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy refuses all callers.
+    /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy
+    /// refuses all callers.
     fn encode_filter(&self, filter: &IntentionFilter) -> Result<Resource, EncodeError> {
         let encode = |document: &Json, on_rejection| {
-            Resource::new(Kind::Filter, &filter.name, document).map(|resource| Resource { on_rejection, ..resource })
+            Resource::new(Kind::Filter, &filter.name, document)
+                .map(|resource| Resource { on_rejection, ..resource })
         };
         let mut on_rejection = OnRejection::Remove;
         for replacement in filter.replacements(&self.trust_domain).iter().rev() {
@@ -524,7 +595,8 @@ mod tests {
 
     #[test]
     fn a_terminating_gateway_uses_the_default_protocol_unless_a_service_has_one() {
-        let (proxy, mut inputs) = (proxy(model::ServiceKind::TerminatingGateway), Inputs::default());
+        let (proxy, mut inputs) =
+            (proxy(model::ServiceKind::TerminatingGateway), Inputs::default());
         let mut filter_after = |key, document: Json| {
             inputs.set(key, Some(document.to_string().into()));
             Snapshot::new(&proxy, &inputs).documents(Kind::Filter).remove(0).0
@@ -533,16 +605,27 @@ mod tests {
         link.service.name = "db".to_owned();
         assert_eq!(filter_after(InputKey::GatewayServices, json!([link])), "intentions-tcp/db");
         assert_eq!(
-            filter_after(InputKey::ProxyDefaults, json!({"Kind": "proxy-defaults", "Config": {"protocol": "http"}})),
+            filter_after(
+                InputKey::ProxyDefaults,
+                json!({"Kind": "proxy-defaults", "Config": {"protocol": "http"}})
+            ),
             "intentions-http/db"
         );
-        let own = InputKey::ConfigEntry { kind: model::EntryKind::ServiceDefaults, name: "db".to_owned() };
-        assert_eq!(filter_after(own, json!({"Kind": "service-defaults", "Protocol": "tcp"})), "intentions-tcp/db");
+        let own = InputKey::ConfigEntry {
+            kind: model::EntryKind::ServiceDefaults,
+            name: "db".to_owned(),
+        };
+        assert_eq!(
+            filter_after(own, json!({"Kind": "service-defaults", "Protocol": "tcp"})),
+            "intentions-tcp/db"
+        );
     }
 
     #[test]
     fn unreadable_intentions_deny_all_callers() {
-        for (document, denied) in [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")] {
+        for (document, denied) in
+            [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")]
+        {
             let (proxy, mut inputs) = (proxy(model::ServiceKind::ConnectProxy), Inputs::default());
             inputs.set(InputKey::Intentions, document.map(Into::into));
             assert_eq!(

@@ -1,10 +1,12 @@
-//! Terminating gateways: services outside of the mesh, such as databases, which services of the mesh call with mutual TLS. For
-//! each of them, the gateway has the certificate of the service and enforces its intentions.
+//! Terminating gateways: services outside of the mesh, such as databases, which services of the
+//! mesh call with mutual TLS. For each of them, the gateway has the certificate of the service and
+//! enforces its intentions.
 
 use model::entry::TerminatingGateway;
 use model::protection::{limit, setting};
 use model::{
-    EntryKind, GatewayLink, Json, MergedProxy, PeerMeta, ProxySettings, WILDCARD, merge_central_config, same_name,
+    EntryKind, GatewayLink, Json, MergedProxy, PeerMeta, ProxySettings, WILDCARD,
+    merge_central_config, same_name,
 };
 use serde_json::json;
 
@@ -19,7 +21,8 @@ use crate::routes;
 use crate::settings::ProxyConfig;
 use crate::snapshot::{Role, Snapshot};
 
-/// Returns the services behind the gateway; none for other proxies. The servers have replaced `*` by names.
+/// Returns the services behind the gateway; none for other proxies. The servers have replaced `*`
+/// by names.
 fn links(snapshot: &Snapshot<'_>) -> Vec<GatewayLink> {
     if snapshot.role != Role::TerminatingGateway {
         return Vec::new();
@@ -40,9 +43,17 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
     let mut keys = Vec::new();
     for outside in services(snapshot) {
         let service = outside.service().to_owned();
-        keys.extend([EntryKind::ServiceDefaults, EntryKind::ServiceResolver].map(|kind| entry_key(kind, &service)));
-        keys.extend(outside.resolver.all_subsets().map(|(_, subset)| outside.instances(&subset.filter)));
-        keys.extend([InputKey::LeafOf { service: service.clone() }, InputKey::IntentionsOf { service }]);
+        keys.extend(
+            [EntryKind::ServiceDefaults, EntryKind::ServiceResolver]
+                .map(|kind| entry_key(kind, &service)),
+        );
+        keys.extend(
+            outside.resolver.all_subsets().map(|(_, subset)| outside.instances(&subset.filter)),
+        );
+        keys.extend([
+            InputKey::LeafOf { service: service.clone() },
+            InputKey::IntentionsOf { service },
+        ]);
     }
     keys
 }
@@ -52,11 +63,13 @@ pub(crate) fn settings_of_services(snapshot: &Snapshot<'_>) -> Vec<MergedProxy> 
     services(snapshot).map(|outside| outside.settings).collect()
 }
 
-/// Returns the filter chains: one for each service and subset, and for each peer to which a service is exported.
+/// Returns the filter chains: one for each service and subset, and for each peer to which a service
+/// is exported.
 pub(crate) fn chains(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let entry = gateway::entry(snapshot);
     let of = |it: Outside<'_>| {
-        let local = it.resolver.all_subsets().map(|(subset, _)| it.chain(subset, Callers::Local, &entry));
+        let local =
+            it.resolver.all_subsets().map(|(subset, _)| it.chain(subset, Callers::Local, &entry));
         let of_peers = peers::callers(snapshot, it.service()).into_iter().skip(1);
         local.chain(of_peers.map(|callers| it.chain("", callers, &entry))).collect::<Vec<_>>()
     };
@@ -71,7 +84,11 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
             let rows = snapshot.inputs.rows(&outside.instances(&subset.filter));
             let endpoints = clusters::healthy(&rows, false, subset.only_passing);
             let cluster = outside.resolver.cluster(snapshot, outside.server_name(name), endpoints);
-            all.push(TargetCluster { protocol: outside.config.protocol.clone(), tls: outside.tls(), ..cluster });
+            all.push(TargetCluster {
+                protocol: outside.config.protocol.clone(),
+                tls: outside.tls(),
+                ..cluster
+            });
         }
     }
     all
@@ -82,7 +99,12 @@ pub(crate) fn intention_filters(snapshot: &Snapshot<'_>) -> Vec<IntentionFilter>
     let filters = |outside: Outside<'_>| {
         let filter = |callers| {
             let (policy, dry_run) = outside.policies(callers);
-            IntentionFilter { name: outside.filter_name(callers), policy, dry_run, is_http: outside.config.is_http() }
+            IntentionFilter {
+                name: outside.filter_name(callers),
+                policy,
+                dry_run,
+                is_http: outside.config.is_http(),
+            }
         };
         peers::callers(snapshot, outside.service()).into_iter().map(filter).collect::<Vec<_>>()
     };
@@ -91,12 +113,16 @@ pub(crate) fn intention_filters(snapshot: &Snapshot<'_>) -> Vec<IntentionFilter>
 
 /// Returns the services whose callers are denied, each with the setting that cannot be enforced.
 pub(crate) fn blocked(snapshot: &Snapshot<'_>) -> Vec<(String, String)> {
-    services(snapshot).filter_map(|outside| Some((outside.service().to_owned(), outside.blocked_by()?))).collect()
+    services(snapshot)
+        .filter_map(|outside| Some((outside.service().to_owned(), outside.blocked_by()?)))
+        .collect()
 }
 
 /// Returns the certificates of the services, by the names of their secrets.
 pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
-    let of = |link: GatewayLink| (secret_name(&link.service.name), InputKey::LeafOf { service: link.service.name });
+    let of = |link: GatewayLink| {
+        (secret_name(&link.service.name), InputKey::LeafOf { service: link.service.name })
+    };
     links(snapshot).into_iter().map(of).collect()
 }
 
@@ -108,7 +134,8 @@ fn secret_name(service: &str) -> String {
 struct Outside<'s> {
     snapshot: &'s Snapshot<'s>,
     link: GatewayLink,
-    /// Settings that a sidecar of the service would have, with the extensions and limits of the gateway.
+    /// Settings that a sidecar of the service would have, with the extensions and limits of the
+    /// gateway.
     settings: MergedProxy,
     config: ProxyConfig,
     resolver: Resolver,
@@ -118,13 +145,19 @@ impl<'s> Outside<'s> {
     fn new(snapshot: &'s Snapshot<'s>, link: GatewayLink) -> Self {
         let key = |kind| entry_key(kind, &link.service.name);
         let (inputs, of_gateway) = (snapshot.inputs, &snapshot.settings.proxy);
-        let (defaults, global) =
-            (inputs.entry(&key(EntryKind::ServiceDefaults)), inputs.entry(&InputKey::ProxyDefaults));
-        let own = ProxySettings { envoy_extensions: of_gateway.envoy_extensions.clone(), ..ProxySettings::default() };
+        let (defaults, global) = (
+            inputs.entry(&key(EntryKind::ServiceDefaults)),
+            inputs.entry(&InputKey::ProxyDefaults),
+        );
+        let own = ProxySettings {
+            envoy_extensions: of_gateway.envoy_extensions.clone(),
+            ..ProxySettings::default()
+        };
         let mut settings = merge_central_config(&own, &defaults, &global);
         let config = &mut settings.proxy.config;
         for name in ["max_inbound_connections", "max_request_headers_kb"] {
-            let smallest = limit(config, name).into_iter().chain(limit(&of_gateway.config, name)).min();
+            let smallest =
+                limit(config, name).into_iter().chain(limit(&of_gateway.config, name)).min();
             config.set(name, smallest);
         }
         for name in ["local_request_timeout_ms", "local_idle_timeout_ms"] {
@@ -135,8 +168,10 @@ impl<'s> Outside<'s> {
         if !settings.rate_limits.is_set() {
             settings.rate_limits = snapshot.settings.rate_limits.clone();
         }
-        let (config, resolver) =
-            (ProxyConfig::read(&settings).config, Resolver(inputs.entry(&key(EntryKind::ServiceResolver))));
+        let (config, resolver) = (
+            ProxyConfig::read(&settings).config,
+            Resolver(inputs.entry(&key(EntryKind::ServiceResolver))),
+        );
         Self { snapshot, link, settings, config, resolver }
     }
 
@@ -145,13 +180,17 @@ impl<'s> Outside<'s> {
     }
 
     fn instances(&self, filter: &str) -> InputKey {
-        let (service, datacenter) = (self.service().to_owned(), self.snapshot.proxy.datacenter.clone());
+        let (service, datacenter) =
+            (self.service().to_owned(), self.snapshot.proxy.datacenter.clone());
         InputKey::InstancesOutside { service, datacenter, filter: filter.to_owned() }
     }
 
-    /// Returns the server name by which callers choose a subset, which is also the name of its cluster.
+    /// Returns the server name by which callers choose a subset, which is also the name of its
+    /// cluster.
     fn server_name(&self, subset: &str) -> String {
-        self.snapshot.server_name(subset, self.service(), &self.snapshot.proxy.datacenter).to_lowercase()
+        self.snapshot
+            .server_name(subset, self.service(), &self.snapshot.proxy.datacenter)
+            .to_lowercase()
     }
 
     fn blocked_by(&self) -> Option<String> {
@@ -162,7 +201,11 @@ impl<'s> Outside<'s> {
     }
 
     fn filter_name(&self, callers: Callers<'_>) -> String {
-        callers.name(&format!("{}/{}", intentions::filter_name(self.config.is_http()), self.service()))
+        callers.name(&format!(
+            "{}/{}",
+            intentions::filter_name(self.config.is_http()),
+            self.service()
+        ))
     }
 
     fn intentions(&self) -> InputKey {
@@ -176,12 +219,15 @@ impl<'s> Outside<'s> {
         self.snapshot.policies(&self.intentions(), self.service(), callers, self.config.is_http())
     }
 
-    /// Returns the part of the listener for connections to a subset. `entry` is that of the gateway.
+    /// Returns the part of the listener for connections to a subset. `entry` is that of the
+    /// gateway.
     fn chain(&self, subset: &str, callers: Callers<'_>, entry: &TerminatingGateway) -> Json {
         let Self { snapshot, settings, config, resolver, link: _ } = self;
         let (service, name) = (self.service(), self.server_name(subset));
         let named = |name: &str| entry.services.iter().find(|it| same_name(it.name.as_str(), name));
-        let keeps_host = named(service).or_else(|| named(WILDCARD)).is_some_and(|it| it.disable_auto_host_rewrite);
+        let keeps_host = named(service)
+            .or_else(|| named(WILDCARD))
+            .is_some_and(|it| it.disable_auto_host_rewrite);
         let action = json!({
             "cluster": name,
             "timeout": resolver.0.request_timeout.given(),
@@ -191,9 +237,15 @@ impl<'s> Outside<'s> {
         });
         let (intentions, filter_name) = (self.intentions(), self.filter_name(callers));
         let inbound = Inbound { snapshot, service, settings, config, intentions, filter_name };
-        let statistics = format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
-        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
-        let denied = if config.is_http() { String::new() } else { self.policies(callers).0.denied().join(", ") };
+        let statistics =
+            format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
+        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives
+        // the chain another name.
+        let denied = if config.is_http() {
+            String::new()
+        } else {
+            self.policies(callers).0.denied().join(", ")
+        };
         let name = match callers {
             Callers::Local => name,
             Callers::Peer(peer) => PeerMeta::server_name(service, peer, &snapshot.trust_domain),
@@ -206,7 +258,8 @@ impl<'s> Outside<'s> {
         })
     }
 
-    /// Returns TLS settings for the service; null without `CAFile`. The files are on the node of the gateway.
+    /// Returns TLS settings for the service; null without `CAFile`. The files are on the node of
+    /// the gateway.
     fn tls(&self) -> Json {
         let GatewayLink { ca_file, cert_file, key_file, sni, .. } = &self.link;
         if ca_file.is_empty() {
@@ -214,7 +267,8 @@ impl<'s> Outside<'s> {
         }
         let mut validation = json!({"trusted_ca": {"filename": ca_file}});
         if !sni.is_empty() {
-            validation["match_typed_subject_alt_names"] = json!([{"san_type": "DNS", "matcher": {"exact": sni}}]);
+            validation["match_typed_subject_alt_names"] =
+                json!([{"san_type": "DNS", "matcher": {"exact": sni}}]);
         }
         let parameters = json!({"tls_maximum_protocol_version": "TLSv1_3"});
         let mut common = json!({"tls_params": parameters, "validation_context": validation});
@@ -222,8 +276,7 @@ impl<'s> Outside<'s> {
             common["alpn_protocols"] = json!(["h2"]);
         }
         if !cert_file.is_empty() {
-            let certificate =
-                json!({"certificate_chain": {"filename": cert_file}, "private_key": {"filename": key_file}});
+            let certificate = json!({"certificate_chain": {"filename": cert_file}, "private_key": {"filename": key_file}});
             common["tls_certificates"] = json!([certificate]);
         }
         let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";

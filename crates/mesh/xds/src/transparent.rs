@@ -1,13 +1,13 @@
-//! Transparent mode: the kernel redirects all connections of a service to its proxy, which chooses the upstream by the
-//! address that the service has dialed.
+//! Transparent mode: the kernel redirects all connections of a service to its proxy, which chooses
+//! the upstream by the address that the service has dialed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::entry::{MutualTlsMode, ProxyDefaults, ServiceDefaults};
 use model::{
-    CheckServiceNode, EntryKind, Intention, IntentionRule, IntentionSide, Json, ProxySettings, VIRTUAL_ADDRESS_TAG,
-    same_name,
+    CheckServiceNode, EntryKind, Intention, IntentionRule, IntentionSide, Json, ProxySettings,
+    VIRTUAL_ADDRESS_TAG, same_name,
 };
 
 use serde_json::json;
@@ -41,25 +41,34 @@ pub(crate) struct Dialed {
 pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
     let mut keys = vec![InputKey::ServiceNames, InputKey::IntentionsFrom, DEFAULTS];
     if snapshot.inputs.has(&InputKey::IntentionsFrom) {
-        keys.extend(candidates(snapshot).into_iter().map(|service| InputKey::Addresses { service }));
+        keys.extend(
+            candidates(snapshot).into_iter().map(|service| InputKey::Addresses { service }),
+        );
     }
     keys
 }
 
-/// Returns the services that intentions let the proxy call. The destinations enforce them; this only saves resources.
+/// Returns the services that intentions let the proxy call. The destinations enforce them; this
+/// only saves resources.
 fn candidates(snapshot: &Snapshot<'_>) -> Vec<String> {
     let intentions = snapshot.intentions(&InputKey::IntentionsFrom, &snapshot.service);
     let may_call = |service: &String| {
         let Some(intentions) = &intentions else { return true };
         let decides = |it: &&Intention| {
-            !it.dry_run && it.source_peer.is_empty() && it.covers(IntentionSide::Destination, "default", service)
+            !it.dry_run
+                && it.source_peer.is_empty()
+                && it.covers(IntentionSide::Destination, "default", service)
         };
-        intentions.iter().find(decides).map_or(snapshot.proxy.allows_by_default, |it| it.rule() != IntentionRule::Deny)
+        intentions
+            .iter()
+            .find(decides)
+            .map_or(snapshot.proxy.allows_by_default, |it| it.rule() != IntentionRule::Deny)
     };
     snapshot.service_names().into_iter().filter(may_call).collect()
 }
 
-/// Returns the services that the proxy recognizes. An address belongs to one of them, and those of the servers come first.
+/// Returns the services that the proxy recognizes. An address belongs to one of them, and those of
+/// the servers come first.
 pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
     let defaults = snapshot.inputs.entries::<ServiceDefaults>();
     let global: ProxyDefaults = snapshot.inputs.entry(&InputKey::ProxyDefaults);
@@ -69,10 +78,12 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
         rows.retain(|row| !row.service.is_gateway());
         (service, rows)
     };
-    let services: Vec<(String, Vec<CheckServiceNode>)> = candidates(snapshot).into_iter().map(with_rows).collect();
+    let services: Vec<(String, Vec<CheckServiceNode>)> =
+        candidates(snapshot).into_iter().map(with_rows).collect();
     let mut taken = BTreeSet::new();
     let mut claim = |hosts: Vec<&str>| -> Vec<IpAddr> {
-        let addresses: BTreeSet<IpAddr> = hosts.into_iter().filter_map(|host| host.parse().ok()).collect();
+        let addresses: BTreeSet<IpAddr> =
+            hosts.into_iter().filter_map(|host| host.parse().ok()).collect();
         addresses.into_iter().filter(|address| taken.insert(*address)).collect()
     };
     let allocated: Vec<Vec<IpAddr>> =
@@ -82,17 +93,22 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
     let mut all = Vec::new();
     for ((service, rows), mut virtual_addresses) in services.into_iter().zip(allocated) {
         let of_platform = claim(tagged(&rows, PLATFORM_ADDRESS_TAG));
-        let (contested, uncontested): (Vec<_>, Vec<_>) = of_platform.into_iter().partition(|it| shared.contains(it));
+        let (contested, uncontested): (Vec<_>, Vec<_>) =
+            of_platform.into_iter().partition(|it| shared.contains(it));
         virtual_addresses.extend(uncontested);
-        let own =
-            defaults.iter().find(|(name, _)| same_name(name, &service)).map(|(_, entry)| &entry.transparent_proxy);
+        let own = defaults
+            .iter()
+            .find(|(name, _)| same_name(name, &service))
+            .map(|(_, entry)| &entry.transparent_proxy);
         let is_direct = |row: &&CheckServiceNode| {
             [&row.service.proxy.transparent_proxy, &global.transparent_proxy]
                 .into_iter()
                 .chain(own)
                 .any(|it| it.dialed_directly)
         };
-        let instances = claim(rows.iter().filter(is_direct).filter_map(|row| Some(row.address(false)?.0)).collect());
+        let instances = claim(
+            rows.iter().filter(is_direct).filter_map(|row| Some(row.address(false)?.0)).collect(),
+        );
         if !virtual_addresses.is_empty() || !instances.is_empty() || !contested.is_empty() {
             all.push(Dialed { service, virtual_addresses, instances, contested });
         }
@@ -102,17 +118,21 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
 
 /// Returns the addresses that are in more than one of the lists.
 fn claimed_twice<'a>(claims: impl Iterator<Item = Vec<&'a str>>) -> BTreeSet<IpAddr> {
-    let distinct =
-        |hosts: Vec<&str>| hosts.into_iter().filter_map(|host| host.parse().ok()).collect::<BTreeSet<IpAddr>>();
+    let distinct = |hosts: Vec<&str>| {
+        hosts.into_iter().filter_map(|host| host.parse().ok()).collect::<BTreeSet<IpAddr>>()
+    };
     let mut seen = BTreeSet::new();
     claims.flat_map(distinct).filter(|address| !seen.insert(*address)).collect()
 }
 
 fn tagged<'r>(rows: &'r [CheckServiceNode], tag: &str) -> Vec<&'r str> {
-    rows.iter().filter_map(|row| Some(row.service.tagged_addresses.get(tag)?.address.as_str())).collect()
+    rows.iter()
+        .filter_map(|row| Some(row.service.tagged_addresses.get(tag)?.address.as_str()))
+        .collect()
 }
 
-/// Returns the port for the outgoing connections of a proxy with these settings (`Proxy` of its registration).
+/// Returns the port for the outgoing connections of a proxy with these settings (`Proxy` of its
+/// registration).
 #[must_use]
 pub fn outbound_port(settings: &ProxySettings) -> u16 {
     u16::try_from(settings.transparent_proxy.outbound_listener_port)
@@ -138,23 +158,31 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
         let range = |it: &IpAddr| json!({"address_prefix": it, "prefix_len": if it.is_ipv4() { 32 } else { 128 }});
         let ranges: Vec<Json> = addresses.iter().map(range).collect();
         // Without filters, Envoy closes the connection instead of passing it on without TLS.
-        (!ranges.is_empty()).then(|| json!({"filter_chain_match": {"prefix_ranges": ranges}, "filters": filters}))
+        (!ranges.is_empty())
+            .then(|| json!({"filter_chain_match": {"prefix_ranges": ranges}, "filters": filters}))
     };
     let mut chains = Vec::new();
     for Dialed { service, virtual_addresses, instances, contested } in snapshot.dialed.as_ref()? {
         chains.extend(chain(contested, None));
         let upstream = snapshot.upstream(service);
-        chains.extend(chain(virtual_addresses, upstream.and_then(|it| listeners::upstream_filters(snapshot, it))));
-        let may_connect = snapshot.enforcer(&snapshot.settings).blocks_upstream(&Json::Null, false).is_none();
+        chains.extend(chain(
+            virtual_addresses,
+            upstream.and_then(|it| listeners::upstream_filters(snapshot, it)),
+        ));
+        let may_connect =
+            snapshot.enforcer(&snapshot.settings).blocks_upstream(&Json::Null, false).is_none();
         let direct = upstream.filter(|it| may_connect && it.blocked_by.is_none()).map(|_| {
-            let statistics = format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
+            let statistics =
+                format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
             filters::outbound_connections(snapshot, &statistics, &direct_cluster(snapshot, service))
         });
         chains.extend(chain(instances, direct));
     }
     let port = outbound_port(&snapshot.settings.proxy).into();
-    let mut found = listeners::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &chains);
-    let outside = || filters::outbound_connections(snapshot, &format!("upstream.{OUTSIDE}"), OUTSIDE);
+    let mut found =
+        listeners::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &chains);
+    let outside =
+        || filters::outbound_connections(snapshot, &format!("upstream.{OUTSIDE}"), OUTSIDE);
     found["default_filter_chain"] = json!({"filters": may_leave_mesh(snapshot).then(outside)});
     restore_destination(&mut found);
     Some(found)
@@ -165,16 +193,18 @@ fn restore_destination(listener: &mut Json) {
     listener["listener_filters"] = json!([extension("original_dst", message, json!({}))]);
 }
 
-/// Lets callers without a certificate dial the port of the service itself, if its `MutualTLSMode` is `permissive`.
-/// Returns that port.
+/// Lets callers without a certificate dial the port of the service itself, if its `MutualTLSMode`
+/// is `permissive`. Returns that port.
 pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) -> Option<i64> {
-    let port =
-        Some(snapshot.settings.proxy.local_service_port).filter(|port| *port > 0 && *port != snapshot.bind_port());
-    let is_permissive =
-        snapshot.dialed.is_some() && snapshot.settings.mutual_tls_mode == Some(MutualTlsMode::Permissive);
+    let port = Some(snapshot.settings.proxy.local_service_port)
+        .filter(|port| *port > 0 && *port != snapshot.bind_port());
+    let is_permissive = snapshot.dialed.is_some()
+        && snapshot.settings.mutual_tls_mode == Some(MutualTlsMode::Permissive);
     let port = port.filter(|_| is_permissive && snapshot.blocks_callers().is_none())?;
-    let proxy = filters::tcp_proxy(snapshot, "permissive_public_listener", clusters::local_name(snapshot));
-    let filters: Vec<Json> = filters::connection_limit(&snapshot.settings).into_iter().chain([proxy]).collect();
+    let proxy =
+        filters::tcp_proxy(snapshot, "permissive_public_listener", clusters::local_name(snapshot));
+    let filters: Vec<Json> =
+        filters::connection_limit(&snapshot.settings).into_iter().chain([proxy]).collect();
     if let Some(chains) = listener["filter_chains"].as_array_mut() {
         chains.push(json!({"filter_chain_match": {"destination_port": port}, "filters": filters}));
     }
@@ -189,13 +219,17 @@ pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
         let timeout = clusters::CONNECT_TIMEOUT;
         json!({"name": name, "type": "ORIGINAL_DST", "lb_policy": "CLUSTER_PROVIDED", "connect_timeout": timeout})
     };
-    let direct = dialed.iter().filter(|it| !it.instances.is_empty()).map(|Dialed { service, .. }| {
-        let (mut found, datacenter) = (cluster(&direct_cluster(snapshot, service)), &snapshot.proxy.datacenter);
-        let (name, uri) = (snapshot.server_name("", service, datacenter), snapshot.uri(service, datacenter));
-        found["transport_socket"] = outbound_tls(&snapshot.mesh, &name, &[uri]);
-        found["circuit_breakers"] = snapshot.upstream(service).map(|it| clusters::limits(&it.config.limits)).into();
-        found
-    });
+    let direct =
+        dialed.iter().filter(|it| !it.instances.is_empty()).map(|Dialed { service, .. }| {
+            let (mut found, datacenter) =
+                (cluster(&direct_cluster(snapshot, service)), &snapshot.proxy.datacenter);
+            let (name, uri) =
+                (snapshot.server_name("", service, datacenter), snapshot.uri(service, datacenter));
+            found["transport_socket"] = outbound_tls(&snapshot.mesh, &name, &[uri]);
+            found["circuit_breakers"] =
+                snapshot.upstream(service).map(|it| clusters::limits(&it.config.limits)).into();
+            found
+        });
     direct.chain(may_leave_mesh(snapshot).then(|| cluster(OUTSIDE))).collect()
 }
 

@@ -1,5 +1,5 @@
-//! ACL resolution for the agent's own endpoints. A server uses its own state. A client asks a server and caches the
-//! result.
+//! ACL resolution for the agent's own endpoints. A server uses its own state. A client asks a
+//! server and caches the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{AclQuery, AclResponse, Caller, denied, not_found};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
+    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
+    Response,
 };
 use tokio::time::Instant;
 
@@ -65,8 +66,10 @@ impl ParsedPermissions {
         if permissions.everything {
             return Self { caller: Ok(Caller::everything()), expires: None };
         }
-        let unreadable = |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
-        let caller = Caller::with_rules(&permissions.rules, &permissions.accessor, default).map_err(unreadable);
+        let unreadable =
+            |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
+        let caller = Caller::with_rules(&permissions.rules, &permissions.accessor, default)
+            .map_err(unreadable);
         Self { caller, expires: permissions.expires }
     }
 
@@ -90,15 +93,27 @@ struct Inner {
 impl AclResolver {
     /// Creates a resolver for the agent on the given node.
     #[must_use]
-    pub fn new(settings: ResolverSettings, node: NodeName, tokens: Arc<Tokens>, backend: Backend) -> Self {
-        Self(Arc::new(Inner { settings, node, tokens, backend, cache: BoundedCache::new(TOKENS_MAX) }))
+    pub fn new(
+        settings: ResolverSettings,
+        node: NodeName,
+        tokens: Arc<Tokens>,
+        backend: Backend,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            settings,
+            node,
+            tokens,
+            backend,
+            cache: BoundedCache::new(TOKENS_MAX),
+        }))
     }
 
     /// Creates a resolver for an agent without ACLs, which allows everything.
     #[must_use]
     pub fn off(backend: Backend) -> Self {
         let (default, down_policy) = (Policy::Allow, DownPolicy::Allow);
-        let settings = ResolverSettings { enabled: false, default, down_policy, ttl: Duration::ZERO };
+        let settings =
+            ResolverSettings { enabled: false, default, down_policy, ttl: Duration::ZERO };
         Self::new(settings, NodeName::default(), Arc::default(), backend)
     }
 
@@ -135,8 +150,8 @@ impl AclResolver {
     /// Returns the permissions of a token.
     ///
     /// # Errors
-    /// Returns `ACL not found` if the token does not exist, and `Permission denied` if no server is reachable and the
-    /// down policy denies access.
+    /// Returns `ACL not found` if the token does not exist, and `Permission denied` if no server is
+    /// reachable and the down policy denies access.
     pub async fn caller(&self, token: &Token) -> Result<Caller, RequestError> {
         let inner = &self.0;
         if !inner.settings.enabled {
@@ -152,7 +167,9 @@ impl AclResolver {
         }
         let cached = inner.cache.get(token);
         match cached {
-            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => cached.permissions?.into_caller(),
+            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => {
+                cached.permissions?.into_caller()
+            }
             // An entry that was not used for long must not serve one more request.
             Some(cached)
                 if inner.settings.down_policy == DownPolicy::AsyncCache
@@ -170,13 +187,14 @@ impl AclResolver {
         }
     }
 
-    /// Returns the permissions of a token after cached ones did not suffice: they may have been extended since. Without a server,
-    /// the cached ones still apply.
+    /// Returns the permissions of a token after cached ones did not suffice: they may have been
+    /// extended since. Without a server, the cached ones still apply.
     ///
     /// # Errors
     /// Returns the same errors as [`Self::caller`].
     pub async fn recheck(&self, token: &Token) -> Result<Caller, RequestError> {
-        if self.0.cache.get(token).is_some_and(|cached| cached.fetched_at.elapsed() >= RECHECK_AGE) {
+        if self.0.cache.get(token).is_some_and(|cached| cached.fetched_at.elapsed() >= RECHECK_AGE)
+        {
             drop(self.fetch(token).await);
         }
         self.caller(token).await
@@ -194,8 +212,12 @@ impl AclResolver {
         );
         match (self.0.settings.down_policy, cached) {
             (DownPolicy::Allow, _) => Ok(Caller::everything()),
-            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => cached.permissions?.into_caller(),
-            (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => Err(denied()),
+            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => {
+                cached.permissions?.into_caller()
+            }
+            (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => {
+                Err(denied())
+            }
         }
     }
 
@@ -203,12 +225,14 @@ impl AclResolver {
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let action = Action::Read(options, Query::Acl(AclQuery::CallerPermissions));
         let request = Request { datacenter: String::new(), token: token.clone(), action };
-        // The age counts from the request, so that a late response does not outlive a revocation for longer.
+        // The age counts from the request, so that a late response does not outlive a revocation
+        // for longer.
         let fetched_at = Instant::now();
         let permissions = match self.0.backend.call(request).await {
-            Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))))) => {
-                Ok(ParsedPermissions::new(&permissions, self.0.settings.default))
-            }
+            Ok(Response::Read(
+                _,
+                Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))),
+            )) => Ok(ParsedPermissions::new(&permissions, self.0.settings.default)),
             Ok(_) => {
                 return Err(RequestError::new(
                     ErrorKind::Failed,
@@ -218,7 +242,10 @@ impl AclResolver {
             Err(error) if error.kind == ErrorKind::Denied => Err(not_found()),
             Err(error) => return Err(error),
         };
-        self.0.cache.insert(token.clone(), CachedPermissions { fetched_at, permissions: permissions.clone() });
+        self.0.cache.insert(
+            token.clone(),
+            CachedPermissions { fetched_at, permissions: permissions.clone() },
+        );
         permissions
     }
 }

@@ -1,22 +1,31 @@
-//! Check of a token before a large request is read. It does not replace the authorization of the request.
+//! Check of a token before a large request is read. It does not replace the authorization of the
+//! request.
 
 use model::{ANONYMOUS_ACCESSOR, Token};
 use server::acl::{AclQuery, AclResponse};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
+    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
+    Response,
 };
 
 /// Returns the error for a large request of a caller that can only read and log in.
 #[must_use]
 pub fn too_large() -> RequestError {
-    RequestError::new(ErrorKind::Denied, "Permission denied: a request of this size needs an ACL token")
+    RequestError::new(
+        ErrorKind::Denied,
+        "Permission denied: a request of this size needs an ACL token",
+    )
 }
 
 /// Returns the request that asks the servers of a datacenter about a token.
 #[must_use]
 pub fn request(datacenter: String, token: Token) -> Request {
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
-    Request { datacenter, token, action: Action::Read(options, Query::Acl(AclQuery::CallerPermissions)) }
+    Request {
+        datacenter,
+        token,
+        action: Action::Read(options, Query::Acl(AclQuery::CallerPermissions)),
+    }
 }
 
 /// Checks the response to [`request`].

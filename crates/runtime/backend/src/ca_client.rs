@@ -6,17 +6,17 @@ use std::time::{Duration, SystemTime};
 use connect_ca::{DISABLED, Identity, IssuedCertificate, new_request};
 use model::{Json, Token};
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, MeshQuery, Query, ReadOptions, Request, RequestError,
-    Response,
+    Action, Answer, Body, Cluster, Consistency, ErrorKind, MeshQuery, Query, ReadOptions, Request,
+    RequestError, Response,
 };
 
 use crate::Backend;
 
-/// Duration of each blocking query for the roots. The system clock is checked at the same interval, because it may be
-/// changed.
+/// Duration of each blocking query for the roots. The system clock is checked at the same interval,
+/// because it may be changed.
 pub const WAIT: Duration = Duration::from_secs(60);
-/// Fraction of its lifetime after which a certificate may be renewed. The renewal happens at a random time between this
-/// and this plus [`RENEW_SPREAD`].
+/// Fraction of its lifetime after which a certificate may be renewed. The renewal happens at a
+/// random time between this and this plus [`RENEW_SPREAD`].
 const RENEW_AFTER: f64 = 0.6;
 /// Range of the random renewal time, as a fraction of the lifetime. See [`RENEW_AFTER`].
 const RENEW_SPREAD: f64 = 0.3;
@@ -67,18 +67,25 @@ impl Signed {
     }
 }
 
-/// Returns the CA roots once their index is greater than `min_index`, or after a timeout if they do not change.
+/// Returns the CA roots once their index is greater than `min_index`, or after a timeout if they do
+/// not change.
 ///
 /// # Errors
 /// Returns the servers' error, or an error if no server is reachable.
-pub async fn roots(backend: &Backend, token: &Token, min_index: u64) -> Result<KnownRoots, RequestError> {
+pub async fn roots(
+    backend: &Backend,
+    token: &Token,
+    min_index: u64,
+) -> Result<KnownRoots, RequestError> {
     let options = ReadOptions {
         consistency: Consistency::Stale,
         min_index,
         wait_ms: WAIT.as_millis() as u64,
         ..ReadOptions::default()
     };
-    let response = send_request(backend, token, Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?;
+    let response =
+        send_request(backend, token, Action::Read(options, Query::Mesh(MeshQuery::CaRoots)))
+            .await?;
     let Response::Read(meta, Body::Rows(Answer::Document(Some(document)))) = response else {
         return Err(failed("unexpected response from the server to a request for the CA roots"));
     };
@@ -89,8 +96,13 @@ pub async fn roots(backend: &Backend, token: &Token, min_index: u64) -> Result<K
 /// Parses a response of `/v1/connect/ca/roots`.
 #[must_use]
 pub fn read_roots(document: &Json, index: u64) -> KnownRoots {
-    let text = |value: &Json, name: &str| value.get(name).and_then(Json::as_str).unwrap_or_default().to_owned();
-    let roots = Roots { active: text(document, "ActiveRootID"), trust_domain: text(document, "TrustDomain") };
+    let text = |value: &Json, name: &str| {
+        value.get(name).and_then(Json::as_str).unwrap_or_default().to_owned()
+    };
+    let roots = Roots {
+        active: text(document, "ActiveRootID"),
+        trust_domain: text(document, "TrustDomain"),
+    };
     let all = document.get("Roots").and_then(Json::as_array).into_iter().flatten();
     KnownRoots { roots, certificates: all.map(|root| text(root, "RootCert")).collect(), index }
 }
@@ -115,7 +127,11 @@ pub async fn sign(
     Signed::new(serde_json::from_slice(&json).map_err(|error| unreadable(&error))?, key)
 }
 
-async fn send_request(backend: &Backend, token: &Token, action: Action) -> Result<Response, RequestError> {
+async fn send_request(
+    backend: &Backend,
+    token: &Token,
+    action: Action,
+) -> Result<Response, RequestError> {
     backend.call(Request { datacenter: String::new(), token: token.clone(), action }).await
 }
 

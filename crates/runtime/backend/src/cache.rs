@@ -1,5 +1,5 @@
-//! Cache of query results, for `?cached` and, if configured, for DNS. A blocking query in the background keeps each
-//! result up to date. A result that is no longer requested expires.
+//! Cache of query results, for `?cached` and, if configured, for DNS. A blocking query in the
+//! background keeps each result up to date. A result that is no longer requested expires.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::Token;
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, Request,
+    RequestError, Response,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,8 +27,8 @@ const BYTES_MAX: usize = 64 << 20;
 const ROW_BYTES: usize = 2048;
 /// Time after which an unused result expires.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-/// Time in seconds after which an unused result can be evicted if the cache is full. Requests for many different names
-/// therefore cannot evict results that are in use.
+/// Time in seconds after which an unused result can be evicted if the cache is full. Requests for
+/// many different names therefore cannot evict results that are in use.
 const UNUSED_SECONDS: u64 = 10;
 /// Delay before the first retry. It doubles with each further failure.
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -41,7 +42,8 @@ const WAIT_MS: u64 = 600_000;
 pub struct Key {
     /// Datacenter of the query; empty for the local one.
     pub datacenter: String,
-    /// Secret ID of the caller's token. Results are not shared between tokens, because permissions differ.
+    /// Secret ID of the caller's token. Results are not shared between tokens, because permissions
+    /// differ.
     pub token: String,
     /// Query.
     pub query: Query,
@@ -64,7 +66,8 @@ pub struct CachedResult {
 }
 
 impl CachedResult {
-    /// Returns the time since the result was last up to date; 0 while the background query succeeds.
+    /// Returns the time since the result was last up to date; 0 while the background query
+    /// succeeds.
     #[must_use]
     pub fn age(&self) -> Duration {
         self.lost.map_or(Duration::ZERO, |lost| lost.elapsed())
@@ -119,8 +122,8 @@ struct Entry {
 pub struct ResponseCache {
     entries: Mutex<HashMap<Key, Entry>>,
     bytes: Arc<AtomicUsize>,
-    /// Last second, since the cache was created, in which no entry could be evicted. Eviction is not retried within the
-    /// same second.
+    /// Last second, since the cache was created, in which no entry could be evicted. Eviction is
+    /// not retried within the same second.
     burst: AtomicU64,
     started: Instant,
 }
@@ -137,8 +140,9 @@ impl Default for ResponseCache {
 }
 
 impl ResponseCache {
-    /// Returns the result of a query and whether it was already cached. With `min_index`, waits until the index of the
-    /// result is greater, but no longer than `deadline`. Returns `None` if the cache is full.
+    /// Returns the result of a query and whether it was already cached. With `min_index`, waits
+    /// until the index of the result is greater, but no longer than `deadline`. Returns `None` if
+    /// the cache is full.
     ///
     /// # Errors
     /// Returns the servers' error.
@@ -163,7 +167,8 @@ impl ResponseCache {
             }
             is_first = false;
             match timeout_at(deadline, seen.changed()).await {
-                // No result arrived, or the background query ended. The caller queries the servers directly.
+                // No result arrived, or the background query ended. The caller queries the servers
+                // directly.
                 Err(_) if seen.borrow().is_none() => return Ok(None),
                 Ok(Err(_)) => return Ok(None),
                 Ok(Ok(())) | Err(_) => {}
@@ -191,7 +196,9 @@ impl ResponseCache {
             entry.used.store(now, Ordering::Relaxed);
             return Some(entry.seen.clone());
         }
-        if self.burst.load(Ordering::Relaxed) == now || bounded_cache::key_bytes(key) > bounded_cache::KEY_BYTES_MAX {
+        if self.burst.load(Ordering::Relaxed) == now
+            || bounded_cache::key_bytes(key) > bounded_cache::KEY_BYTES_MAX
+        {
             return None;
         }
         entries.retain(|_, entry| !entry.task.is_finished());
@@ -199,7 +206,9 @@ impl ResponseCache {
             entries.len() >= ENTRIES_MAX || self.bytes.load(Ordering::Relaxed) >= BYTES_MAX
         };
         if is_full(&entries) {
-            entries.retain(|_, entry| now.saturating_sub(entry.used.load(Ordering::Relaxed)) < UNUSED_SECONDS);
+            entries.retain(|_, entry| {
+                now.saturating_sub(entry.used.load(Ordering::Relaxed)) < UNUSED_SECONDS
+            });
             if is_full(&entries) {
                 self.burst.store(now, Ordering::Relaxed);
                 return None;
@@ -243,8 +252,8 @@ impl Follower {
                 Ok((meta, body)) => {
                     fetched(kind(&self.key.query));
                     failures = 0;
-                    // A lower index means that the state was replaced, for example by a restore. Start over without an
-                    // index.
+                    // A lower index means that the state was replaced, for example by a restore.
+                    // Start over without an index.
                     index = if meta.index < index { 0 } else { meta.index };
                     if !self.publish(meta, body) {
                         return;
@@ -283,7 +292,10 @@ impl Follower {
         match self.backend.call(request).await? {
             Response::Read(meta, Body::Json { json, .. }) => Ok((meta, CachedBody::Json(json))),
             Response::Read(meta, Body::Rows(rows)) => Ok((meta, CachedBody::Rows(Arc::new(rows)))),
-            _ => Err(RequestError::new(ErrorKind::Failed, "unexpected response from the server to a query")),
+            _ => Err(RequestError::new(
+                ErrorKind::Failed,
+                "unexpected response from the server to a query",
+            )),
         }
     }
 
@@ -317,7 +329,9 @@ impl Follower {
 /// Returns the name of a query in metrics, as in Consul.
 fn kind(query: &Query) -> &'static str {
     match query {
-        Query::ServiceHealth { .. } | Query::MeshHealth { .. } | Query::IngressHealth { .. } => "health_services",
+        Query::ServiceHealth { .. } | Query::MeshHealth { .. } | Query::IngressHealth { .. } => {
+            "health_services"
+        }
         Query::ServiceNodes { .. } | Query::MeshNodes { .. } => "catalog_services",
         Query::Services { .. } => "catalog_list_services",
         Query::NodeServices { .. } => "node_services",
@@ -370,8 +384,18 @@ mod tests {
     }
 
     fn key(name: &str) -> Key {
-        let query = Query::ServiceChecks { service: name.into(), meta: model::TextMap::new(), near: "".into() };
-        Key { datacenter: String::new(), token: String::new(), query, filter: String::new(), form: Form::Rows }
+        let query = Query::ServiceChecks {
+            service: name.into(),
+            meta: model::TextMap::new(),
+            near: "".into(),
+        };
+        Key {
+            datacenter: String::new(),
+            token: String::new(),
+            query,
+            filter: String::new(),
+            form: Form::Rows,
+        }
     }
 
     #[tokio::test]
@@ -387,8 +411,10 @@ mod tests {
         }
         // Let time pass while one name stays in use.
         for _ in 0..3 {
-            cache.started =
-                cache.started.checked_sub(Duration::from_secs(UNUSED_SECONDS - 1)).expect("the machine ran");
+            cache.started = cache
+                .started
+                .checked_sub(Duration::from_secs(UNUSED_SECONDS - 1))
+                .expect("the machine ran");
             assert!(cache.follow(&backend, &key("x7")).is_some());
         }
         assert!(cache.follow(&backend, &key("new")).is_some(), "unused entries are evicted");

@@ -64,14 +64,22 @@ mod tests {
     #[test]
     fn each_address_has_its_own_limit() {
         let limiter = ConnectionLimiter::new(2);
-        let (one, two): (IpAddr, IpAddr) = ("127.0.0.1".parse().expect("ip"), "127.0.0.2".parse().expect("ip"));
+        let (one, two): (IpAddr, IpAddr) =
+            ("127.0.0.1".parse().expect("ip"), "127.0.0.2".parse().expect("ip"));
         let taken = [limiter.take(one), limiter.take(one)];
-        assert!(taken.iter().all(Option::is_some) && limiter.take(one).is_none() && limiter.take(two).is_some());
+        assert!(
+            taken.iter().all(Option::is_some)
+                && limiter.take(one).is_none()
+                && limiter.take(two).is_some()
+        );
         limiter.set_max(3);
         assert!(limiter.take(one).is_some());
         limiter.set_max(1);
         drop(taken);
         assert!(limiter.take(one).is_some());
-        assert!(limiter.open.lock().expect("no panic").is_empty(), "closed connections leave no entries");
+        assert!(
+            limiter.open.lock().expect("no panic").is_empty(),
+            "closed connections leave no entries"
+        );
     }
 }

@@ -1,6 +1,6 @@
-//! Leaf certificates of services on this agent. The agent creates the private keys and returns them only to authorized
-//! callers. Each certificate is renewed before it expires and when the CA root changes, as long as it is still
-//! requested.
+//! Leaf certificates of services on this agent. The agent creates the private keys and returns them
+//! only to authorized callers. Each certificate is renewed before it expires and when the CA root
+//! changes, as long as it is still requested.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,7 +29,8 @@ const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Period over which renewals are spread after the CA root has changed.
 const ROTATION_SPREAD: Duration = Duration::from_secs(2);
-/// Interval at which the wall clock is read while a renewal is pending. Timers do not notice when it jumps.
+/// Interval at which the wall clock is read while a renewal is pending. Timers do not notice when
+/// it jumps.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Certificate in the format of the HTTP API.
@@ -70,8 +71,9 @@ impl LeafCertCache {
         Self { datacenter, entries: Mutex::default(), started: Instant::now() }
     }
 
-    /// Returns the certificate of a service, which may also have host names, and whether it was already cached. With `min_index`, waits until the index
-    /// of the certificate is greater, but no longer than `deadline`.
+    /// Returns the certificate of a service, which may also have host names, and whether it was
+    /// already cached. With `min_index`, waits until the index of the certificate is greater, but
+    /// no longer than `deadline`.
     ///
     /// # Errors
     /// Returns the servers' error, or an error if no server is reachable.
@@ -90,7 +92,9 @@ impl LeafCertCache {
             match &*seen.borrow_and_update() {
                 // Its renewal has started.
                 Some(Ok(leaf)) if leaf.ends <= SystemTime::now() && is_late => {
-                    return Err(failed("the certificate has expired and is not renewed yet; try again"));
+                    return Err(failed(
+                        "the certificate has expired and is not renewed yet; try again",
+                    ));
                 }
                 Some(Ok(leaf)) if leaf.ends <= SystemTime::now() => {}
                 Some(Ok(leaf)) if is_late || leaf.index > min_index => {
@@ -103,9 +107,13 @@ impl LeafCertCache {
             is_first = false;
             match timeout_at(deadline, seen.changed()).await {
                 Err(_) if seen.borrow().is_none() => {
-                    return Err(failed("timed out waiting for the servers to sign the certificate; try again"));
+                    return Err(failed(
+                        "timed out waiting for the servers to sign the certificate; try again",
+                    ));
                 }
-                Ok(Err(_)) => return Err(failed("the certificate expired from the cache; try again")),
+                Ok(Err(_)) => {
+                    return Err(failed("the certificate expired from the cache; try again"));
+                }
                 Ok(Ok(())) | Err(_) => {}
             }
         }
@@ -115,9 +123,14 @@ impl LeafCertCache {
     #[must_use]
     pub fn expiries(&self) -> HashMap<String, SystemTime> {
         let mut first: HashMap<String, SystemTime> = HashMap::new();
-        for ((service, ..), entry) in self.entries.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for ((service, ..), entry) in
+            self.entries.lock().unwrap_or_else(PoisonError::into_inner).iter()
+        {
             if let Some(Ok(leaf)) = &*entry.seen.borrow() {
-                first.entry(service.clone()).and_modify(|ends| *ends = leaf.ends.min(*ends)).or_insert(leaf.ends);
+                first
+                    .entry(service.clone())
+                    .and_modify(|ends| *ends = leaf.ends.min(*ends))
+                    .or_insert(leaf.ends);
             }
         }
         first
@@ -212,7 +225,10 @@ impl Renewer {
                 Err(error) => {
                     let service = &self.service;
                     tracing::warn!(target: "agent::leaf", %error, service, "failed to renew a certificate, will retry");
-                    if held.as_ref().is_some_and(|held: &CurrentLeaf| held.ends <= SystemTime::now()) {
+                    if held
+                        .as_ref()
+                        .is_some_and(|held: &CurrentLeaf| held.ends <= SystemTime::now())
+                    {
                         self.sender.send_replace(Some(Err(error)));
                     }
                     // Fetch the CA roots again instead of waiting for a change.
@@ -225,9 +241,13 @@ impl Renewer {
         }
     }
 
-    /// Waits until the CA roots change or the certificate is due for renewal, and renews it if necessary. Returns the
-    /// index of the roots.
-    async fn step(&self, held: &mut Option<CurrentLeaf>, roots_index: u64) -> Result<u64, RequestError> {
+    /// Waits until the CA roots change or the certificate is due for renewal, and renews it if
+    /// necessary. Returns the index of the roots.
+    async fn step(
+        &self,
+        held: &mut Option<CurrentLeaf>,
+        roots_index: u64,
+    ) -> Result<u64, RequestError> {
         let due = match &*held {
             Some(held) if roots_index > 0 => held.renew_at,
             // The servers return the roots immediately.
@@ -240,47 +260,66 @@ impl Renewer {
         };
         let KnownRoots { roots, index, .. } = update?;
         if let Some(held) = held.as_ref().filter(|held| held.roots != roots) {
-            let spread = ROTATION_SPREAD.min(held.ends.duration_since(SystemTime::now()).unwrap_or_default());
+            let spread = ROTATION_SPREAD
+                .min(held.ends.duration_since(SystemTime::now()).unwrap_or_default());
             sleep(spread.mul_f64(rand::random())).await;
         }
         self.renew(held, Some(roots)).await?;
         Ok(index)
     }
 
-    /// Requests a new certificate if there is none, if it is due for renewal, or if the CA root has changed.
-    async fn renew(&self, held: &mut Option<CurrentLeaf>, roots: Option<Roots>) -> Result<(), RequestError> {
+    /// Requests a new certificate if there is none, if it is due for renewal, or if the CA root has
+    /// changed.
+    async fn renew(
+        &self,
+        held: &mut Option<CurrentLeaf>,
+        roots: Option<Roots>,
+    ) -> Result<(), RequestError> {
         let roots = match (roots, &*held) {
             (Some(roots), _) => roots,
             (None, Some(held)) => held.roots.clone(),
-            (None, None) => return Err(failed("timed out waiting for the CA roots from the servers; try again")),
+            (None, None) => {
+                return Err(failed(
+                    "timed out waiting for the CA roots from the servers; try again",
+                ));
+            }
         };
         let is_good = |held: &CurrentLeaf| held.roots == roots && SystemTime::now() < held.renew_at;
         if held.as_ref().is_some_and(is_good) {
             return Ok(());
         }
-        let (leaf, ends, renew_at) = self.issue(&roots, held.as_ref().map_or(0, |held| held.index)).await?;
+        let (leaf, ends, renew_at) =
+            self.issue(&roots, held.as_ref().map_or(0, |held| held.index)).await?;
         cache::fetched("connect_ca_leaf");
         *held = Some(CurrentLeaf { roots, index: leaf.index, renew_at, ends });
         self.sender.send_replace(Some(Ok(leaf)));
         Ok(())
     }
 
-    /// Creates a private key and requests its certificate. Returns them with the expiration and renewal times.
-    async fn issue(&self, roots: &Roots, last_index: u64) -> Result<(Leaf, SystemTime, SystemTime), RequestError> {
+    /// Creates a private key and requests its certificate. Returns them with the expiration and
+    /// renewal times.
+    async fn issue(
+        &self,
+        roots: &Roots,
+        last_index: u64,
+    ) -> Result<(Leaf, SystemTime, SystemTime), RequestError> {
         let identity = Identity::Service {
             trust_domain: roots.trust_domain.clone(),
             datacenter: self.datacenter.clone(),
             name: self.service.clone(),
         };
-        let mut signed = ca_client::sign(&self.backend, &self.token, &identity, &self.host_names, &[]).await?;
-        // The index must increase even if that of the state does not, so that blocking queries see the new certificate.
+        let mut signed =
+            ca_client::sign(&self.backend, &self.token, &identity, &self.host_names, &[]).await?;
+        // The index must increase even if that of the state does not, so that blocking queries see
+        // the new certificate.
         let index = signed.issued.modify_index.max(last_index + 1);
         signed.issued.modify_index = index;
         let json = model::to_json(&signed.issued)
             .map_err(|error| failed(format!("failed to encode the certificate: {error}")))?;
         let now = SystemTime::now();
         if signed.ends <= now {
-            // The servers have no better certificate, and asking them without a pause would overload them.
+            // The servers have no better certificate, and asking them without a pause would
+            // overload them.
             tracing::warn!(target: "agent::leaf", "a new certificate has already expired: synchronize the clocks of this agent and the servers");
             (signed.renew_at, signed.ends) = (now + RETRY_MAX, now + 2 * RETRY_MAX);
         }
@@ -313,7 +352,8 @@ mod tests {
     async fn a_renewal_is_due_when_the_clock_jumps_past_it() {
         let (hours, wake) = (AtomicU64::new(0), Notify::new());
         let at = |hours| SystemTime::UNIX_EPOCH + Duration::from_secs(hours * 3600);
-        let mut renewal = Box::pin(sleep_until(at(48), || at(hours.load(Ordering::Relaxed)), &wake));
+        let mut renewal =
+            Box::pin(sleep_until(at(48), || at(hours.load(Ordering::Relaxed)), &wake));
         wake.notify_one();
         assert!(timeout(Duration::ZERO, &mut renewal).await.is_err());
         hours.store(100, Ordering::Relaxed);

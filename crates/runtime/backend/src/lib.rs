@@ -1,5 +1,5 @@
-//! Common interface for requests on servers and clients, and state that every agent has: tokens, the ACL resolver,
-//! caches and rate limits.
+//! Common interface for requests on servers and clients, and state that every agent has: tokens,
+//! the ACL resolver, caches and rate limits.
 
 pub mod acl_resolver;
 pub mod authentication;
@@ -31,7 +31,8 @@ static EXCEEDED: Counter = Counter::new("client.rpc.exceeded");
 /// Future result of a request.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, RequestError>> + Send + 'a>>;
 
-/// Request handler: the server itself, or the router of a client agent, which sends requests to a server.
+/// Request handler: the server itself, or the router of a client agent, which sends requests to a
+/// server.
 pub trait RequestHandler: Send + Sync {
     /// Returns the response if it is available without waiting.
     fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>>;
@@ -42,8 +43,8 @@ pub trait RequestHandler: Send + Sync {
     /// Returns the next chunk of a snapshot from a server.
     fn pull(&self, server: ServerId, pull: Pull) -> Pending<'_, Piece>;
 
-    /// Sends a chunk of a snapshot to a server. The response to the last chunk reports whether the snapshot was
-    /// restored.
+    /// Sends a chunk of a snapshot to a server. The response to the last chunk reports whether the
+    /// snapshot was restored.
     fn push(&self, server: ServerId, push: Push) -> Pending<'_, ()>;
 
     /// Returns the permissions of a token if this agent can resolve it locally.
@@ -61,7 +62,8 @@ impl Backend {
         Self(handler)
     }
 
-    /// Sends a request and waits for the response. Dropping the future cancels the request if possible.
+    /// Sends a request and waits for the response. Dropping the future cancels the request if
+    /// possible.
     ///
     /// # Errors
     /// Returns the error with the exact text for the client.
@@ -73,7 +75,9 @@ impl Backend {
         };
         match &response {
             Err(error) if error.kind == ErrorKind::Busy => EXCEEDED.count(),
-            Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => FAILED.count(),
+            Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => {
+                FAILED.count()
+            }
             _ => {}
         }
         response
@@ -87,8 +91,8 @@ impl Backend {
         self.0.pull(server.clone(), pull).await
     }
 
-    /// Sends a chunk of a snapshot to a server. The response to the last chunk reports whether the snapshot was
-    /// restored.
+    /// Sends a chunk of a snapshot to a server. The response to the last chunk reports whether the
+    /// snapshot was restored.
     ///
     /// # Errors
     /// Returns an error if the transfer was interrupted or the restore failed.

@@ -1,7 +1,7 @@
 //! Listening sockets of the interfaces for clients: HTTP, DNS and gRPC.
 //!
-//! As in Consul, `0.0.0.0` and `::` both mean all addresses of both families. Each family gets its own socket, so that
-//! IPv4 clients keep their addresses in limits and access rules.
+//! As in Consul, `0.0.0.0` and `::` both mean all addresses of both families. Each family gets its
+//! own socket, so that IPv4 clients keep their addresses in limits and access rules.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -11,7 +11,8 @@ use socket2::{Domain, Socket, Type};
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// Returns whether an address stands for both families. Two sockets cannot share a port that the system chooses.
+/// Returns whether an address stands for both families. Two sockets cannot share a port that the
+/// system chooses.
 fn is_wildcard(address: SocketAddr) -> bool {
     address.ip().is_unspecified() && address.port() != 0
 }
@@ -27,7 +28,9 @@ pub fn addresses(configured: &[SocketAddr]) -> Vec<SocketAddr> {
             all.push(address);
         } else if !all.contains(&ipv4) {
             all.push(ipv4);
-            all.extend(has_ipv6().then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()))));
+            all.extend(
+                has_ipv6().then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()))),
+            );
         }
     }
     all
@@ -64,10 +67,15 @@ mod tests {
 
     #[test]
     fn each_wildcard_stands_for_one_socket_of_each_family() {
-        let bound = |texts: &[&str]| addresses(&texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>());
+        let bound = |texts: &[&str]| {
+            addresses(&texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>())
+        };
         let both = bound(&["0.0.0.0:80"]);
         assert_eq!(both.len(), 1 + usize::from(UdpSocket::bind("[::]:0").is_ok()));
-        assert_eq!((bound(&["[::]:80"]), bound(&["0.0.0.0:80", "[::]:80"])), (both.clone(), both.clone()));
+        assert_eq!(
+            (bound(&["[::]:80"]), bound(&["0.0.0.0:80", "[::]:80"])),
+            (both.clone(), both.clone())
+        );
         assert_eq!(bound(&["127.0.0.1:80", "0.0.0.0:0"]).len(), 2);
         if let Some(ipv6) = both.get(1) {
             assert!(socket(*ipv6, Type::STREAM).unwrap().only_v6().unwrap());

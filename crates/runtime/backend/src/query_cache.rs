@@ -1,8 +1,8 @@
 //! Cache of executed prepared queries, for `?cached` and, if configured, for DNS.
 //!
-//! Unlike the results in `cache`, they cannot be kept up to date. The age of a result is the time since its execution,
-//! and the caller limits it. With ACLs, a query is also executed again after `acl.token_ttl`, because its token may
-//! have lost access.
+//! Unlike the results in `cache`, they cannot be kept up to date. The age of a result is the time
+//! since its execution, and the caller limits it. With ACLs, a query is also executed again after
+//! `acl.token_ttl`, because its token may have lost access.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -58,13 +58,15 @@ pub struct QueryCache(BoundedCache<Key, Arc<Entry>>);
 
 impl Default for QueryCache {
     fn default() -> Self {
-        Self(BoundedCache::weighted(INSTANCES_MAX, |entry| entry.execution.found.nodes.len().max(WEIGHT_MIN)))
+        Self(BoundedCache::weighted(INSTANCES_MAX, |entry| {
+            entry.execution.found.nodes.len().max(WEIGHT_MIN)
+        }))
     }
 }
 
 impl QueryCache {
-    /// Returns the previous result for this caller, if it is not older than `max_age` and its token was checked within
-    /// `token_ttl`.
+    /// Returns the previous result for this caller, if it is not older than `max_age` and its token
+    /// was checked within `token_ttl`.
     #[must_use]
     pub fn find(
         &self,
@@ -80,26 +82,40 @@ impl QueryCache {
             return None;
         }
         let mut used = entry.used.lock().unwrap_or_else(PoisonError::into_inner);
-        if used.elapsed() >= IDLE_MAX || max_age.is_some_and(|max| entry.execution.at.elapsed() > max) {
+        if used.elapsed() >= IDLE_MAX
+            || max_age.is_some_and(|max| entry.execution.at.elapsed() > max)
+        {
             return None;
         }
         *used = Instant::now();
         Some(entry.execution.clone())
     }
 
-    /// Records a failed execution. During an outage of the servers, the previous result stays usable for another
-    /// `token_ttl`. After any other failure, it is removed.
+    /// Records a failed execution. During an outage of the servers, the previous result stays
+    /// usable for another `token_ttl`. After any other failure, it is removed.
     pub fn failed(&self, datacenter: &str, token: &Token, query: &ExecuteQuery, is_outage: bool) {
         let key = Key::new(datacenter, token, query);
         match self.0.get(&key) {
-            Some(entry) if is_outage => *entry.checked.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now(),
+            Some(entry) if is_outage => {
+                *entry.checked.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now()
+            }
             _ => self.0.remove_if(&key, |_| true),
         }
     }
 
     /// Caches a result unless it would fill the cache by itself.
-    pub fn insert(&self, datacenter: &str, token: &Token, query: &ExecuteQuery, execution: Execution) {
-        let entry = Entry { checked: Mutex::new(execution.at), execution, used: Mutex::new(Instant::now()) };
+    pub fn insert(
+        &self,
+        datacenter: &str,
+        token: &Token,
+        query: &ExecuteQuery,
+        execution: Execution,
+    ) {
+        let entry = Entry {
+            checked: Mutex::new(execution.at),
+            execution,
+            used: Mutex::new(Instant::now()),
+        };
         self.0.insert(Key::new(datacenter, token, query), Arc::new(entry));
     }
 }
@@ -113,9 +129,13 @@ mod tests {
     }
 
     fn execution(instances: usize) -> Execution {
-        let instance =
-            model::CheckServiceNode { node: Arc::default(), service: Arc::default(), checks: Vec::default() };
-        let found = QueryExecution { nodes: vec![instance; instances], ..QueryExecution::default() };
+        let instance = model::CheckServiceNode {
+            node: Arc::default(),
+            service: Arc::default(),
+            checks: Vec::default(),
+        };
+        let found =
+            QueryExecution { nodes: vec![instance; instances], ..QueryExecution::default() };
         Execution { meta: ReadMeta::default(), found: Arc::new(found), at: Instant::now() }
     }
 
@@ -123,24 +143,38 @@ mod tests {
     fn repeated_queries_of_the_same_caller_hit_the_cache_until_it_expires() {
         let (cache, token) = (QueryCache::default(), Token::new("secret"));
         cache.insert("dc1", &token, &query(1, 0), execution(0));
-        assert!(cache.find("dc1", &token, &query(2, 0), None, None).is_some(), "the seed does not matter");
+        assert!(
+            cache.find("dc1", &token, &query(2, 0), None, None).is_some(),
+            "the seed does not matter"
+        );
         assert!(cache.find("dc1", &token, &query(1, 5), None, None).is_none(), "the limit does");
         assert!(cache.find("dc2", &token, &query(1, 0), None, None).is_none());
         assert!(cache.find("dc1", &Token::default(), &query(1, 0), None, None).is_none());
-        assert!(cache.find("dc1", &token, &query(1, 0), Some(Duration::ZERO), None).is_none(), "it is older than that");
-        assert!(cache.find("dc1", &token, &query(1, 0), Some(Duration::from_secs(60)), None).is_some());
+        assert!(
+            cache.find("dc1", &token, &query(1, 0), Some(Duration::ZERO), None).is_none(),
+            "it is older than that"
+        );
+        assert!(
+            cache.find("dc1", &token, &query(1, 0), Some(Duration::from_secs(60)), None).is_some()
+        );
     }
 
     #[test]
     fn a_result_needs_a_token_that_was_checked_recently() {
         let (cache, token, wanted) = (QueryCache::default(), Token::new("secret"), query(1, 0));
         let ttl = Duration::from_secs(3);
-        let old = Execution { at: Instant::now().checked_sub(ttl).expect("the machine ran that long"), ..execution(0) };
+        let old = Execution {
+            at: Instant::now().checked_sub(ttl).expect("the machine ran that long"),
+            ..execution(0)
+        };
         cache.insert("", &token, &wanted, old);
         assert!(cache.find("", &token, &wanted, None, Some(ttl)).is_none());
         cache.failed("", &token, &wanted, false);
         cache.failed("", &token, &wanted, true);
-        assert!(cache.find("", &token, &wanted, None, None).is_none(), "an outage does not undo a refusal");
+        assert!(
+            cache.find("", &token, &wanted, None, None).is_none(),
+            "an outage does not undo a refusal"
+        );
     }
 
     #[test]
@@ -157,7 +191,8 @@ mod tests {
         for limit in 0..ENTRIES_MAX + 100 {
             cache.insert("", &token, &query(0, limit), execution(1));
         }
-        let found = (0..ENTRIES_MAX + 100).filter_map(|limit| cache.find("", &token, &query(0, limit), None, None));
+        let found = (0..ENTRIES_MAX + 100)
+            .filter_map(|limit| cache.find("", &token, &query(0, limit), None, None));
         assert_eq!(found.count(), ENTRIES_MAX);
     }
 }

@@ -1,5 +1,5 @@
-//! Rate limits for requests from this agent to the servers (`limits.rpc_rate`) and for requests to this server
-//! (`limits.request_limits`). They can be changed by a reload.
+//! Rate limits for requests from this agent to the servers (`limits.rpc_rate`) and for requests to
+//! this server (`limits.request_limits`). They can be changed by a reload.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -48,11 +48,16 @@ struct Buckets {
 
 impl Buckets {
     fn new(limits: &Limits, now: Instant) -> Self {
-        let bucket = |rate: Option<f64>| rate.map(|rate| Bucket::new(rate, (rate * BURST_FACTOR).max(1.0), now));
-        let RequestLimits { enforce, read_rate, write_rate } =
-            limits.requests.unwrap_or(RequestLimits { enforce: false, read_rate: None, write_rate: None });
+        let bucket = |rate: Option<f64>| {
+            rate.map(|rate| Bucket::new(rate, (rate * BURST_FACTOR).max(1.0), now))
+        };
+        let RequestLimits { enforce, read_rate, write_rate } = limits
+            .requests
+            .unwrap_or(RequestLimits { enforce: false, read_rate: None, write_rate: None });
         Self {
-            to_servers: limits.rpc_rate.map(|rate| Bucket::new(rate, f64::from(limits.rpc_max_burst), now)),
+            to_servers: limits
+                .rpc_rate
+                .map(|rate| Bucket::new(rate, f64::from(limits.rpc_max_burst), now)),
             reads: bucket(read_rate),
             writes: bucket(write_rate),
             enforce,

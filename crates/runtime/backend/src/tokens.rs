@@ -1,5 +1,5 @@
-//! Tokens of this agent, from the configuration or set over HTTP. The latter are optionally persisted in the data
-//! directory.
+//! Tokens of this agent, from the configuration or set over HTTP. The latter are optionally
+//! persisted in the data directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, RwLock};
@@ -97,7 +97,8 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Loads the configured tokens and the tokens that were persisted in `dir`. Persisted tokens take precedence.
+    /// Loads the configured tokens and the tokens that were persisted in `dir`. Persisted tokens
+    /// take precedence.
     #[must_use]
     pub fn open(configured: AclTokens, dir: Option<&Path>) -> Self {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
@@ -122,7 +123,9 @@ impl Tokens {
             Kind::Agent => (&inner.set.agent, &inner.configured.agent),
             Kind::Recovery => (&inner.set.recovery, &inner.configured.agent_recovery),
             Kind::Replication => (&inner.set.replication, &inner.configured.replication),
-            Kind::FileRegistration => (&inner.set.file_registration, &inner.configured.file_registration),
+            Kind::FileRegistration => {
+                (&inner.set.file_registration, &inner.configured.file_registration)
+            }
             Kind::Dns => (&inner.set.dns, &inner.configured.dns),
         };
         set.as_ref().unwrap_or(configured).clone()
@@ -141,7 +144,8 @@ impl Tokens {
         if agent == Token::default() { self.default_token() } else { agent }
     }
 
-    /// Returns the token for the services and checks in configuration files; empty if there is none.
+    /// Returns the token for the services and checks in configuration files; empty if there is
+    /// none.
     #[must_use]
     pub fn file_registration(&self) -> Token {
         self.get(Kind::FileRegistration)
@@ -166,8 +170,8 @@ impl Tokens {
         *token != Token::default() && self.get(Kind::Recovery) == *token
     }
 
-    /// Sets a token, which takes precedence over the configured one, and persists it if enabled. This blocks on disk
-    /// I/O and must not run on an async task.
+    /// Sets a token, which takes precedence over the configured one, and persists it if enabled.
+    /// This blocks on disk I/O and must not run on an async task.
     ///
     /// # Errors
     /// Returns an error if the token cannot be persisted. In this case it is not set either.
@@ -176,19 +180,22 @@ impl Tokens {
         let mut set = self.inner.read().unwrap_or_else(PoisonError::into_inner).set.clone();
         *set.slot(kind) = Some(token);
         if let Some(file) = &*file {
-            write(file, &set).map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
+            write(file, &set)
+                .map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
         }
         self.inner.write().unwrap_or_else(PoisonError::into_inner).set = set;
         Ok(())
     }
 
-    /// Applies the tokens of a new configuration. Tokens that were set over HTTP still take precedence.
+    /// Applies the tokens of a new configuration. Tokens that were set over HTTP still take
+    /// precedence.
     pub fn configure(&self, configured: AclTokens) {
         self.inner.write().unwrap_or_else(PoisonError::into_inner).configured = configured;
     }
 }
 
-/// Writes a file that only the owner can read. It is written to a temporary file first and then renamed.
+/// Writes a file that only the owner can read. It is written to a temporary file first and then
+/// renamed.
 pub fn write(file: &Path, stored: &impl Serialize) -> std::io::Result<()> {
     Ok(stored_file::write(file, &serde_json::to_vec(stored)?)?)
 }
@@ -230,7 +237,11 @@ mod tests {
         again.set(Kind::Dns, Token::new("n")).expect("kept");
         assert_eq!(again.dns(), Token::new("n"));
         assert!(again.is_recovery(&Token::new("r")) && !again.is_recovery(&Token::default()));
-        again.configure(AclTokens { agent: Token::new("x"), default: Token::new("y"), ..AclTokens::default() });
+        again.configure(AclTokens {
+            agent: Token::new("x"),
+            default: Token::new("y"),
+            ..AclTokens::default()
+        });
         assert_eq!((again.default_token(), again.agent()), (Token::new("y"), Token::new("a")));
         assert!(!Tokens::default().is_recovery(&Token::default()));
     }

@@ -1,5 +1,5 @@
-//! Transfer of snapshots in chunks, to or from this server. A request opens a transfer, and further requests refer to
-//! it by number.
+//! Transfer of snapshots in chunks, to or from this server. A request opens a transfer, and further
+//! requests refer to it by number.
 //!
 //! An idle transfer expires, and the data of an incomplete restore is discarded.
 
@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// Maximum number of concurrent transfers per server. Each holds a few chunks in memory, and a restore also holds the
-/// new state.
+/// Maximum number of concurrent transfers per server. Each holds a few chunks in memory, and a
+/// restore also holds the new state.
 const TRANSFERS_MAX: usize = 8;
 
 /// Approximate size of a chunk, in bytes.
@@ -47,8 +47,8 @@ pub struct RemoteTarget {
     pub server: ServerId,
 }
 
-/// Request for the next chunk. The token is checked for each chunk, so that a token that is revoked during the transfer
-/// loses access.
+/// Request for the next chunk. The token is checked for each chunk, so that a token that is revoked
+/// during the transfer loses access.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Pull {
     /// Number of the transfer.
@@ -115,7 +115,9 @@ impl Transfers {
             has_capacity
         });
         if !is_open {
-            return Err(failed("too many snapshots are being saved or restored by this server; try again later"));
+            return Err(failed(
+                "too many snapshots are being saved or restored by this server; try again later",
+            ));
         }
         tokio::spawn(self.clone().watch(number));
         Ok(number)
@@ -136,7 +138,10 @@ impl Transfers {
     ///
     /// # Errors
     /// Returns an error if there are too many transfers.
-    pub fn send(&self, make: impl FnOnce(PieceWriter) -> io::Result<()> + Send + 'static) -> Result<u64, RequestError> {
+    pub fn send(
+        &self,
+        make: impl FnOnce(PieceWriter) -> io::Result<()> + Send + 'static,
+    ) -> Result<u64, RequestError> {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
         let number = self.open(TransferKind::Out(Arc::new(tokio::sync::Mutex::new(pieces))))?;
         tokio::task::spawn_blocking(move || {
@@ -148,7 +153,8 @@ impl Transfers {
         Ok(number)
     }
 
-    /// Starts a transfer to this server. `take` receives the data, and its result is the response to the last chunk.
+    /// Starts a transfer to this server. `take` receives the data, and its result is the response
+    /// to the last chunk.
     ///
     /// # Errors
     /// Returns an error if there are too many transfers.
@@ -157,7 +163,8 @@ impl Transfers {
         F: Future<Output = Result<(), RequestError>> + Send + 'static,
     {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
-        let done = tokio::spawn(take(PieceReader { pieces, current: Bytes::new(), is_whole: false }));
+        let done =
+            tokio::spawn(take(PieceReader { pieces, current: Bytes::new(), is_whole: false }));
         self.open(TransferKind::In(sender, Arc::new(tokio::sync::Mutex::new(Some(done)))))
     }
 
@@ -183,10 +190,13 @@ impl Transfers {
             Some(piece @ Piece::Bytes(_)) => return Ok(piece),
             Some(Piece::End) | None => self.with(|open| open.remove(&number)),
         };
-        piece.ok_or_else(|| failed("the snapshot is incomplete because the server failed to write it"))
+        piece.ok_or_else(|| {
+            failed("the snapshot is incomplete because the server failed to write it")
+        })
     }
 
-    /// Accepts a chunk of a transfer to this server. The response to the last chunk contains the result.
+    /// Accepts a chunk of a transfer to this server. The response to the last chunk contains the
+    /// result.
     ///
     /// # Errors
     /// Returns an error if the transfer does not exist or the data could not be processed.
@@ -233,7 +243,9 @@ impl Write for PieceWriter {
         if bytes.is_empty() {
             return Ok(());
         }
-        self.pieces.blocking_send(Piece::Bytes(bytes.into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.pieces
+            .blocking_send(Piece::Bytes(bytes.into()))
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
@@ -270,7 +282,8 @@ mod tests {
     #[tokio::test]
     async fn chunks_are_sent_and_received() {
         let transfers = Transfers::default();
-        let out = transfers.send(|mut to| to.write_all(&vec![7; 3 * PIECE_BYTES + 1]).and_then(|()| to.flush()));
+        let out = transfers
+            .send(|mut to| to.write_all(&vec![7; 3 * PIECE_BYTES + 1]).and_then(|()| to.flush()));
         let out = out.unwrap();
         let all = transfers.receive(|mut from| async move {
             let read = tokio::task::spawn_blocking(move || {
@@ -301,7 +314,9 @@ mod tests {
         let (sender, outcome) = tokio::sync::oneshot::channel();
         let number = transfers
             .receive(|mut from| async move {
-                let read = tokio::task::spawn_blocking(move || from.read_to_end(&mut Vec::new())).await.unwrap();
+                let read = tokio::task::spawn_blocking(move || from.read_to_end(&mut Vec::new()))
+                    .await
+                    .unwrap();
                 let _ = sender.send(read.map_err(|error| error.to_string()));
                 Ok(())
             })

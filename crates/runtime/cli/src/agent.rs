@@ -1,4 +1,5 @@
-//! `consul agent`: its command line, turned into a configuration. Starting the agent is not done here.
+//! `consul agent`: its command line, turned into a configuration. Starting the agent is not done
+//! here.
 
 use config::schema::{Kind, Setting, settings};
 use config::{Format, Inputs, Loaded, Source};
@@ -26,8 +27,16 @@ const OWN_FLAGS: &[Flag] = &[
         ValueKind::Text("value"),
         "Directory with .json and .hcl files, read in alphabetical order. May be repeated.",
     ),
-    Flag::new("config-file", ValueKind::Text("value"), "Configuration file, .json or .hcl. May be repeated."),
-    Flag::new("config-format", ValueKind::Text("string"), "Format of all configuration files: hcl or json."),
+    Flag::new(
+        "config-file",
+        ValueKind::Text("value"),
+        "Configuration file, .json or .hcl. May be repeated.",
+    ),
+    Flag::new(
+        "config-format",
+        ValueKind::Text("string"),
+        "Format of all configuration files: hcl or json.",
+    ),
     Flag::new("dev", ValueKind::Bool, "Run a development server that stores nothing on disk."),
     Flag::new(
         "hcl",
@@ -40,7 +49,8 @@ const OWN_FLAGS: &[Flag] = &[
 #[must_use]
 pub fn flags() -> Vec<Flag> {
     let of_setting = |setting: &&'static Setting| !setting.flag.is_empty();
-    let mut flags: Vec<Flag> = settings().filter(of_setting).map(flag_of).chain(OWN_FLAGS.iter().copied()).collect();
+    let mut flags: Vec<Flag> =
+        settings().filter(of_setting).map(flag_of).chain(OWN_FLAGS.iter().copied()).collect();
     flags.sort_by_key(|flag| flag.name);
     flags
 }
@@ -55,19 +65,28 @@ fn flag_of(setting: &'static Setting) -> Flag {
     Flag::new(setting.flag, takes, setting.doc)
 }
 
-/// Reads the words after `consul agent`, the files they name and the host's facts. The message of an error is complete,
-/// ready for the standard error.
+/// Reads the words after `consul agent`, the files they name and the host's facts. The message of
+/// an error is complete, ready for the standard error.
 pub fn parse(words: &[String]) -> Result<Loaded, String> {
     parse_with(words, &[], None)
 }
 
-/// Like [`parse`], with the settings from `auto_config` as defaults. `file` is treated as part of its directory.
-pub fn parse_with(words: &[String], from_servers: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
+/// Like [`parse`], with the settings from `auto_config` as defaults. `file` is treated as part of
+/// its directory.
+pub fn parse_with(
+    words: &[String],
+    from_servers: &[Source],
+    file: Option<&Source>,
+) -> Result<Loaded, String> {
     let flags = flags();
-    let parsed = parse_flags(&flags, words)
-        .map_err(|message| format!("{message}\nUsage:\n{}==> error parsing flags: {message}", flag_list(&flags)))?;
+    let parsed = parse_flags(&flags, words).map_err(|message| {
+        format!("{message}\nUsage:\n{}==> error parsing flags: {message}", flag_list(&flags))
+    })?;
     if !parsed.args.is_empty() {
-        return Err(format!("==> Unexpected extra arguments: [{}]", super::input::surplus(&parsed.args)));
+        return Err(format!(
+            "==> Unexpected extra arguments: [{}]",
+            super::input::surplus(&parsed.args)
+        ));
     }
     load(&parsed, from_servers, file).map_err(|message| format!("==> {message}"))
 }
@@ -137,15 +156,22 @@ mod tests {
     #[test]
     fn later_sources_win_but_lists_are_joined() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("b.hcl"), "node_name = \"fromb\" retry_join = [\"b\"]").unwrap();
-        std::fs::write(dir.path().join("a.json"), "{\"node_name\": \"froma\", \"retry_join\": [\"a\"]}").unwrap();
+        std::fs::write(dir.path().join("b.hcl"), "node_name = \"fromb\" retry_join = [\"b\"]")
+            .unwrap();
+        std::fs::write(
+            dir.path().join("a.json"),
+            "{\"node_name\": \"froma\", \"retry_join\": [\"a\"]}",
+        )
+        .unwrap();
         std::fs::write(dir.path().join("c.yaml"), "x").unwrap();
-        let line = format!("-dev -bind=127.0.0.1 -retry-join=flag -config-dir {}", dir.path().display());
+        let line =
+            format!("-dev -bind=127.0.0.1 -retry-join=flag -config-dir {}", dir.path().display());
         let loaded = parse(&words(&line)).unwrap();
         assert_eq!(loaded.config.node_name, "fromb");
         assert_eq!(loaded.config.retry_join, ["flag", "a", "b"]);
         assert!(loaded.warnings[0].contains("c.yaml"), "{:?}", loaded.warnings);
-        let config = parse(&words(&format!("{line} -node=flag -hcl node_name=\"hcl\""))).unwrap().config;
+        let config =
+            parse(&words(&format!("{line} -node=flag -hcl node_name=\"hcl\""))).unwrap().config;
         assert_eq!(config.node_name, "hcl");
     }
 
@@ -162,8 +188,14 @@ mod tests {
         }
         let line = words(&format!("-dev -bind=127.0.0.1 -config-dir={directory}"));
         let config = parse_with(&line, &[], Some(&file("local", "local"))).unwrap().config;
-        assert_eq!((config.node_name.as_str(), config.retry_join), ("z", vec!["a".into(), "local".into(), "z".into()]));
-        let elsewhere = parse_with(&words("-dev -bind=127.0.0.1"), &[], Some(&file("local", "local"))).unwrap().config;
+        assert_eq!(
+            (config.node_name.as_str(), config.retry_join),
+            ("z", vec!["a".into(), "local".into(), "z".into()])
+        );
+        let elsewhere =
+            parse_with(&words("-dev -bind=127.0.0.1"), &[], Some(&file("local", "local")))
+                .unwrap()
+                .config;
         assert!(elsewhere.retry_join.is_empty(), "its folder is not read");
     }
 
@@ -171,7 +203,8 @@ mod tests {
     fn says_what_is_wrong() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let as_file = format!("-bind=127.0.0.1 -data-dir={}", file.path().display());
-        let not_a_dir = format!("==> data_dir {:?} is not a directory", file.path().display().to_string());
+        let not_a_dir =
+            format!("==> data_dir {:?} is not a directory", file.path().display().to_string());
         for (line, message) in [
             ("extra", "==> Unexpected extra arguments: [extra]"),
             ("-bind=127.0.0.1", "==> data_dir cannot be empty"),
@@ -179,7 +212,10 @@ mod tests {
                 "-dev -bind=127.0.0.1 -config-file=/nonexistent",
                 "==> config: Open failed on /nonexistent. open /nonexistent: no such file or directory",
             ),
-            ("-dev -bind=127.0.0.1 -config-format=x", "==> -config-format must be either 'hcl' or 'json'"),
+            (
+                "-dev -bind=127.0.0.1 -config-format=x",
+                "==> -config-format must be either 'hcl' or 'json'",
+            ),
             (&as_file, &not_a_dir),
             (
                 "-dev -bind=127.0.0.1 -bootstrap-expect=2",
@@ -190,9 +226,13 @@ mod tests {
         }
         let bogus = parse(&words("-bogus")).unwrap_err();
         assert!(bogus.starts_with("flag provided but not defined: -bogus\nUsage:\n"), "{bogus}");
-        assert!(bogus.ends_with("==> error parsing flags: flag provided but not defined: -bogus"), "{bogus}");
+        assert!(
+            bogus.ends_with("==> error parsing flags: flag provided but not defined: -bogus"),
+            "{bogus}"
+        );
         let encrypt = parse(&words("-dev -bind=127.0.0.1 -encrypt=abc")).unwrap_err();
-        let wanted = "==> encrypt has invalid key: illegal base64 data at input byte 0 (flag -encrypt)";
+        let wanted =
+            "==> encrypt has invalid key: illegal base64 data at input byte 0 (flag -encrypt)";
         assert_eq!(encrypt, wanted);
     }
 }

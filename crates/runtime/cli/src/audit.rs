@@ -39,7 +39,8 @@ fn run(parsed: &Parsed) -> Outcome {
     let mut lines = Vec::new();
     for file in &checked {
         let (first, last) = (file.first, file.last.sequence);
-        let mut line = format!("{}: {} events, {first} to {last}", file.path.display(), last - first + 1);
+        let mut line =
+            format!("{}: {} events, {first} to {last}", file.path.display(), last - first + 1);
         if file.lost > 0 {
             line.push_str(&format!(", {} lost before they were written", file.lost));
         }

@@ -40,8 +40,9 @@ pub enum Run {
     Agent,
 }
 
-/// Starts an agent with the words after `consul agent` and a configuration file that exists only in memory, and runs it
-/// until it ends. The program that contains the agent passes this function to the command line.
+/// Starts an agent with the words after `consul agent` and a configuration file that exists only in
+/// memory, and runs it until it ends. The program that contains the agent passes this function to
+/// the command line.
 pub type StartAgent = fn(&[String], Option<config::Source>) -> ExitCode;
 
 /// Flags that commands share.
@@ -87,7 +88,10 @@ impl Report {
     /// Creates a report with several lines.
     #[must_use]
     pub fn lines(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        let out: String = lines.into_iter().flat_map(|line| [line.as_ref().to_owned(), "\n".to_owned()]).collect();
+        let out: String = lines
+            .into_iter()
+            .flat_map(|line| [line.as_ref().to_owned(), "\n".to_owned()])
+            .collect();
         Self { out: out.into_bytes(), ..Self::default() }
     }
 }
@@ -119,10 +123,26 @@ impl Failure {
 
 /// Flags for the connection to the agent.
 const HTTP_FLAGS: &[Flag] = &[
-    Flag::new("ca-file", ValueKind::Text("value"), "PEM file with CA certificates for TLS. Also CONSUL_CACERT."),
-    Flag::new("ca-path", ValueKind::Text("value"), "Directory with CA certificates for TLS. Also CONSUL_CAPATH."),
-    Flag::new("client-cert", ValueKind::Text("value"), "Client certificate for TLS. Also CONSUL_CLIENT_CERT."),
-    Flag::new("client-key", ValueKind::Text("value"), "Private key of the client certificate. Also CONSUL_CLIENT_KEY."),
+    Flag::new(
+        "ca-file",
+        ValueKind::Text("value"),
+        "PEM file with CA certificates for TLS. Also CONSUL_CACERT.",
+    ),
+    Flag::new(
+        "ca-path",
+        ValueKind::Text("value"),
+        "Directory with CA certificates for TLS. Also CONSUL_CAPATH.",
+    ),
+    Flag::new(
+        "client-cert",
+        ValueKind::Text("value"),
+        "Client certificate for TLS. Also CONSUL_CLIENT_CERT.",
+    ),
+    Flag::new(
+        "client-key",
+        ValueKind::Text("value"),
+        "Private key of the client certificate. Also CONSUL_CLIENT_KEY.",
+    ),
     Flag::new(
         "http-addr",
         ValueKind::Text("address"),
@@ -134,15 +154,35 @@ const HTTP_FLAGS: &[Flag] = &[
         ValueKind::Text("value"),
         "Server name to expect in the agent's certificate. Also CONSUL_TLS_SERVER_NAME.",
     ),
-    Flag::new("token", ValueKind::Text("value"), "ACL token for the request. Also CONSUL_HTTP_TOKEN."),
-    Flag::new("token-file", ValueKind::Text("value"), "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE."),
+    Flag::new(
+        "token",
+        ValueKind::Text("value"),
+        "ACL token for the request. Also CONSUL_HTTP_TOKEN.",
+    ),
+    Flag::new(
+        "token-file",
+        ValueKind::Text("value"),
+        "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE.",
+    ),
 ];
 
 /// Flags for the datacenter and the consistency mode.
 const SERVER_FLAGS: &[Flag] = &[
-    Flag::new("datacenter", ValueKind::Text("value"), "Datacenter to query. Defaults to the agent's datacenter."),
-    Flag::new("namespace", ValueKind::Text("value"), "Accepted for compatibility. Only the namespace default exists."),
-    Flag::new("partition", ValueKind::Text("value"), "Accepted for compatibility. Only the partition default exists."),
+    Flag::new(
+        "datacenter",
+        ValueKind::Text("value"),
+        "Datacenter to query. Defaults to the agent's datacenter.",
+    ),
+    Flag::new(
+        "namespace",
+        ValueKind::Text("value"),
+        "Accepted for compatibility. Only the namespace default exists.",
+    ),
+    Flag::new(
+        "partition",
+        ValueKind::Text("value"),
+        "Accepted for compatibility. Only the partition default exists.",
+    ),
     Flag::new("stale", ValueKind::Bool, "Allow any server to answer, not only the leader."),
 ];
 
@@ -215,10 +255,16 @@ pub fn run(all: &[Command], words: &[String], start: StartAgent) -> ExitCode {
     };
     let parsed = match parse(&command.all_flags(), rest) {
         Ok(parsed) => parsed,
-        Err(message) => return finish(&failed(&format!("{message}\nUsage:\n{}", flag_list(&command.all_flags())))),
+        Err(message) => {
+            return finish(&failed(&format!(
+                "{message}\nUsage:\n{}",
+                flag_list(&command.all_flags())
+            )));
+        }
     };
     end(run(&parsed).map_err(|failure| {
-        let help = if failure.with_help { format!("\n\n{}", command.help(all)) } else { String::new() };
+        let help =
+            if failure.with_help { format!("\n\n{}", command.help(all)) } else { String::new() };
         Failure { message: failure.message + &help, ..failure }
     }))
 }
@@ -239,7 +285,8 @@ fn suggestion(all: &[Command], parent: &str, word: Option<&String>) -> String {
         Some((above, name)) if above == parent => Some(name),
         _ => None,
     });
-    let whole = |name: &str| if parent.is_empty() { name.to_owned() } else { format!("{parent} {name}") };
+    let whole =
+        |name: &str| if parent.is_empty() { name.to_owned() } else { format!("{parent} {name}") };
     let closest = config::closest(word, below);
     closest.map(|name| format!("\n\nDid you mean \"consul {}\"?", whole(name))).unwrap_or_default()
 }
@@ -256,7 +303,11 @@ pub(super) fn is_help(word: &str) -> bool {
 fn find<'a, 'w>(all: &'a [Command], words: &'w [String]) -> (Option<&'a Command>, &'w [String]) {
     let depth = |command: &Command| command.name.split(' ').count();
     let named = |command: &&Command| {
-        command.name.split(' ').enumerate().all(|(at, word)| words.get(at).is_some_and(|w| w == word))
+        command
+            .name
+            .split(' ')
+            .enumerate()
+            .all(|(at, word)| words.get(at).is_some_and(|w| w == word))
     };
     let found = all.iter().filter(named).max_by_key(|command| depth(command));
     (found, &words[found.map_or(0, depth)..])
@@ -282,12 +333,17 @@ pub fn flag_list(flags: &[Flag]) -> String {
 /// Returns the list of commands.
 #[must_use]
 pub fn usage(all: &[Command]) -> String {
-    let top: Vec<Command> = all.iter().copied().filter(|command| !command.name.contains(' ')).collect();
-    format!("Usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}", command_list(top))
+    let top: Vec<Command> =
+        all.iter().copied().filter(|command| !command.name.contains(' ')).collect();
+    format!(
+        "Usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
+        command_list(top)
+    )
 }
 
 fn children(all: &[Command], name: &str) -> Vec<Command> {
-    let is_child = |command: &Command| command.name.rsplit_once(' ').is_some_and(|(parent, _)| parent == name);
+    let is_child =
+        |command: &Command| command.name.rsplit_once(' ').is_some_and(|(parent, _)| parent == name);
     all.iter().copied().filter(is_child).collect()
 }
 
@@ -295,7 +351,8 @@ fn command_list(mut commands: Vec<Command>) -> String {
     let last_word = |command: &Command| command.name.rsplit(' ').next().unwrap_or_default();
     commands.sort_by_key(last_word);
     let width = commands.iter().map(|command| last_word(command).len()).max().unwrap_or_default();
-    let line = |command: &Command| format!("    {:width$}    {}", last_word(command), command.synopsis);
+    let line =
+        |command: &Command| format!("    {:width$}    {}", last_word(command), command.synopsis);
     commands.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 

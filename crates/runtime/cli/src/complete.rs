@@ -1,29 +1,36 @@
-//! Shell completion. The shell runs this program with the command line in `COMP_LINE` and offers its output.
-//! `-autocomplete-install` configures bash, zsh and fish, in the same files as Consul.
+//! Shell completion. The shell runs this program with the command line in `COMP_LINE` and offers
+//! its output. `-autocomplete-install` configures bash, zsh and fish, in the same files as Consul.
 
 use std::path::{Path, PathBuf};
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 
 /// Flags of the program without a command.
-const TOP_FLAGS: [&str; 4] = ["-autocomplete-install", "-autocomplete-uninstall", "-help", "-version"];
+const TOP_FLAGS: [&str; 4] =
+    ["-autocomplete-install", "-autocomplete-uninstall", "-help", "-version"];
 /// Files of bash, of which the first that exists is used.
 const BASH_FILES: [&str; 4] = [".bashrc", ".bash_profile", ".bash_login", ".profile"];
 
-/// Returns the completions at the end of the line, which starts with the program's name and has `point` bytes.
+/// Returns the completions at the end of the line, which starts with the program's name and has
+/// `point` bytes.
 pub fn candidates(all: &[Command], line: &str, point: Option<usize>) -> Vec<String> {
     let line = point.and_then(|point| line.get(..point)).unwrap_or(line);
     let mut words: Vec<&str> = line.split_whitespace().collect();
-    let last = if line.ends_with(char::is_whitespace) { "" } else { words.pop().unwrap_or_default() };
+    let last =
+        if line.ends_with(char::is_whitespace) { "" } else { words.pop().unwrap_or_default() };
     let words: Vec<&str> = words.into_iter().skip(1).collect();
-    let named = |command: &&Command| command.name.split(' ').enumerate().all(|(at, word)| words.get(at) == Some(&word));
+    let named = |command: &&Command| {
+        command.name.split(' ').enumerate().all(|(at, word)| words.get(at) == Some(&word))
+    };
     let command = all.iter().filter(named).max_by_key(|command| command.name.split(' ').count());
     let mut found: Vec<String> = match (command, last.starts_with('-')) {
         (None, true) => TOP_FLAGS.map(str::to_owned).to_vec(),
         (None, false) if words.is_empty() => names_below(all, ""),
         (None, false) => Vec::new(),
         (Some(command), true) => flags(command),
-        (Some(command), false) if words.len() == command.name.split(' ').count() => names_below(all, command.name),
+        (Some(command), false) if words.len() == command.name.split(' ').count() => {
+            names_below(all, command.name)
+        }
         (Some(_), false) => Vec::new(),
     };
     found.retain(|candidate| candidate.starts_with(last));
@@ -82,7 +89,11 @@ fn shell_profiles(home: &Path, program: &str) -> Vec<ShellProfile> {
             "complete --command consul --arguments '(env COMP_LINE=(commandline --cut-at-cursor --current-process | \
              string collect) {program})'\n"
         );
-        shell_profiles.push(ShellProfile { file: fish.join("completions/consul.fish"), text, is_whole: true });
+        shell_profiles.push(ShellProfile {
+            file: fish.join("completions/consul.fish"),
+            text,
+            is_whole: true,
+        });
     }
     shell_profiles
 }
@@ -94,7 +105,8 @@ pub fn set_up(home: &Path, program: &str, install: bool) -> Outcome {
         return Err(failure(&["Did not find any shells to install".to_owned()]));
     }
     let change = |profile: &ShellProfile| if install { add(profile) } else { remove(profile) };
-    let errors: Vec<String> = shell_profiles.iter().filter_map(|profile| change(profile).err()).collect();
+    let errors: Vec<String> =
+        shell_profiles.iter().filter_map(|profile| change(profile).err()).collect();
     if errors.is_empty() { Ok(Report::silent()) } else { Err(failure(&errors)) }
 }
 
@@ -111,10 +123,12 @@ fn add(profile: &ShellProfile) -> Result<(), String> {
         return Err(format!("already installed in {file}"));
     }
     if let Some(dir) = profile.file.parent() {
-        std::fs::create_dir_all(dir).map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+        std::fs::create_dir_all(dir)
+            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
     }
     let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
-    let new = if profile.is_whole { profile.text.clone() } else { format!("{old}{gap}{}", profile.text) };
+    let new =
+        if profile.is_whole { profile.text.clone() } else { format!("{old}{gap}{}", profile.text) };
     std::fs::write(&profile.file, new).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
@@ -125,10 +139,12 @@ fn remove(profile: &ShellProfile) -> Result<(), String> {
         return Err(format!("does not installed in {file}"));
     }
     if profile.is_whole {
-        return std::fs::remove_file(&profile.file).map_err(|error| format!("cannot remove {file}: {error}"));
+        return std::fs::remove_file(&profile.file)
+            .map_err(|error| format!("cannot remove {file}: {error}"));
     }
     let ours: Vec<&str> = profile.text.lines().collect();
-    let retained: String = old.lines().filter(|line| !ours.contains(line)).flat_map(|line| [line, "\n"]).collect();
+    let retained: String =
+        old.lines().filter(|line| !ours.contains(line)).flat_map(|line| [line, "\n"]).collect();
     std::fs::write(&profile.file, retained).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
@@ -149,22 +165,33 @@ mod tests {
     #[test]
     fn commands_and_flags_are_completed() {
         assert_eq!(of("consul m"), ["maint", "members", "migrate", "monitor"]);
-        assert_eq!(of("consul operator raft "), ["list-peers", "recover", "remove-peer", "repair", "transfer-leader"]);
+        assert_eq!(
+            of("consul operator raft "),
+            ["list-peers", "recover", "remove-peer", "repair", "transfer-leader"]
+        );
         assert_eq!(of("consul operator raft"), ["raft"]);
         assert_eq!(of("consul -"), TOP_FLAGS);
         assert_eq!(of("consul kv get -rec"), ["-recurse"]);
         assert!(of("consul kv get x -").contains(&"-stale".to_owned()));
         assert!(of("consul agent -boot").contains(&"-bootstrap-expect".to_owned()));
-        for nothing in ["consul kv get ", "consul kv get x", "consul maint -x", "consul zz ", "consul zz -x y"] {
+        for nothing in
+            ["consul kv get ", "consul kv get x", "consul maint -x", "consul zz ", "consul zz -x y"]
+        {
             assert!(
                 of(nothing).iter().all(|found| TOP_FLAGS.contains(&found.as_str())),
                 "{nothing}: {:?}",
                 of(nothing)
             );
         }
-        assert_eq!(candidates(COMMANDS, "consul mxyz", Some(8)), ["maint", "members", "migrate", "monitor"]);
+        assert_eq!(
+            candidates(COMMANDS, "consul mxyz", Some(8)),
+            ["maint", "members", "migrate", "monitor"]
+        );
         // A point inside a letter, or past the end.
-        assert!(candidates(COMMANDS, "consul ü", Some(8)).is_empty() && candidates(COMMANDS, "", Some(99)).len() > 20);
+        assert!(
+            candidates(COMMANDS, "consul ü", Some(8)).is_empty()
+                && candidates(COMMANDS, "", Some(99)).len() > 20
+        );
     }
 
     #[test]
@@ -180,9 +207,17 @@ mod tests {
         set_up(true).unwrap();
         assert_eq!(read(".bashrc"), "alias l=ls\ncomplete -o default -C /bin/consul consul\n");
         assert!(read(".config/fish/completions/consul.fish").contains("/bin/consul"));
-        assert!(set_up(true).unwrap_err().message.starts_with("Error executing CLI: 3 errors occurred:\n\t* already"));
+        assert!(
+            set_up(true)
+                .unwrap_err()
+                .message
+                .starts_with("Error executing CLI: 3 errors occurred:\n\t* already")
+        );
         set_up(false).unwrap();
-        assert_eq!((read(".bashrc"), read(".zshrc")), ("alias l=ls\n".to_owned(), "alias l=ls\n".to_owned()));
+        assert_eq!(
+            (read(".bashrc"), read(".zshrc")),
+            ("alias l=ls\n".to_owned(), "alias l=ls\n".to_owned())
+        );
         assert!(!home.path().join(".config/fish/completions/consul.fish").exists());
         assert!(set_up(false).is_err());
     }

@@ -56,19 +56,22 @@ fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<Stri
     let address = parsed.text("http-addr").map(str::to_owned).or_else(|| set("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned());
     let Some(text) = set("CONSUL_HTTP_SSL") else { return Ok(address) };
-    let is_tls =
-        config::parse_bool(&text).ok_or_else(|| format!("CONSUL_HTTP_SSL is {text:?}, but must be true or false"))?;
-    // Enabled TLS overrides the scheme of the address, so that the token is never sent in plain text.
+    let is_tls = config::parse_bool(&text)
+        .ok_or_else(|| format!("CONSUL_HTTP_SSL is {text:?}, but must be true or false"))?;
+    // Enabled TLS overrides the scheme of the address, so that the token is never sent in plain
+    // text.
     let bare = address.strip_prefix("http://").unwrap_or(&address);
     Ok(if is_tls && !bare.contains("://") { format!("https://{bare}") } else { address })
 }
 
-/// Returns the token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`, `CONSUL_HTTP_TOKEN`. An empty
-/// file counts as none.
+/// Returns the token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`,
+/// `CONSUL_HTTP_TOKEN`. An empty file counts as none.
 pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     let from_file = |path: &str| match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
-        Err(error) => Err(format!("Error loading token file: open {path}: {}", client::os_error_text(&error))),
+        Err(error) => {
+            Err(format!("Error loading token file: open {path}: {}", client::os_error_text(&error)))
+        }
     };
     let flag = parsed.text("token").map(str::to_owned);
     let token = match (parsed.text("token-file"), flag, set("CONSUL_HTTP_TOKEN_FILE")) {
@@ -84,7 +87,9 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
     for unit in ["namespace", "partition"] {
         if parsed.text(unit).is_some_and(|name| name != "default") {
-            return Err(format!("there are no {unit}s, which are a feature of Consul Enterprise; leave -{unit} out"));
+            return Err(format!(
+                "there are no {unit}s, which are a feature of Consul Enterprise; leave -{unit} out"
+            ));
         }
     }
     let is_on = |name: &str| set(name).as_deref().and_then(config::parse_bool);
@@ -107,7 +112,10 @@ fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result
         Some(name) => client.with_basic_auth(&format!("{name}:")),
         None => Ok(client),
     };
-    Ok(client.map_err(|error| error.to_string())?.with_timeout(TIMEOUT).with_proxies(Proxies::from_env()))
+    Ok(client
+        .map_err(|error| error.to_string())?
+        .with_timeout(TIMEOUT)
+        .with_proxies(Proxies::from_env()))
 }
 
 #[cfg(test)]
@@ -115,12 +123,16 @@ mod tests {
     use super::*;
 
     fn parsed(flags: &[(&'static str, &str)]) -> Parsed {
-        Parsed { flags: flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect(), args: Vec::new() }
+        Parsed {
+            flags: flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect(),
+            args: Vec::new(),
+        }
     }
 
     #[test]
     fn flags_win_over_the_environment() {
-        let environment = |name: &str| (name == "CONSUL_HTTP_ADDR").then(|| "http://env:1".to_owned());
+        let environment =
+            |name: &str| (name == "CONSUL_HTTP_ADDR").then(|| "http://env:1".to_owned());
         let address = |flags| format!("{:?}", connect(&parsed(flags), environment).unwrap());
         assert!(address(&[]).contains("env:1"));
         assert!(address(&[("http-addr", "flag:2")]).contains("flag:2"));
@@ -158,17 +170,32 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let (one, two, empty) = (file("one", "file\n"), file("two", "env-file\n"), file("empty", "\n"));
+        let (one, two, empty) =
+            (file("one", "file\n"), file("two", "env-file\n"), file("empty", "\n"));
         for (flags, set, wanted) in [
-            (&[("token", "flag"), ("token-file", &*one)][..], &[("CONSUL_HTTP_TOKEN_FILE", &*two)][..], "file"),
-            (&[("token", "flag")], &[("CONSUL_HTTP_TOKEN_FILE", &two), ("CONSUL_HTTP_TOKEN", "env")], "flag"),
+            (
+                &[("token", "flag"), ("token-file", &*one)][..],
+                &[("CONSUL_HTTP_TOKEN_FILE", &*two)][..],
+                "file",
+            ),
+            (
+                &[("token", "flag")],
+                &[("CONSUL_HTTP_TOKEN_FILE", &two), ("CONSUL_HTTP_TOKEN", "env")],
+                "flag",
+            ),
             (&[], &[("CONSUL_HTTP_TOKEN_FILE", &two), ("CONSUL_HTTP_TOKEN", "env")], "env-file"),
             (&[], &[("CONSUL_HTTP_TOKEN_FILE", &empty), ("CONSUL_HTTP_TOKEN", "env")], "env"),
             (&[("token", "flag"), ("token-file", &empty)], &[], "flag"),
             (&[], &[], ""),
         ] {
-            let variable = |name: &str| set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
-            assert_eq!(token(&parsed(flags), &variable), Ok(wanted.to_owned()), "{flags:?} {set:?}");
+            let variable = |name: &str| {
+                set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+            };
+            assert_eq!(
+                token(&parsed(flags), &variable),
+                Ok(wanted.to_owned()),
+                "{flags:?} {set:?}"
+            );
         }
     }
 
@@ -176,8 +203,14 @@ mod tests {
     fn what_cannot_be_used_is_refused() {
         let none = |_: &str| None;
         for (flags, part) in [
-            (vec![("http-addr", "https://x:1"), ("ca-file", "/nonexistent")], "cannot read /nonexistent"),
-            (vec![("http-addr", "https://x:1"), ("client-cert", "x")], "a certificate and its key are needed together"),
+            (
+                vec![("http-addr", "https://x:1"), ("ca-file", "/nonexistent")],
+                "cannot read /nonexistent",
+            ),
+            (
+                vec![("http-addr", "https://x:1"), ("client-cert", "x")],
+                "a certificate and its key are needed together",
+            ),
             (vec![("http-addr", "nonsense address")], "not of the form"),
             (vec![("namespace", "x")], "there are no namespaces"),
             (vec![("partition", "x")], "there are no partitions"),

@@ -1,5 +1,5 @@
-//! `consul docker-entrypoint`: the entry point of the container image, with the conventions of Consul's official image. It
-//! is a shell script there; this image has no shell.
+//! `consul docker-entrypoint`: the entry point of the container image, with the conventions of
+//! Consul's official image. It is a shell script there; this image has no shell.
 
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::process::CommandExt as _;
@@ -21,12 +21,15 @@ const USER: u32 = 65532;
 /// Runs the arguments that follow the image name in `docker run`.
 pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
     let (first, rest) = match words {
-        [first, rest @ ..] if first == "consul" || first == "/bin/consul" => return super::run(rest, start),
+        [first, rest @ ..] if first == "consul" || first == "/bin/consul" => {
+            return super::run(rest, start);
+        }
         [first, rest @ ..] => (first.as_str(), rest),
         [] => return super::run(words, start),
     };
     if first == "agent" && !rest.iter().any(|word| command::is_help(word)) {
-        return run_agent(rest, start).unwrap_or_else(|message| command::end(Err(Failure::new(message))));
+        return run_agent(rest, start)
+            .unwrap_or_else(|message| command::end(Err(Failure::new(message))));
     }
     if first.starts_with('-') || COMMANDS.iter().any(|command| command.name == first) {
         return super::run(words, start);
@@ -72,7 +75,9 @@ impl Environment {
         let set = |name| variable(name).filter(|value| !value.is_empty());
         Self {
             data_dir: set("CONSUL_DATA_DIR").unwrap_or_else(|| "/consul/data".to_owned()).into(),
-            config_dir: set("CONSUL_CONFIG_DIR").unwrap_or_else(|| "/consul/config".to_owned()).into(),
+            config_dir: set("CONSUL_CONFIG_DIR")
+                .unwrap_or_else(|| "/consul/config".to_owned())
+                .into(),
             bind_interface: set("CONSUL_BIND_INTERFACE"),
             client_interface: set("CONSUL_CLIENT_INTERFACE"),
             config: set("CONSUL_LOCAL_CONFIG"),
@@ -85,14 +90,19 @@ impl Environment {
     fn arguments(&self, words: &[String], interfaces: &[Interface]) -> Result<Vec<String>, String> {
         let mut all = vec![format!("-data-dir={}", self.data_dir.display())];
         // A folder that is read twice would configure each service twice.
-        let is_named = parse(&flags(), words)
-            .is_ok_and(|parsed| parsed.values("config-dir").any(|dir| Path::new(dir) == self.config_dir));
+        let is_named = parse(&flags(), words).is_ok_and(|parsed| {
+            parsed.values("config-dir").any(|dir| Path::new(dir) == self.config_dir)
+        });
         if !is_named {
             all.push(format!("-config-dir={}", self.config_dir.display()));
         }
-        for (flag, interface) in [("bind", &self.bind_interface), ("client", &self.client_interface)] {
+        for (flag, interface) in
+            [("bind", &self.bind_interface), ("client", &self.client_interface)]
+        {
             let Some(name) = interface else { continue };
-            let found = interfaces.iter().find(|interface| interface.name == *name && interface.ip.is_ipv4());
+            let found = interfaces
+                .iter()
+                .find(|interface| interface.name == *name && interface.ip.is_ipv4());
             let found = found.ok_or_else(|| {
                 let variable = format!("CONSUL_{}_INTERFACE", flag.to_ascii_uppercase());
                 format!(
@@ -105,16 +115,20 @@ impl Environment {
         Ok(all)
     }
 
-    /// `CONSUL_LOCAL_CONFIG` as the file of the configuration folder that the official image writes.
+    /// `CONSUL_LOCAL_CONFIG` as the file of the configuration folder that the official image
+    /// writes.
     fn local_config(&self) -> Option<Source> {
         let name = self.config_dir.join("local.json").display().to_string();
         self.config.clone().map(|text| Source { name, format: Format::Json, text })
     }
 
-    /// Gives the folders to the user of the agent, and starts this program again as that user. Returns why that failed.
+    /// Gives the folders to the user of the agent, and starts this program again as that user.
+    /// Returns why that failed.
     fn run_as_user(&self, words: &[String]) -> String {
         let id = |set: &Option<String>, variable| match set {
-            Some(text) => text.parse().map_err(|_| format!("{variable} is {text:?}, but must be a number")),
+            Some(text) => {
+                text.parse().map_err(|_| format!("{variable} is {text:?}, but must be a number"))
+            }
             None => Ok(USER),
         };
         let (user, group) = match (id(&self.user, "CONSUL_UID"), id(&self.group, "CONSUL_GID")) {
@@ -124,12 +138,14 @@ impl Environment {
         for dir in [&self.data_dir, &self.config_dir] {
             let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
             if is_foreign && let Err(error) = chown(dir, Some(user), Some(group)) {
-                // A read-only mount is still readable. The agent reports directories that it cannot use.
+                // A read-only mount is still readable. The agent reports directories that it cannot
+                // use.
                 eprintln!("==> cannot change the owner of {}: {error}", dir.display());
             }
         }
         let mut command = Command::new("/proc/self/exe");
-        let error = command.arg0("consul").args([NAME, "agent"]).args(words).uid(user).gid(group).exec();
+        let error =
+            command.arg0("consul").args([NAME, "agent"]).args(words).uid(user).gid(group).exec();
         format!(
             "cannot run the agent as user {user}: {error}; start the container as that user, or set \
              CONSUL_DISABLE_PERM_MGMT to stay root"
@@ -146,7 +162,9 @@ mod tests {
     }
 
     fn environment(set: &[(&str, &str)]) -> Environment {
-        Environment::read(|name| set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()))
+        Environment::read(|name| {
+            set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+        })
     }
 
     #[test]
@@ -177,15 +195,23 @@ mod tests {
                 "-config-dir=/consul/config -node=a",
                 "-data-dir=/consul/data -config-dir=/consul/config -node=a".to_owned(),
             ),
-            (&[], "--config-dir /consul/config/", "-data-dir=/consul/data --config-dir /consul/config/".to_owned()),
+            (
+                &[],
+                "--config-dir /consul/config/",
+                "-data-dir=/consul/data --config-dir /consul/config/".to_owned(),
+            ),
             (&[], "-config-dir=/other", format!("{dirs} -config-dir=/other")),
         ] {
             let arguments = environment(set).arguments(&words(given), &interfaces);
             assert_eq!(arguments, Ok(words(&wanted)), "{set:?} {given}");
         }
-        let missing = environment(&[("CONSUL_BIND_INTERFACE", "eth9")]).arguments(&[], &interfaces).unwrap_err();
+        let missing = environment(&[("CONSUL_BIND_INTERFACE", "eth9")])
+            .arguments(&[], &interfaces)
+            .unwrap_err();
         assert!(
-            missing.starts_with("Could not find IP for interface 'eth9', exiting; CONSUL_BIND_INTERFACE"),
+            missing.starts_with(
+                "Could not find IP for interface 'eth9', exiting; CONSUL_BIND_INTERFACE"
+            ),
             "{missing}"
         );
     }
@@ -195,6 +221,9 @@ mod tests {
         assert!(environment(&[]).local_config().is_none());
         let set = [("CONSUL_LOCAL_CONFIG", "{}"), ("CONSUL_CONFIG_DIR", "/c")];
         let source = environment(&set).local_config().unwrap();
-        assert_eq!((source.name.as_str(), source.format, source.text.as_str()), ("/c/local.json", Format::Json, "{}"));
+        assert_eq!(
+            (source.name.as_str(), source.format, source.text.as_str()),
+            ("/c/local.json", Format::Json, "{}")
+        );
     }
 }

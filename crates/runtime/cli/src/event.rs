@@ -17,8 +17,16 @@ pub const COMMAND: Command = Command {
     flags: &[
         Flag::new("name", ValueKind::Text("string"), "Name of the event. Required."),
         Flag::new("node", ValueKind::Text("string"), "Regular expression for node names."),
-        Flag::new("service", ValueKind::Text("string"), "Regular expression for service names on a node."),
-        Flag::new("tag", ValueKind::Text("string"), "Regular expression for service tags. Requires -service."),
+        Flag::new(
+            "service",
+            ValueKind::Text("string"),
+            "Regular expression for service names on a node.",
+        ),
+        Flag::new(
+            "tag",
+            ValueKind::Text("string"),
+            "Regular expression for service tags. Requires -service.",
+        ),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -31,14 +39,21 @@ fn run(parsed: &Parsed) -> Outcome {
         [payload] => payload.clone().into_bytes(),
         _ => return Err(Failure::usage_error("Too many command line arguments.")),
     };
-    let event =
-        EventToFire { name: text("name"), payload, node: text("node"), service: text("service"), tag: text("tag") };
+    let event = EventToFire {
+        name: text("name"),
+        payload,
+        node: text("node"),
+        service: text("service"),
+        tag: text("tag"),
+    };
     if event.name.is_empty() {
         return Err(Failure::usage_error("Event name must be specified"));
     }
-    for (which, filter) in [("node", &event.node), ("service", &event.service), ("tag", &event.tag)] {
-        pattern::compile(filter)
-            .map_err(|cause| Failure::new(format!("Failed to compile {which} filter regexp: {cause}")))?;
+    for (which, filter) in [("node", &event.node), ("service", &event.service), ("tag", &event.tag)]
+    {
+        pattern::compile(filter).map_err(|cause| {
+            Failure::new(format!("Failed to compile {which} filter regexp: {cause}"))
+        })?;
     }
     if !event.tag.is_empty() && event.service.is_empty() {
         return Err(Failure::new("Cannot provide tag filter without service filter."));

@@ -1,6 +1,8 @@
-//! Flags in the style of Go: `-name value`, `-name=value`, one dash or two, all before the first argument.
+//! Flags in the style of Go: `-name value`, `-name=value`, one dash or two, all before the first
+//! argument.
 //!
-//! The parser is pure: it takes a table of flags and the arguments, and returns the values or an error message.
+//! The parser is pure: it takes a table of flags and the arguments, and returns the values or an
+//! error message.
 
 /// Type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +93,11 @@ pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed, String> {
         let bare = word.strip_prefix("--").or_else(|| word.strip_prefix('-')).unwrap_or(word);
         if bare.is_empty() || bare.starts_with(['-', '=']) {
             // After a name the value may be a secret.
-            let rendered = if bare.starts_with('-') { word.split('=').next().unwrap_or_default() } else { word };
+            let rendered = if bare.starts_with('-') {
+                word.split('=').next().unwrap_or_default()
+            } else {
+                word
+            };
             return Err(format!("bad flag syntax: {rendered}"));
         }
         let (name, given) = match bare.split_once('=') {
@@ -99,12 +105,17 @@ pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed, String> {
             None => (bare, None),
         };
         let Some(flag) = table.iter().find(|flag| flag.name == name) else {
-            return Err(format!("flag provided but not defined: -{name}{}", suggestion(table, name)));
+            return Err(format!(
+                "flag provided but not defined: -{name}{}",
+                suggestion(table, name)
+            ));
         };
         let value = match (flag.takes, given) {
             (_, Some(value)) => value,
             (ValueKind::Bool, None) => "true".to_owned(),
-            (_, None) => rest.next().cloned().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
+            (_, None) => {
+                rest.next().cloned().ok_or_else(|| format!("flag needs an argument: -{name}"))?
+            }
         };
         check(flag, &value)?;
         parsed.flags.push((flag.name, value));
@@ -157,7 +168,8 @@ mod tests {
 
     #[test]
     fn reads_what_go_reads() {
-        let parsed = parse(TABLE, &words("-bool --text=a -text b -count 3 -port=-1 x -bool")).unwrap();
+        let parsed =
+            parse(TABLE, &words("-bool --text=a -text b -count 3 -port=-1 x -bool")).unwrap();
         assert!(parsed.is_set("bool"));
         assert_eq!(parsed.values("text").collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!((parsed.uint("count"), parsed.value("port")), (Some(3), Some("-1")));

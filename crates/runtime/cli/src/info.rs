@@ -22,7 +22,8 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let facts = client.agent_self().await;
-        let facts = facts.map_err(|error| Failure::new(format!("Error querying agent: {error}")))?;
+        let facts =
+            facts.map_err(|error| Failure::new(format!("Error querying agent: {error}")))?;
         let Some(stats) = facts.get("Stats").and_then(Json::as_object) else {
             return Err(Failure::new("Agent response did not contain 'Stats'"));
         };

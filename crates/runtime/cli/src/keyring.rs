@@ -19,11 +19,27 @@ pub const COMMAND: Command = Command {
     about: "Lists and changes the gossip encryption keys on all members of the LAN and WAN pools. To rotate the \
             key, -install the new one, -use it, then -remove the old one. The agent must be a server.",
     flags: &[
-        Flag::new("install", ValueKind::Text("string"), "Install this key on all members, for decryption."),
-        Flag::new("list", ValueKind::Bool, "List all keys and the number of members that have each."),
-        Flag::new("list-primary", ValueKind::Bool, "List the primary keys, which members use for encryption."),
+        Flag::new(
+            "install",
+            ValueKind::Text("string"),
+            "Install this key on all members, for decryption.",
+        ),
+        Flag::new(
+            "list",
+            ValueKind::Bool,
+            "List all keys and the number of members that have each.",
+        ),
+        Flag::new(
+            "list-primary",
+            ValueKind::Bool,
+            "List the primary keys, which members use for encryption.",
+        ),
         Flag::new("local-only", ValueKind::Bool, "List the keys of the LAN pool only."),
-        Flag::new("relay-factor", ValueKind::Int, "Number of additional members that relay each response, 0 to 5."),
+        Flag::new(
+            "relay-factor",
+            ValueKind::Int,
+            "Number of additional members that relay each response, 0 to 5.",
+        ),
         Flag::new(
             "remove",
             ValueKind::Text("string"),
@@ -36,39 +52,49 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let change = |name: &str, change: KeyChange| parsed.text(name).map(|key| (change, key.to_owned()));
-    let changes: Vec<(KeyChange, String)> =
-        [change("install", KeyChange::Install), change("use", KeyChange::Use), change("remove", KeyChange::Remove)]
-            .into_iter()
-            .flatten()
-            .filter(|(_, key)| !key.is_empty())
-            .collect();
+    let change =
+        |name: &str, change: KeyChange| parsed.text(name).map(|key| (change, key.to_owned()));
+    let changes: Vec<(KeyChange, String)> = [
+        change("install", KeyChange::Install),
+        change("use", KeyChange::Use),
+        change("remove", KeyChange::Remove),
+    ]
+    .into_iter()
+    .flatten()
+    .filter(|(_, key)| !key.is_empty())
+    .collect();
     let (list, primary) = (parsed.is_set("list"), parsed.is_set("list-primary"));
     let actions = changes.len() + usize::from(list) + usize::from(primary);
     if actions == 0 {
-        return Err(Failure::usage_error("one of -install, -list, -list-primary, -remove and -use is needed"));
+        return Err(Failure::usage_error(
+            "one of -install, -list, -list-primary, -remove and -use is needed",
+        ));
     }
     if actions > 1 {
         return Err(Failure::new("Only a single action is allowed"));
     }
     let relay_factor = match parsed.text("relay-factor") {
         None => 0,
-        Some(text) => text
-            .parse()
-            .ok()
-            .filter(|factor| *factor <= RELAY_FACTOR_MAX)
-            .ok_or_else(|| Failure::new("Error parsing relay factor: Relay factor must be in range: [0, 5]"))?,
+        Some(text) => {
+            text.parse().ok().filter(|factor| *factor <= RELAY_FACTOR_MAX).ok_or_else(|| {
+                Failure::new("Error parsing relay factor: Relay factor must be in range: [0, 5]")
+            })?
+        }
     };
     let local_only = parsed.is_set("local-only");
     if local_only && !(list || primary) {
-        return Err(Failure::new("Error validating local-only: local-only can only be set for list requests"));
+        return Err(Failure::new(
+            "Error validating local-only: local-only can only be set for list requests",
+        ));
     }
     with_agent(parsed, async |client| {
         let Some((change, key)) = changes.into_iter().next() else {
             let heading = "==> Gathering installed encryption keys...\n".to_owned();
             let found = client.keyring(relay_factor, local_only).await;
-            let pools =
-                found.map_err(|error| Failure { done: heading.clone(), ..Failure::new(format!("error: {error}")) })?;
+            let pools = found.map_err(|error| Failure {
+                done: heading.clone(),
+                ..Failure::new(format!("error: {error}"))
+            })?;
             return Ok(Report {
                 out: format!("{heading}{}", table(&pools, primary)).into_bytes(),
                 ..Report::default()
@@ -80,7 +106,8 @@ fn run(parsed: &Parsed) -> Outcome {
             KeyChange::Remove => "==> Removing gossip encryption key...\n",
         };
         let done = client.change_keyring(change, &key, relay_factor).await;
-        let failed = |error| Failure { done: heading.to_owned(), ..Failure::new(format!("error: {error}")) };
+        let failed =
+            |error| Failure { done: heading.to_owned(), ..Failure::new(format!("error: {error}")) };
         done.map(|()| Report { out: heading.into(), ..Report::default() }).map_err(failed)
     })
 }
@@ -88,8 +115,10 @@ fn run(parsed: &Parsed) -> Outcome {
 fn table(pools: &[KeyringPool], primary: bool) -> String {
     let mut text = String::new();
     for pool in pools {
-        let segment = if pool.segment.is_empty() { String::new() } else { format!(" [{}]", pool.segment) };
-        let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN){segment}", pool.datacenter) };
+        let segment =
+            if pool.segment.is_empty() { String::new() } else { format!(" [{}]", pool.segment) };
+        let name =
+            if pool.wan { "WAN".to_owned() } else { format!("{} (LAN){segment}", pool.datacenter) };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "\n{name}:");
         for (node, message) in &pool.messages {

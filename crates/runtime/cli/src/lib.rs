@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Replaces the macro of the standard library, which panics if the reader has gone, as in `consul lock -verbose | head`.
+/// Replaces the macro of the standard library, which panics if the reader has gone, as in
+/// `consul lock -verbose | head`.
 macro_rules! println {
     ($($text:tt)*) => { $crate::output::write_line(std::io::stdout(), format_args!($($text)*)) };
 }
@@ -209,16 +210,23 @@ pub static COMMANDS: &[Command] = &[
 #[must_use]
 pub fn run(words: &[String], start: StartAgent) -> ExitCode {
     // The helper of the node proxy installs this program under another name.
-    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(node_proxy::plugin::NAME)) {
+    if std::env::args_os()
+        .next()
+        .is_some_and(|program| Path::new(&program).ends_with(node_proxy::plugin::NAME))
+    {
         return node_proxy::plugin::program::run();
     }
     // A shell requests completions.
     if let Some(line) = std::env::var("COMP_LINE").ok().filter(|line| !line.is_empty()) {
         let point = std::env::var("COMP_POINT").ok().and_then(|point| point.parse().ok());
-        return command::finish(&command::Report::lines(complete::candidates(COMMANDS, &line, point)));
+        return command::finish(&command::Report::lines(complete::candidates(
+            COMMANDS, &line, point,
+        )));
     }
     match words.first().map(String::as_str) {
-        Some("-v" | "-version" | "--version") => command::run(COMMANDS, &["version".to_owned()], start),
+        Some("-v" | "-version" | "--version") => {
+            command::run(COMMANDS, &["version".to_owned()], start)
+        }
         Some(entrypoint::NAME) => entrypoint::run(&words[1..], start),
         Some("-autocomplete-install" | "--autocomplete-install") => set_up_completion(true),
         Some("-autocomplete-uninstall" | "--autocomplete-uninstall") => set_up_completion(false),
@@ -228,7 +236,8 @@ pub fn run(words: &[String], start: StartAgent) -> ExitCode {
 
 fn set_up_completion(install: bool) -> ExitCode {
     let home = std::env::home_dir().unwrap_or_else(|| "/".into());
-    let program = std::env::current_exe().map_or_else(|_| "consul".to_owned(), |path| path.display().to_string());
+    let program = std::env::current_exe()
+        .map_or_else(|_| "consul".to_owned(), |path| path.display().to_string());
     command::end(complete::set_up(&home, &program, install))
 }
 
@@ -250,9 +259,17 @@ mod tests {
                 assert!(line.chars().count() <= 80, "consul {}: {line}", command.name);
             }
             for flag in command.all_flags() {
-                assert!(help.contains(&format!("  -{}", flag.name)), "consul {} -{}", command.name, flag.name);
+                assert!(
+                    help.contains(&format!("  -{}", flag.name)),
+                    "consul {} -{}",
+                    command.name,
+                    flag.name
+                );
             }
-            assert!(!command.synopsis.is_empty() && help.starts_with(&format!("Usage: consul {}", command.name)));
+            assert!(
+                !command.synopsis.is_empty()
+                    && help.starts_with(&format!("Usage: consul {}", command.name))
+            );
         }
         for line in command::usage(COMMANDS).lines() {
             assert!(line.chars().count() <= 80, "{line}");
@@ -267,7 +284,11 @@ mod tests {
         for command in COMMANDS {
             let mut flags: Vec<&str> = command.all_flags().iter().map(|flag| flag.name).collect();
             flags.sort_unstable();
-            assert!(flags.windows(2).all(|pair| pair[0] != pair[1]), "consul {}: {flags:?}", command.name);
+            assert!(
+                flags.windows(2).all(|pair| pair[0] != pair[1]),
+                "consul {}: {flags:?}",
+                command.name
+            );
             let parent = command.name.rsplit_once(' ').map(|(parent, _)| parent);
             assert!(parent.is_none_or(|parent| names.contains(&parent)), "consul {}", command.name);
         }

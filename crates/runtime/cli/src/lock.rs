@@ -1,6 +1,7 @@
 //! `consul lock`: runs a program while a lock or a place in a semaphore is held.
 //!
-//! The child receives SIGTERM when the lock is lost or this command stops, and is killed if it does not exit in time.
+//! The child receives SIGTERM when the lock is lost or this command stops, and is killed if it does
+//! not exit in time.
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -44,7 +45,11 @@ pub const COMMAND: Command = Command {
             "Number of retries if the lock cannot be monitored. Defaults to 3.",
         ),
         Flag::new("n", ValueKind::Int, "Maximum number of holders. Defaults to 1."),
-        Flag::new("name", ValueKind::Text("string"), "Name of the session. Defaults to a name with PREFIX and CHILD."),
+        Flag::new(
+            "name",
+            ValueKind::Text("string"),
+            "Name of the session. Defaults to a name with PREFIX and CHILD.",
+        ),
         Flag::new("pass-stdin", ValueKind::Bool, "Pass stdin to CHILD."),
         Flag::new("shell", ValueKind::Bool, "Run CHILD in a shell: SHELL, or /bin/sh (default)."),
         Flag::new(
@@ -88,7 +93,11 @@ impl Job {
             Some((prefix, child)) if !child.is_empty() => (prefix, child.to_vec()),
             _ => return Err(Failure::new("Key prefix and child command must be specified")),
         };
-        let limit = parsed.value("n").map_or(Ok(1), str::parse::<i64>).ok().and_then(|n| u64::try_from(n).ok());
+        let limit = parsed
+            .value("n")
+            .map_or(Ok(1), str::parse::<i64>)
+            .ok()
+            .and_then(|n| u64::try_from(n).ok());
         let Some(limit) = limit.filter(|limit| *limit > 0) else {
             return Err(Failure::new("Lock holder limit must be positive"));
         };
@@ -96,10 +105,13 @@ impl Job {
             Some(text) => Some(timeout(text)?),
             None => None,
         };
-        let name = parsed
-            .text("name")
-            .map_or_else(|| format!("Consul lock for '{}' at '{prefix}'", child.join(" ")), str::to_owned);
-        let retries = parsed.uint("monitor-retry").map_or(3, |retries| u32::try_from(retries).unwrap_or(u32::MAX));
+        let name = parsed.text("name").map_or_else(
+            || format!("Consul lock for '{}' at '{prefix}'", child.join(" ")),
+            str::to_owned,
+        );
+        let retries = parsed
+            .uint("monitor-retry")
+            .map_or(3, |retries| u32::try_from(retries).unwrap_or(u32::MAX));
         Ok(Self {
             options: LockOptions {
                 prefix: prefix.trim_matches('/').to_owned(),
@@ -125,17 +137,25 @@ impl Job {
     }
 
     async fn run(&self, client: &Client) -> Outcome {
-        let mut signals =
-            Signals::listen().map_err(|error| Failure::new(format!("Error listening for signals: {error}")))?;
-        client.agent_self().await.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let mut signals = Signals::listen()
+            .map_err(|error| Failure::new(format!("Error listening for signals: {error}")))?;
+        client
+            .agent_self()
+            .await
+            .map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
         let (prefix, limit) = (&self.options.prefix, self.options.limit);
         match limit {
             1 => self.print_verbose(&format!("Setting up lock at path: {prefix}/.lock")),
-            _ => self.print_verbose(&format!("Setting up semaphore (limit {limit}) at prefix: {prefix}")),
+            _ => self.print_verbose(&format!(
+                "Setting up semaphore (limit {limit}) at prefix: {prefix}"
+            )),
         }
         self.print_verbose("Attempting lock acquisition");
-        let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Lock acquisition failed: {error}"));
-        let contender = client.contend(self.options.clone()).await.map_err(|error| failed(&error))?;
+        let failed = |error: &dyn std::fmt::Display| {
+            Failure::new(format!("Lock acquisition failed: {error}"))
+        };
+        let contender =
+            client.contend(self.options.clone()).await.map_err(|error| failed(&error))?;
         let acquired = tokio::select! {
             acquired = contender.acquire() => Some(acquired),
             () = expired(self.timeout) => None,
@@ -190,13 +210,19 @@ impl Job {
         self.print_verbose("Child terminated, releasing lock");
         match status {
             Ok(status) if status.success() => Ok(Report::silent()),
-            Ok(status) => Ok(self.child_failed(format!("Error running handler: {}\n", describe(status)))),
+            Ok(status) => {
+                Ok(self.child_failed(format!("Error running handler: {}\n", describe(status))))
+            }
             Err(error) => Ok(self.child_failed(format!("Error running handler: {error}\n"))),
         }
     }
 
     fn child_failed(&self, err: String) -> Report {
-        Report { err, code: if self.forwards_exit_code { EXIT_CHILD_FAILED } else { 0 }, ..Report::default() }
+        Report {
+            err,
+            code: if self.forwards_exit_code { EXIT_CHILD_FAILED } else { 0 },
+            ..Report::default()
+        }
     }
 
     fn program(&self) -> Program {
@@ -218,12 +244,16 @@ impl Job {
 }
 
 fn shell() -> String {
-    std::env::var("SHELL").ok().filter(|shell| !shell.is_empty()).unwrap_or_else(|| "/bin/sh".to_owned())
+    std::env::var("SHELL")
+        .ok()
+        .filter(|shell| !shell.is_empty())
+        .unwrap_or_else(|| "/bin/sh".to_owned())
 }
 
 fn timeout(text: &str) -> Result<Duration, Failure> {
-    let nanos = parse_nanos(text)
-        .map_err(|_| Failure::new(format!("invalid value {text:?} for flag -timeout: parse error")))?;
+    let nanos = parse_nanos(text).map_err(|_| {
+        Failure::new(format!("invalid value {text:?} for flag -timeout: parse error"))
+    })?;
     let nanos = u64::try_from(nanos).map_err(|_| Failure::new("Timeout must be positive"))?;
     // Zero is the default and disables the timeout.
     Ok(if nanos == 0 { Duration::MAX } else { Duration::from_nanos(nanos) })
@@ -286,7 +316,9 @@ impl Signals {
         for kind in ALL {
             let mut stream = signal(SignalKind::from_raw(kind as i32))?;
             let sender = sender.clone();
-            tokio::spawn(async move { while stream.recv().await.is_some() && sender.send(kind).is_ok() {} });
+            tokio::spawn(async move {
+                while stream.recv().await.is_some() && sender.send(kind).is_ok() {}
+            });
         }
         Ok(Self(receiver))
     }

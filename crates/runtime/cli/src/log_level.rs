@@ -26,6 +26,8 @@ fn run(parsed: &Parsed) -> Outcome {
             Some(level) => client.set_log_level(level).await,
             None => client.log_level().await,
         };
-        level.map(Report::line).map_err(|error| Failure::new(format!("Error with the log level: {error}")))
+        level
+            .map(Report::line)
+            .map_err(|error| Failure::new(format!("Error with the log level: {error}")))
     })
 }

@@ -33,9 +33,21 @@ pub const COMMAND: Command = Command {
             prints a URL and waits for the login in the browser.",
     flags: &[
         Flag::new("method", ValueKind::Text("string"), "Name of the auth method."),
-        Flag::new("type", ValueKind::Text("string"), "Type of the auth method: oidc logs in with the browser."),
-        Flag::new("bearer-token-file", ValueKind::Text("string"), "File with the credential, such as a JWT."),
-        Flag::new("token-sink-file", ValueKind::Text("string"), "File for the secret ID of the new token."),
+        Flag::new(
+            "type",
+            ValueKind::Text("string"),
+            "Type of the auth method: oidc logs in with the browser.",
+        ),
+        Flag::new(
+            "bearer-token-file",
+            ValueKind::Text("string"),
+            "File with the credential, such as a JWT.",
+        ),
+        Flag::new(
+            "token-sink-file",
+            ValueKind::Text("string"),
+            "File for the secret ID of the new token.",
+        ),
         Flag::new(
             "meta",
             ValueKind::Text("value"),
@@ -52,7 +64,9 @@ pub const COMMAND: Command = Command {
 };
 
 fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    parsed.text(name).ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
+    parsed
+        .text(name)
+        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
 }
 
 fn run(parsed: &Parsed) -> Outcome {
@@ -68,11 +82,13 @@ fn run(parsed: &Parsed) -> Outcome {
         let token = if is_oidc {
             by_browser(&client, parsed, method, &meta).await?
         } else {
-            let created = client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
+            let created =
+                client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
             created.map_err(|error| Failure::new(format!("Error logging in: {error}")))?
         };
-        write_secret(sink, token["SecretID"].as_str().unwrap_or_default())
-            .map_err(|error| Failure::new(format!("Error writing token to file sink: {}", os_error_text(&error))))?;
+        write_secret(sink, token["SecretID"].as_str().unwrap_or_default()).map_err(|error| {
+            Failure::new(format!("Error writing token to file sink: {}", os_error_text(&error)))
+        })?;
         Ok(Report::silent())
     })
 }
@@ -85,7 +101,9 @@ fn meta(parsed: &Parsed) -> Result<Json, Failure> {
     let mut meta = serde_json::Map::new();
     for text in parsed.values("meta") {
         let Some((key, value)) = text.split_once('=') else {
-            let reason = format!("invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}");
+            let reason = format!(
+                "invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}"
+            );
             return Err(Failure::usage_error(reason));
         };
         meta.insert(key.to_owned(), Json::String(value.to_owned()));
@@ -98,7 +116,8 @@ pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}", uuid::Uuid::new_v4()));
     let beside = path.with_file_name(name);
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
+    let mut file =
+        std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
     let written = file.write_all(secret.as_bytes()).and_then(|()| std::fs::rename(&beside, path));
     if written.is_err() {
         // The write error is more useful than that of the cleanup.
@@ -107,20 +126,31 @@ pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     written
 }
 
-async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json) -> Result<Json, Failure> {
+async fn by_browser(
+    client: &Client,
+    parsed: &Parsed,
+    method: &str,
+    meta: &Json,
+) -> Result<Json, Failure> {
     let address = parsed.text("oidc-callback-listen-addr").unwrap_or("localhost:8550");
     let listener = TcpListener::bind(address).await;
-    let listener = listener.map_err(|error| Failure::new(format!("listen {address}: {}", os_error_text(&error))))?;
+    let listener = listener
+        .map_err(|error| Failure::new(format!("listen {address}: {}", os_error_text(&error))))?;
     let nonce = uuid::Uuid::new_v4().to_string();
     let datacenter = query_options(parsed).datacenter;
     let failed = |error: client::Error| Failure::new(format!("Error logging in: {error}"));
     let redirect = format!("http://{address}/oidc/callback");
-    let body = json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
+    let body =
+        json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
     let url = client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.map_err(failed)?;
-    let rendered =
-        format!("Complete the login in your browser:\n\n    {}\n", url["AuthURL"].as_str().unwrap_or_default());
+    let rendered = format!(
+        "Complete the login in your browser:\n\n    {}\n",
+        url["AuthURL"].as_str().unwrap_or_default()
+    );
     let mut out = std::io::stdout().lock();
-    out.write_all(rendered.as_bytes()).and_then(|()| out.flush()).map_err(|error| Failure::new(error.to_string()))?;
+    out.write_all(rendered.as_bytes())
+        .and_then(|()| out.flush())
+        .map_err(|error| Failure::new(error.to_string()))?;
     drop(out);
     let back = timeout(LOGIN_TIMEOUT, wait_for_callback(&listener)).await;
     let query = back.map_err(|_| Failure::new("Nobody has logged in for 10 minutes"))?;
@@ -146,8 +176,14 @@ async fn wait_for_callback(listener: &TcpListener) -> String {
                 }
             }
         });
-        let target = read.await.ok().and_then(|()| String::from_utf8_lossy(&head).split(' ').nth(1).map(str::to_owned));
-        let query = target.as_deref().and_then(|target| target.strip_prefix("/oidc/callback?")).map(str::to_owned);
+        let target = read
+            .await
+            .ok()
+            .and_then(|()| String::from_utf8_lossy(&head).split(' ').nth(1).map(str::to_owned));
+        let query = target
+            .as_deref()
+            .and_then(|target| target.strip_prefix("/oidc/callback?"))
+            .map(str::to_owned);
         let (status, text) = match &query {
             Some(_) => ("200 OK", "You may close this window: the command continues."),
             None => ("404 Not Found", "There is nothing here."),

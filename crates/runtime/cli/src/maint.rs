@@ -22,7 +22,11 @@ pub const COMMAND: Command = Command {
         Flag::new("disable", ValueKind::Bool, "Disable maintenance mode."),
         Flag::new("enable", ValueKind::Bool, "Enable maintenance mode."),
         Flag::new("reason", ValueKind::Text("string"), "Reason to display, with -enable."),
-        Flag::new("service", ValueKind::Text("string"), "ID of a service on this agent, instead of the whole node."),
+        Flag::new(
+            "service",
+            ValueKind::Text("string"),
+            "ID of a service on this agent, instead of the whole node.",
+        ),
     ],
     shared: Shared::Http,
     run: Run::Once(run),
@@ -46,11 +50,17 @@ fn run(parsed: &Parsed) -> Outcome {
             (false, _) => list(&client).await,
             (true, None) => match client.node_maintenance(enable, reason).await {
                 Ok(()) => Ok(Report::line(format!("Node maintenance is now {verb}ed"))),
-                Err(error) => Err(Failure::new(format!("Error {verb}ing node maintenance: {error}"))),
+                Err(error) => {
+                    Err(Failure::new(format!("Error {verb}ing node maintenance: {error}")))
+                }
             },
             (true, Some(id)) => match client.service_maintenance(id, enable, reason).await {
-                Ok(()) => Ok(Report::line(format!("Service maintenance is now {verb}ed for {id:?}"))),
-                Err(error) => Err(Failure::new(format!("Error {verb}ing service maintenance: {error}"))),
+                Ok(()) => {
+                    Ok(Report::line(format!("Service maintenance is now {verb}ed for {id:?}")))
+                }
+                Err(error) => {
+                    Err(Failure::new(format!("Error {verb}ing service maintenance: {error}")))
+                }
             },
         }
     })
@@ -58,16 +68,21 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn list(client: &Client) -> Outcome {
     let facts = client.agent_self().await;
-    let facts = facts.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let facts =
+        facts.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
     let node = facts["Config"]["NodeName"].as_str().unwrap_or_default();
     let checks = client.agent_checks().await;
-    let checks = checks.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let checks =
+        checks.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
     let mut lines = Vec::new();
     for (id, check) in &checks {
         if id == NODE_CHECK {
             lines.push(format!("Node:\n  Name:   {node}\n  Reason: {}\n", check.notes));
         } else if id.starts_with(SERVICE_CHECK) {
-            lines.push(format!("Service:\n  ID:     {}\n  Reason: {}\n", check.service_id, check.notes));
+            lines.push(format!(
+                "Service:\n  ID:     {}\n  Reason: {}\n",
+                check.service_id, check.notes
+            ));
         }
     }
     Ok(Report::lines(lines))

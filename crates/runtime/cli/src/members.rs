@@ -20,8 +20,16 @@ pub const COMMAND: Command = Command {
     about: "Lists the members of the agent's gossip pool.",
     flags: &[
         Flag::new("detailed", ValueKind::Bool, "Show all tags."),
-        Flag::new("filter", ValueKind::Text("string"), "Filter expression, such as Tags.role == consul."),
-        Flag::new("segment", ValueKind::Text("string"), "Accepted for compatibility. There are no network segments."),
+        Flag::new(
+            "filter",
+            ValueKind::Text("string"),
+            "Filter expression, such as Tags.role == consul.",
+        ),
+        Flag::new(
+            "segment",
+            ValueKind::Text("string"),
+            "Accepted for compatibility. There are no network segments.",
+        ),
         Flag::new("status", ValueKind::Text("string"), "Regular expression for the status."),
         Flag::new("wan", ValueKind::Bool, "List the members of the WAN pool."),
     ],
@@ -36,13 +44,18 @@ fn run(parsed: &Parsed) -> Outcome {
     let pattern = filter::pattern::compile(&format!("^{pattern}$")).map_err(failed)?;
     with_agent(parsed, async |client| {
         let segment = parsed.text("segment").unwrap_or("_all");
-        let found = client.members_in(parsed.is_set("wan"), segment, parsed.value("filter").unwrap_or_default()).await;
-        let mut members = found.map_err(|error| Failure::new(format!("Error retrieving members: {error}")))?;
+        let found = client
+            .members_in(parsed.is_set("wan"), segment, parsed.value("filter").unwrap_or_default())
+            .await;
+        let mut members =
+            found.map_err(|error| Failure::new(format!("Error retrieving members: {error}")))?;
         members.retain(|member| pattern.is_match(status(member)));
         if members.is_empty() {
             let err = match parsed.text("status").or_else(|| parsed.text("filter")) {
                 Some(_) => String::new(),
-                None => "No members are visible: the token may lack node:read permission\n".to_owned(),
+                None => {
+                    "No members are visible: the token may lack node:read permission\n".to_owned()
+                }
             };
             return Ok(Report { err, code: EXIT_NO_MEMBERS, ..Report::default() });
         }
@@ -50,7 +63,11 @@ fn run(parsed: &Parsed) -> Outcome {
             name_segment(member);
         }
         members.sort_by(|a, b| (&a.tags["segment"], &a.name).cmp(&(&b.tags["segment"], &b.name)));
-        Ok(Report::line(if parsed.is_set("detailed") { detailed(&members) } else { short(&members) }))
+        Ok(Report::line(if parsed.is_set("detailed") {
+            detailed(&members)
+        } else {
+            short(&members)
+        }))
     })
 }
 
@@ -112,12 +129,16 @@ fn short(members: &[AgentMember]) -> String {
         cells.map(str::to_owned).to_vec()
     };
     let rows: Vec<Vec<String>> = members.iter().map(row).collect();
-    table(&["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment"], &rows)
+    table(
+        &["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment"],
+        &rows,
+    )
 }
 
 fn detailed(members: &[AgentMember]) -> String {
     let row = |member: &AgentMember| {
-        let tags: Vec<String> = member.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let tags: Vec<String> =
+            member.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
         vec![member.name.clone(), address(member), status(member).to_owned(), tags.join(",")]
     };
     table(&["Node", "Address", "Status", "Tags"], &members.iter().map(row).collect::<Vec<_>>())

@@ -10,7 +10,11 @@ pub const JOIN: Command = Command {
     synopsis: "Tell Consul agent to join cluster",
     usage: "[options] address ...",
     about: "Joins the agent to a cluster through the address of any member.",
-    flags: &[Flag::new("wan", ValueKind::Bool, "Join the WAN pool, which connects the servers of all datacenters.")],
+    flags: &[Flag::new(
+        "wan",
+        ValueKind::Bool,
+        "Join the WAN pool, which connects the servers of all datacenters.",
+    )],
     shared: Shared::Http,
     run: Run::Once(join),
 };
@@ -34,7 +38,11 @@ pub const FORCE_LEAVE: Command = Command {
     about: "Marks a failed member as left. If the member is alive, it rejoins automatically.",
     flags: &[
         Flag::new("prune", ValueKind::Bool, "Remove the member from the list of members."),
-        Flag::new("wan", ValueKind::Bool, "Use the WAN pool, in which members are named NODE.DATACENTER."),
+        Flag::new(
+            "wan",
+            ValueKind::Bool,
+            "Use the WAN pool, in which members are named NODE.DATACENTER.",
+        ),
     ],
     shared: Shared::Http,
     run: Run::Once(force_leave),
@@ -53,13 +61,18 @@ fn join(parsed: &Parsed) -> Outcome {
         for address in &parsed.args {
             match client.join(address, parsed.is_set("wan")).await {
                 Ok(()) => joined += 1,
-                Err(error) => err.push_str(&format!("Error joining address '{address}': {error}\n")),
+                Err(error) => {
+                    err.push_str(&format!("Error joining address '{address}': {error}\n"))
+                }
             }
         }
         if joined == 0 {
             return Err(Failure::new(format!("{err}Failed to join any nodes.")));
         }
-        Ok(Report { err, ..Report::line(format!("Successfully joined cluster by contacting {joined} nodes.")) })
+        Ok(Report {
+            err,
+            ..Report::line(format!("Successfully joined cluster by contacting {joined} nodes."))
+        })
     })
 }
 
@@ -83,6 +96,7 @@ fn force_leave(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let left = client.force_leave_in(parsed.is_set("wan"), node, parsed.is_set("prune")).await;
-        left.map(|()| Report::silent()).map_err(|error| Failure::new(format!("Error force leaving: {error}")))
+        left.map(|()| Report::silent())
+            .map_err(|error| Failure::new(format!("Error force leaving: {error}")))
     })
 }

@@ -76,7 +76,11 @@ pub const SWITCH: Command = Command {
             ValueKind::Text("duration"),
             "Longest time to hold requests, up to 15s. Defaults to 5s.",
         ),
-        Flag::new("partial", ValueKind::Bool, "Also switch if Consul has data that cannot be copied."),
+        Flag::new(
+            "partial",
+            ValueKind::Bool,
+            "Also switch if Consul has data that cannot be copied.",
+        ),
     ],
     run: Run::Once(switch),
     ..STATUS
@@ -100,8 +104,16 @@ pub const EXPORT: Command = Command {
     about: "Converts a snapshot of Concord to one that Consul can restore, as the way back after the switch. It does \
             not need an agent.",
     flags: &[
-        Flag::new("partial", ValueKind::Bool, "Leave out the data that Consul cannot hold, instead of failing."),
-        Flag::new("to", ValueKind::Text("version"), "Version of the Consul that restores it, such as 1.8.7. Required."),
+        Flag::new(
+            "partial",
+            ValueKind::Bool,
+            "Leave out the data that Consul cannot hold, instead of failing.",
+        ),
+        Flag::new(
+            "to",
+            ValueKind::Text("version"),
+            "Version of the Consul that restores it, such as 1.8.7. Required.",
+        ),
     ],
     shared: Shared::None,
     run: Run::Once(export),
@@ -114,7 +126,9 @@ fn plan(parsed: &Parsed) -> Outcome {
         let mut plan = migration::plan::plan(&client, config).await.map_err(failure)?;
         match loaded {
             Some(Ok(loaded)) => plan.warnings.extend(loaded.warnings),
-            Some(Err(problems)) => plan.blockers.push(format!("the configuration is invalid: {problems}")),
+            Some(Err(problems)) => {
+                plan.blockers.push(format!("the configuration is invalid: {problems}"))
+            }
             None => {}
         }
         let (mut lines, is_ready) = (plan.summary, plan.blockers.is_empty());
@@ -137,16 +151,22 @@ fn failure(error: impl std::fmt::Display) -> Failure {
     Failure::new(format!("Error: {error}"))
 }
 
-/// Sends a request about the migration. The message of a refusal is complete without its HTTP status.
+/// Sends a request about the migration. The message of a refusal is complete without its HTTP
+/// status.
 async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationStatus, Failure> {
     client.migration(action).await.map_err(|error| match error {
-        client::Error::Status { body, .. } => failure(body.trim_start_matches("rpc error making call: ")),
+        client::Error::Status { body, .. } => {
+            failure(body.trim_start_matches("rpc error making call: "))
+        }
         other => failure(other),
     })
 }
 
 fn without_arguments(parsed: &Parsed) -> Result<(), Failure> {
-    parsed.args.first().map_or(Ok(()), |it| Err(Failure::usage_error(format!("unexpected argument {it:?}"))))
+    parsed
+        .args
+        .first()
+        .map_or(Ok(()), |it| Err(Failure::usage_error(format!("unexpected argument {it:?}"))))
 }
 
 fn status(parsed: &Parsed) -> Outcome {
@@ -155,8 +175,13 @@ fn status(parsed: &Parsed) -> Outcome {
         let status = send(&client, MigrationAction::Status).await?;
         match parsed.text("format") {
             None | Some("pretty") => Ok(describe(&status)),
-            Some("json") => Ok(Report::line(pretty_json(&serde_json::to_value(status).map_err(failure)?, b"    "))),
-            Some(other) => Err(Failure::new(format!("Invalid format {other:?}: use pretty or json"))),
+            Some("json") => Ok(Report::line(pretty_json(
+                &serde_json::to_value(status).map_err(failure)?,
+                b"    ",
+            ))),
+            Some(other) => {
+                Err(Failure::new(format!("Invalid format {other:?}: use pretty or json")))
+            }
         }
     })
 }
@@ -167,10 +192,18 @@ fn follow(parsed: &Parsed) -> Outcome {
         let mut printed = String::new();
         loop {
             let progress = match client.migration(MigrationAction::Follow).await {
-                Ok(status) if status.lag_ms.is_some() && status.last_error.is_empty() => return Ok(describe(&status)),
-                Ok(status) if status.last_error.is_empty() => "copying the state of Consul".to_owned(),
+                Ok(status) if status.lag_ms.is_some() && status.last_error.is_empty() => {
+                    return Ok(describe(&status));
+                }
+                Ok(status) if status.last_error.is_empty() => {
+                    "copying the state of Consul".to_owned()
+                }
                 Ok(status) => status.last_error,
-                Err(client::Error::Status { body, .. }) if body.contains("waiting for the first copy") => body,
+                Err(client::Error::Status { body, .. })
+                    if body.contains("waiting for the first copy") =>
+                {
+                    body
+                }
                 Err(client::Error::Status { body, .. }) => return Err(failure(body)),
                 Err(other) => return Err(failure(other)),
             };
@@ -196,21 +229,32 @@ fn abort(parsed: &Parsed) -> Outcome {
 }
 
 fn describe(status: &MigrationStatus) -> Report {
-    let duration = |ms: Option<u64>| ms.map(|ms| format_duration(Duration::from_millis(ms))).unwrap_or_default();
+    let duration = |ms: Option<u64>| {
+        ms.map(|ms| format_duration(Duration::from_millis(ms))).unwrap_or_default()
+    };
     let next = match status.phase {
         MigrationPhase::Waiting => "wait with `consul migrate follow`",
-        MigrationPhase::Following if status.consul_clients.is_empty() => "run `consul migrate switch`",
+        MigrationPhase::Following if status.consul_clients.is_empty() => {
+            "run `consul migrate switch`"
+        }
         MigrationPhase::Following => "move the client agents of Consul",
         MigrationPhase::Aborted => "stop the new servers, and delete their data directories",
-        MigrationPhase::Switched if status.consul_servers.is_empty() => "remove the migration block from the servers",
-        MigrationPhase::Switched => "stop the servers of Consul now; what is written to them is lost",
+        MigrationPhase::Switched if status.consul_servers.is_empty() => {
+            "remove the migration block from the servers"
+        }
+        MigrationPhase::Switched => {
+            "stop the servers of Consul now; what is written to them is lost"
+        }
     };
     let rows = [
         ("Phase", status.phase.to_string()),
         ("Consul index", status.source_index.to_string()),
         ("Lag", duration(status.lag_ms)),
         ("Pause", duration(status.pause_ms)),
-        ("Records", if status.digest.is_empty() { String::new() } else { status.records.to_string() }),
+        (
+            "Records",
+            if status.digest.is_empty() { String::new() } else { status.records.to_string() },
+        ),
         ("Digest", status.digest.clone()),
         ("Not copied", status.left_out.join(", ")),
         ("Consul servers", status.consul_servers.join(", ")),
@@ -219,30 +263,51 @@ fn describe(status: &MigrationStatus) -> Report {
         ("Last error", status.last_error.clone()),
         ("Next step", next.to_owned()),
     ];
-    Report::lines(rows.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name:<16}{value}")))
+    Report::lines(
+        rows.iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, value)| format!("{name:<16}{value}")),
+    )
 }
 
 fn export(parsed: &Parsed) -> Outcome {
     let [input, output] = parsed.args.as_slice() else {
         return Err(Failure::usage_error("Expected two arguments: the snapshot and the new file"));
     };
-    let mut numbers = parsed.text("to").unwrap_or_default().split('.').map(|number| number.parse().ok());
-    let Some(version) = numbers.next().flatten().zip(numbers.next().flatten()).filter(|it| *it >= (1, 8)) else {
+    let mut numbers =
+        parsed.text("to").unwrap_or_default().split('.').map(|number| number.parse().ok());
+    let Some(version) =
+        numbers.next().flatten().zip(numbers.next().flatten()).filter(|it| *it >= (1, 8))
+    else {
         return Err(Failure::usage_error("-to must be the version of Consul, 1.8 or later"));
     };
     let at = |path: &str, error| failure(format!("{path}: {}", os_error_text(&error)));
     let opened =
-        archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?)).map_err(failure)?;
+        archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?))
+            .map_err(failure)?;
     let losses = opened.state.losses_in_consul(version);
     if !losses.is_empty() && !parsed.is_set("partial") {
-        return Err(failure(format!("Consul cannot hold {}; use -partial to leave that out", losses.join("; "))));
+        return Err(failure(format!(
+            "Consul cannot hold {}; use -partial to leave that out",
+            losses.join("; ")
+        )));
     }
-    let file = File::options().write(true).create_new(true).mode(0o600).open(output).map_err(|it| at(output, it))?;
-    if let Err(error) = archive::write_for_consul(&file, &opened, version).and_then(|()| file.sync_all()) {
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(output)
+        .map_err(|it| at(output, it))?;
+    if let Err(error) =
+        archive::write_for_consul(&file, &opened, version).and_then(|()| file.sync_all())
+    {
         // The error of the write is the one to report.
         let _ = std::fs::remove_file(output);
         return Err(at(output, error));
     }
     let err = losses.iter().map(|loss| format!("Left out: {loss}\n")).collect();
-    Ok(Report { err, ..Report::line(format!("Wrote the state at index {} to {output}", opened.state.index())) })
+    Ok(Report {
+        err,
+        ..Report::line(format!("Wrote the state at index {} to {output}", opened.state.index()))
+    })
 }

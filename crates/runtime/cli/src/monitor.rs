@@ -31,7 +31,9 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let level = parsed.text("log-level").unwrap_or("INFO");
     with_agent(parsed, async |client| {
-        let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error starting monitor: {error}"));
+        let failed = |error: &dyn std::fmt::Display| {
+            Failure::new(format!("Error starting monitor: {error}"))
+        };
         let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| failed(&error))?;
         let mut terminated = signal(SignalKind::terminate()).map_err(|error| failed(&error))?;
         let mut out = std::io::stdout();

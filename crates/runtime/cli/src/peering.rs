@@ -9,9 +9,12 @@ use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
 
-const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the other cluster (required).");
-const META: Flag = Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the peering. May be repeated.");
-const FORMAT: Flag = Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
+const NAME: Flag =
+    Flag::new("name", ValueKind::Text("string"), "Name of the other cluster (required).");
+const META: Flag =
+    Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the peering. May be repeated.");
+const FORMAT: Flag =
+    Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
 
 /// The row of the group.
 pub const COMMAND: Command = Command {
@@ -58,7 +61,11 @@ pub const ESTABLISH: Command = row(
     "Establish a peering connection",
     &[
         NAME,
-        Flag::new("peering-token", ValueKind::Text("string"), "Token that the other cluster has generated (required)."),
+        Flag::new(
+            "peering-token",
+            ValueKind::Text("string"),
+            "Token that the other cluster has generated (required).",
+        ),
         META,
     ],
     establish,
@@ -66,8 +73,12 @@ pub const ESTABLISH: Command = row(
 /// The row of `read`.
 pub const READ: Command = row("peering read", "Read a peering connection", &[NAME, FORMAT], read);
 /// The row of `exported-services`.
-pub const EXPORTED_SERVICES: Command =
-    row("peering exported-services", "Lists services exported to a peer", &[NAME, FORMAT], exported_services);
+pub const EXPORTED_SERVICES: Command = row(
+    "peering exported-services",
+    "Lists services exported to a peer",
+    &[NAME, FORMAT],
+    exported_services,
+);
 /// The row of `list`.
 pub const LIST: Command = row("peering list", "List peering connections", &[FORMAT], list);
 /// The row of `delete`.
@@ -92,7 +103,8 @@ fn meta(parsed: &Parsed) -> Result<TextMap, Failure> {
         Some((key.to_owned(), value.to_owned()))
     };
     let pairs = parsed.values("meta").map(|text| pair(text).ok_or(text)).collect::<Result<_, _>>();
-    pairs.map_err(|text: &str| Failure::new(format!("Invalid -meta {text:?}: it must be key=value")))
+    pairs
+        .map_err(|text: &str| Failure::new(format!("Invalid -meta {text:?}: it must be key=value")))
 }
 
 fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
@@ -101,13 +113,19 @@ fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
 
 fn generate_token(parsed: &Parsed) -> Outcome {
     let (name, is_json) = (required_flag(parsed, "name")?, wants_json(parsed)?);
-    let addresses = parsed.text("server-external-addresses").map(|text| text.split(',').map(str::trim).collect());
+    let addresses = parsed
+        .text("server-external-addresses")
+        .map(|text| text.split(',').map(str::trim).collect());
     let addresses: Vec<&str> = addresses.unwrap_or_default();
-    let body = json!({"PeerName": name, "Meta": meta(parsed)?, "ServerExternalAddresses": addresses});
+    let body =
+        json!({"PeerName": name, "Meta": meta(parsed)?, "ServerExternalAddresses": addresses});
     with_agent(parsed, async |client| {
-        let created = client.write_document(Method::Post, &["peering", "token"], &datacenter(parsed), &body).await;
-        let created =
-            created.map_err(|error| Failure::new(format!("Error generating peering token for {name}: {error}")))?;
+        let created = client
+            .write_document(Method::Post, &["peering", "token"], &datacenter(parsed), &body)
+            .await;
+        let created = created.map_err(|error| {
+            Failure::new(format!("Error generating peering token for {name}: {error}"))
+        })?;
         if is_json {
             return Ok(Report::line(created.to_string()));
         }
@@ -119,8 +137,12 @@ fn establish(parsed: &Parsed) -> Outcome {
     let (name, token) = (required_flag(parsed, "name")?, required_flag(parsed, "peering-token")?);
     let body = json!({"PeerName": name, "PeeringToken": token, "Meta": meta(parsed)?});
     with_agent(parsed, async |client| {
-        let done = client.write_document(Method::Post, &["peering", "establish"], &datacenter(parsed), &body).await;
-        done.map_err(|error| Failure::new(format!("Error establishing peering for {name}: {error}")))?;
+        let done = client
+            .write_document(Method::Post, &["peering", "establish"], &datacenter(parsed), &body)
+            .await;
+        done.map_err(|error| {
+            Failure::new(format!("Error establishing peering for {name}: {error}"))
+        })?;
         Ok(Report::line(format!("Successfully established peering connection with {name}")))
     })
 }
@@ -128,7 +150,9 @@ fn establish(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     let name = required_flag(parsed, "name")?;
     with_agent(parsed, async |client| {
-        let done = client.write_document(Method::Delete, &["peering", name], &datacenter(parsed), &Json::Null).await;
+        let done = client
+            .write_document(Method::Delete, &["peering", name], &datacenter(parsed), &Json::Null)
+            .await;
         done.map_err(|error| Failure::new(format!("Error deleting peering for {name}: {error}")))?;
         Ok(Report::line(format!("Successfully submitted peering connection, {name}, for deletion")))
     })
@@ -159,7 +183,13 @@ fn exported_services(parsed: &Parsed) -> Outcome {
         if is_json {
             return services.to_string();
         }
-        services.as_array().into_iter().flatten().filter_map(Json::as_str).collect::<Vec<_>>().join("\n")
+        services
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Json::as_str)
+            .collect::<Vec<_>>()
+            .join("\n")
     })
 }
 
@@ -167,7 +197,8 @@ fn list(parsed: &Parsed) -> Outcome {
     let is_json = wants_json(parsed)?;
     with_agent(parsed, async |client| {
         let found = client.document(&["peerings"], &[], &query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error listing peerings: {error}")))?;
+        let found =
+            found.map_err(|error| Failure::new(format!("Error listing peerings: {error}")))?;
         if is_json {
             return Ok(Report::line(found.to_string()));
         }
@@ -221,10 +252,13 @@ fn describe(peering: &Json) -> String {
         format!("Peer Server Name:      {}", text(peering, "PeerServerName")),
         format!("Peer CA Pems:          {}", count(&peering["PeerCAPems"])),
     ]);
-    let addresses = peering["PeerServerAddresses"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let addresses =
+        peering["PeerServerAddresses"].as_array().map(Vec::as_slice).unwrap_or_default();
     if !addresses.is_empty() {
         lines.push("Peer Server Addresses:".to_owned());
-        lines.extend(addresses.iter().map(|address| format!("    {}", address.as_str().unwrap_or_default())));
+        lines.extend(
+            addresses.iter().map(|address| format!("    {}", address.as_str().unwrap_or_default())),
+        );
     }
     let status = &peering["StreamStatus"];
     lines.extend([
@@ -252,9 +286,13 @@ mod tests {
         });
         assert_eq!(list_row(&peering), ["west", "ACTIVE", "2", "0", "env=test"]);
         let rendered = describe(&peering);
-        for line in
-            ["    env=test", "Peer CA Pems:          1", "    10.0.0.1:8503", "Imported Services: 2", "Modify Index: 9"]
-        {
+        for line in [
+            "    env=test",
+            "Peer CA Pems:          1",
+            "    10.0.0.1:8503",
+            "Imported Services: 2",
+            "Modify Index: 9",
+        ] {
             assert!(rendered.lines().any(|rendered| rendered == line), "{line}: {rendered}");
         }
     }

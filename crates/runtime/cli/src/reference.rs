@@ -36,7 +36,8 @@ Flags take precedence over variables.
 /// Returns the whole page.
 #[must_use]
 pub fn page(all: &[Command]) -> String {
-    let mut commands: Vec<&Command> = all.iter().filter(|command| !matches!(command.run, Run::Group)).collect();
+    let mut commands: Vec<&Command> =
+        all.iter().filter(|command| !matches!(command.run, Run::Group)).collect();
     commands.sort_by_key(|command| command.name);
     let row = |command: &&Command| {
         let (name, synopsis) = (command.name, command.synopsis.trim_end_matches('.'));
@@ -50,7 +51,12 @@ pub fn page(all: &[Command]) -> String {
 fn section(command: &Command) -> String {
     let escaped = |text: &str| text.replace('<', "&lt;").replace('|', "\\|");
     let usage = format!("consul {} {}", command.name, command.usage);
-    let mut text = format!("\n## consul {}\n\n`{}`\n\n{}\n", command.name, usage.trim_end(), escaped(command.about));
+    let mut text = format!(
+        "\n## consul {}\n\n`{}`\n\n{}\n",
+        command.name,
+        usage.trim_end(),
+        escaped(command.about)
+    );
     text.push_str(match command.shared {
         Shared::None | Shared::Http => "",
         Shared::Agent => "\n[Configuration](configuration.md) lists its flags.\n",
@@ -58,7 +64,12 @@ fn section(command: &Command) -> String {
     });
     if !command.flags.is_empty() {
         text.push_str("\n| flag | description |\n|---|---|\n");
-        text.extend(command.flags.iter().map(|flag| format!("| `-{}` | {} |\n", flag.name, escaped(flag.help))));
+        text.extend(
+            command
+                .flags
+                .iter()
+                .map(|flag| format!("| `-{}` | {} |\n", flag.name, escaped(flag.help))),
+        );
     }
     text
 }

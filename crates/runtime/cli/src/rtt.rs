@@ -14,7 +14,11 @@ pub const COMMAND: Command = Command {
     usage: "[options] node1 [node2]",
     about: "Estimates the round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, the nodes are servers of any datacenter, as NAME.DATACENTER.",
-    flags: &[Flag::new("wan", ValueKind::Bool, "Measure between servers, including those of other datacenters.")],
+    flags: &[Flag::new(
+        "wan",
+        ValueKind::Bool,
+        "Measure between servers, including those of other datacenters.",
+    )],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -28,7 +32,9 @@ fn run(parsed: &Parsed) -> Outcome {
     let wan = parsed.is_set("wan");
     let names = std::iter::once(&from).chain(&to);
     if wan && names.into_iter().any(|name| !name.contains('.')) {
-        return Err(Failure::new("Node names must be specified as <node name>.<datacenter> with -wan"));
+        return Err(Failure::new(
+            "Node names must be specified as <node name>.<datacenter> with -wan",
+        ));
     }
     with_agent(parsed, async |client| {
         let to = match to {
@@ -36,17 +42,21 @@ fn run(parsed: &Parsed) -> Outcome {
             None => own_name(&client, wan).await?,
         };
         let known = if wan { between(&client).await } else { within(parsed, &client).await };
-        let known = known.map_err(|error| Failure::new(format!("Error getting coordinates: {error}")))?;
+        let known =
+            known.map_err(|error| Failure::new(format!("Error getting coordinates: {error}")))?;
         let (a, b) = (coordinate(&known, &from)?, coordinate(&known, &to)?);
         let milliseconds = a.distance(b) * 1000.0;
         let pool = if wan { "WAN" } else { "LAN" };
-        Ok(Report::line(format!("Estimated {from} <-> {to} rtt: {milliseconds:.3} ms (using {pool} coordinates)")))
+        Ok(Report::line(format!(
+            "Estimated {from} <-> {to} rtt: {milliseconds:.3} ms (using {pool} coordinates)"
+        )))
     })
 }
 
 async fn own_name(client: &Client, wan: bool) -> Result<String, Failure> {
     let agent = client.agent_self().await;
-    let agent = agent.map_err(|error| Failure::new(format!("Unable to look up agent info: {error}")))?;
+    let agent =
+        agent.map_err(|error| Failure::new(format!("Unable to look up agent info: {error}")))?;
     let text = |key: &str| agent["Config"][key].as_str().unwrap_or_default().to_owned();
     Ok(if wan { format!("{}.{}", text("NodeName"), text("Datacenter")) } else { text("NodeName") })
 }
@@ -64,7 +74,8 @@ async fn within(parsed: &Parsed, client: &Client) -> Result<NamedCoordinates, cl
 async fn between(client: &Client) -> Result<NamedCoordinates, client::Error> {
     let all = client.datacenter_coordinates().await?;
     let named = |of: model::DatacenterCoordinates| {
-        let named = |row: model::NodeCoordinate| (format!("{}.{}", row.node, of.datacenter), row.coord);
+        let named =
+            |row: model::NodeCoordinate| (format!("{}.{}", row.node, of.datacenter), row.coord);
         of.coordinates.into_iter().map(named).collect::<NamedCoordinates>()
     };
     Ok(all.into_iter().flat_map(named).collect())
@@ -72,5 +83,7 @@ async fn between(client: &Client) -> Result<NamedCoordinates, client::Error> {
 
 fn coordinate<'a>(known: &'a NamedCoordinates, node: &str) -> Result<&'a Coordinate, Failure> {
     let found = known.iter().find(|(name, _)| name == node);
-    found.map(|(_, coord)| coord).ok_or_else(|| Failure::new(format!("Could not find a coordinate for node {node:?}")))
+    found
+        .map(|(_, coord)| coord)
+        .ok_or_else(|| Failure::new(format!("Could not find a coordinate for node {node:?}")))
 }

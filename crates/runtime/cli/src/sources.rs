@@ -22,7 +22,9 @@ impl ConfigFiles {
     /// Adds a file that is not on disk, if `dir` was read and is its folder.
     #[must_use]
     pub fn with_file(mut self, dir: &str, file: Option<&Source>) -> Self {
-        if let Some(file) = file.filter(|file| Path::new(&file.name).parent() == Some(Path::new(dir))) {
+        if let Some(file) =
+            file.filter(|file| Path::new(&file.name).parent() == Some(Path::new(dir)))
+        {
             self.sources.retain(|source| Path::new(&source.name) != Path::new(&file.name));
             self.sources.push(file.clone());
             self.sources.sort_by(|one, other| Path::new(&one.name).cmp(Path::new(&other.name)));
@@ -31,7 +33,8 @@ impl ConfigFiles {
     }
 }
 
-/// Reads a file, or the `*.json` and `*.hcl` files of a directory (not of those below it) in lexical order.
+/// Reads a file, or the `*.json` and `*.hcl` files of a directory (not of those below it) in
+/// lexical order.
 pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles, String> {
     let info = fs::metadata(path).map_err(|error| cannot_open(path, &error))?;
     let mut found = ConfigFiles::default();
@@ -77,18 +80,24 @@ pub fn check_data_dir(path: &Path) -> Result<(), String> {
         Ok(info) if info.is_dir() => Ok(()),
         Ok(_) => Err(format!("data_dir {:?} is not a directory", path.display().to_string())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => {
-            Err(format!("Error getting info on data_dir: stat {}: {}", path.display(), client::os_error_text(&error)))
-        }
+        Err(error) => Err(format!(
+            "Error getting info on data_dir: stat {}: {}",
+            path.display(),
+            client::os_error_text(&error)
+        )),
     }
 }
 
 /// Returns the name and addresses of this host. Unknown values are empty.
 #[must_use]
 pub fn host() -> Host {
-    let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_default();
-    let interfaces =
-        nix::ifaddrs::getifaddrs().map(|all| all.filter_map(|entry| interface(&entry)).collect()).unwrap_or_default();
+    let name = nix::unistd::gethostname()
+        .ok()
+        .and_then(|name| name.into_string().ok())
+        .unwrap_or_default();
+    let interfaces = nix::ifaddrs::getifaddrs()
+        .map(|all| all.filter_map(|entry| interface(&entry)).collect())
+        .unwrap_or_default();
     Host { name, interfaces, default_interface: default_interface().unwrap_or_default() }
 }
 
@@ -102,10 +111,12 @@ fn interface(entry: &nix::ifaddrs::InterfaceAddress) -> Option<Interface> {
         (_, Some(v6)) => v6.ip().into(),
         _ => return None,
     };
-    let mask = entry.netmask.as_ref().and_then(|mask| match (mask.as_sockaddr_in(), mask.as_sockaddr_in6()) {
-        (Some(v4), _) => Some(v4.ip().to_bits().count_ones()),
-        (_, Some(v6)) => Some(v6.ip().to_bits().count_ones()),
-        _ => None,
+    let mask = entry.netmask.as_ref().and_then(|mask| {
+        match (mask.as_sockaddr_in(), mask.as_sockaddr_in6()) {
+            (Some(v4), _) => Some(v4.ip().to_bits().count_ones()),
+            (_, Some(v6)) => Some(v6.ip().to_bits().count_ones()),
+            _ => None,
+        }
     });
     let named = [
         (InterfaceFlags::IFF_BROADCAST, "broadcast"),
@@ -114,7 +125,11 @@ fn interface(entry: &nix::ifaddrs::InterfaceAddress) -> Option<Interface> {
     ];
     let bare = Interface::new(&entry.interface_name, ip);
     let prefix = mask.and_then(|bits| u8::try_from(bits).ok()).unwrap_or(bare.prefix);
-    let flags = named.iter().filter(|(flag, _)| entry.flags.contains(*flag)).map(|(_, name)| *name).collect();
+    let flags = named
+        .iter()
+        .filter(|(flag, _)| entry.flags.contains(*flag))
+        .map(|(_, name)| *name)
+        .collect();
     let mtu = fs::read_to_string(format!("/sys/class/net/{}/mtu", entry.interface_name));
     let mtu = mtu.ok().and_then(|text| text.trim().parse().ok()).unwrap_or_default();
     Some(Interface { prefix, mtu, flags, ..bare })

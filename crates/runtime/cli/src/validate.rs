@@ -43,7 +43,11 @@ fn run(parsed: &Parsed) -> Outcome {
         check_data_dir(data_dir).map_err(failed)?;
     }
     warnings.extend(loaded.warnings);
-    let report = if parsed.is_set("quiet") { Report::silent() } else { Report::line("Configuration is valid!") };
+    let report = if parsed.is_set("quiet") {
+        Report::silent()
+    } else {
+        Report::line("Configuration is valid!")
+    };
     let err = warnings.into_iter().map(|warning| warning + "\n").collect();
     Ok(Report { err, ..report })
 }

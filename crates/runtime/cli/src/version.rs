@@ -12,7 +12,11 @@ pub const COMMAND: Command = Command {
     synopsis: "Prints the version",
     usage: "[options]",
     about: "Prints the version of the Consul API, the version of Concord, and the supported protocol versions.",
-    flags: &[Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.")],
+    flags: &[Flag::new(
+        "format",
+        ValueKind::Text("string"),
+        "Output format: pretty (default) or json.",
+    )],
     shared: Shared::None,
     run: Run::Once(run),
 };

@@ -20,13 +20,25 @@ pub const COMMAND: Command = Command {
         Flag::new("filter", ValueKind::Text("string"), "Filter expression for results."),
         Flag::new("key", ValueKind::Text("string"), "Key to watch, for type key."),
         Flag::new("name", ValueKind::Text("string"), "Name of events, for type event."),
-        Flag::new("passingonly", ValueKind::Text("[true|false]"), "Only passing instances, for type service."),
+        Flag::new(
+            "passingonly",
+            ValueKind::Text("[true|false]"),
+            "Only passing instances, for type service.",
+        ),
         Flag::new("prefix", ValueKind::Text("string"), "Prefix of keys, for type keyprefix."),
         Flag::new("service", ValueKind::Text("string"), "Service, for types service and checks."),
         Flag::new("shell", ValueKind::Bool, "Run the child in a shell (default)."),
         Flag::new("state", ValueKind::Text("string"), "State of checks, for type checks."),
-        Flag::new("tag", ValueKind::Text("value"), "Tag of instances, for type service. May be repeated."),
-        Flag::new("type", ValueKind::Text("string"), "key, keyprefix, services, nodes, service, checks or event."),
+        Flag::new(
+            "tag",
+            ValueKind::Text("value"),
+            "Tag of instances, for type service. May be repeated.",
+        ),
+        Flag::new(
+            "type",
+            ValueKind::Text("string"),
+            "key, keyprefix, services, nodes, service, checks or event.",
+        ),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -75,8 +87,12 @@ fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
             parameters.insert(name.to_owned(), text.into());
         }
     }
-    let tags: Vec<Value> =
-        parsed.flags.iter().filter(|(name, _)| *name == "tag").map(|(_, tag)| tag.as_str().into()).collect();
+    let tags: Vec<Value> = parsed
+        .flags
+        .iter()
+        .filter(|(name, _)| *name == "tag")
+        .map(|(_, tag)| tag.as_str().into())
+        .collect();
     if !tags.is_empty() {
         parameters.insert("tag".to_owned(), Value::Array(tags));
     }
@@ -106,10 +122,13 @@ fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
 fn printed(change: &Change) -> Outcome {
     let mut bytes = Vec::new();
     let compact = handler::body(change).map_err(Failure::new)?;
-    let value: Value = serde_json::from_slice(&compact).map_err(|error| Failure::new(error.to_string()))?;
+    let value: Value =
+        serde_json::from_slice(&compact).map_err(|error| Failure::new(error.to_string()))?;
     let indented = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-    let written =
-        serde::Serialize::serialize(&value, &mut serde_json::Serializer::with_formatter(&mut bytes, indented));
+    let written = serde::Serialize::serialize(
+        &value,
+        &mut serde_json::Serializer::with_formatter(&mut bytes, indented),
+    );
     written.map_err(|error| Failure::new(format!("Error encoding output: {error}")))?;
     bytes.push(b'\n');
     Ok(Report { out: bytes, ..Report::default() })
@@ -119,8 +138,8 @@ async fn run_handler(child: &[String], change: &Change) -> Result<(), Failure> {
     let failed = |cause: String| Failure::new(format!("Error executing handler: {cause}"));
     let mut command = handler::command(child, change.index);
     command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
-    let mut running =
-        handler::feed(command, handler::body(change).map_err(failed)?).map_err(|e| failed(e.to_string()))?;
+    let mut running = handler::feed(command, handler::body(change).map_err(failed)?)
+        .map_err(|e| failed(e.to_string()))?;
     let status = running.wait().await.map_err(|error| failed(error.to_string()))?;
     match status.code() {
         Some(0) => Ok(()),

@@ -8,5 +8,8 @@ fn the_page_of_commands_is_current() {
         std::fs::write(path, &page).unwrap();
     }
     let written = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(written == page, "docs/cli.md is stale; run `UPDATE=1 cargo test -p cli --test reference`");
+    assert!(
+        written == page,
+        "docs/cli.md is stale; run `UPDATE=1 cargo test -p cli --test reference`"
+    );
 }

@@ -1,9 +1,12 @@
-//! Resolution of addresses that are hostnames: the records of the hostname are added to the response.
+//! Resolution of addresses that are hostnames: the records of the hostname are added to the
+//! response.
 //!
-//! Names in the DNS zone are looked up in the catalog, others are resolved by recursors. Only the requested address
-//! family is resolved, whereas Consul 1.8.7 adds every family it finds.
+//! Names in the DNS zone are looked up in the catalog, others are resolved by recursors. Only the
+//! requested address family is resolved, whereas Consul 1.8.7 adds every family it finds.
 
-use dns::{Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType, Transport};
+use dns::{
+    Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType, Transport,
+};
 use futures::future::join_all;
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
@@ -14,10 +17,11 @@ use super::limits::{ALIASES_MAX, TARGETS_MAX};
 impl DnsServer {
     /// Adds the addresses of aliases and of SRV targets outside the zone.
     pub(super) async fn follow_aliases(&self, context: Context<'_>, mut draft: Draft) -> Draft {
-        let alias = draft.groups.iter().enumerate().find_map(|(at, group)| match &group.answer.data {
-            Data::Cname(name) => Some((at, name.clone())),
-            _ => None,
-        });
+        let alias =
+            draft.groups.iter().enumerate().find_map(|(at, group)| match &group.answer.data {
+                Data::Cname(name) => Some((at, name.clone())),
+                _ => None,
+            });
         if let Some((at, name)) = alias {
             let found = self.resolve(context, name).await;
             let groups = found.into_iter().map(|answer| Group { answer, extras: Vec::new() });
@@ -58,7 +62,8 @@ impl DnsServer {
     async fn resolve_once(&self, context: Context<'_>, name: &Name) -> Vec<Record> {
         let asked = context.question.record_type;
         let is_family = matches!(asked, RecordType::A | RecordType::Aaaa);
-        let question = |record_type| Question { name: name.clone(), record_type, ..context.question.clone() };
+        let question =
+            |record_type| Question { name: name.clone(), record_type, ..context.question.clone() };
         let inside = question(if is_family { asked } else { RecordType::Any });
         let context = Context { question: &inside, ..context };
         let draft = match dns::plan(context) {
@@ -72,7 +77,8 @@ impl DnsServer {
             }
         };
         let answers = draft.into_iter().flat_map(|draft| draft.groups).map(|group| group.answer);
-        let addresses = answers.filter(|record| matches!(record.data, Data::A(_) | Data::Aaaa(_) | Data::Cname(_)));
+        let addresses = answers
+            .filter(|record| matches!(record.data, Data::A(_) | Data::Aaaa(_) | Data::Cname(_)));
         addresses.map(|record| Record { owner: Owner::Name(name.clone()), ..record }).collect()
     }
 }

@@ -48,8 +48,16 @@ fn bind_both(wanted: SocketAddr) -> Result<Listener, BindError> {
     let mut tries = if wanted.port() == 0 { PORT_TRIES } else { 1 };
     loop {
         tries -= 1;
-        let udp = open_udp(wanted).map_err(|source| BindError { protocol: "udp", address: wanted, source })?;
-        let address = udp.local_addr().map_err(|source| BindError { protocol: "udp", address: wanted, source })?;
+        let udp = open_udp(wanted).map_err(|source| BindError {
+            protocol: "udp",
+            address: wanted,
+            source,
+        })?;
+        let address = udp.local_addr().map_err(|source| BindError {
+            protocol: "udp",
+            address: wanted,
+            source,
+        })?;
         match listen::tcp(address) {
             Ok(tcp) => return Ok(Listener { address, udp, tcp }),
             Err(error) if tries > 0 && error.kind() == io::ErrorKind::AddrInUse => {}

@@ -1,7 +1,8 @@
-//! The DNS interface: sockets (UDP, TCP) and recursors around the `dns` crate, which performs no I/O.
+//! The DNS interface: sockets (UDP, TCP) and recursors around the `dns` crate, which performs no
+//! I/O.
 //!
-//! The `dns` crate parses requests, decides which rows are needed and encodes responses; the rows come from the
-//! [`Backend`](backend::Backend).
+//! The `dns` crate parses requests, decides which rows are needed and encodes responses; the rows
+//! come from the [`Backend`](backend::Backend).
 
 mod alias;
 mod bind;

@@ -17,7 +17,8 @@ pub const UDP_REQUEST_BYTES_MAX: usize = 4096;
 /// Maximum number of concurrent TCP connections per listener.
 pub const TCP_CONNECTIONS_MAX: usize = 1024;
 
-/// Maximum number of concurrent TCP connections per client address, so that one client cannot use all of them.
+/// Maximum number of concurrent TCP connections per client address, so that one client cannot use
+/// all of them.
 pub const TCP_PER_CLIENT_MAX: usize = 128;
 
 /// Timeout for the next request of a TCP client, and for sending a response.

@@ -1,4 +1,5 @@
-//! Names outside the DNS zone: requests are forwarded to upstream servers, and the first useful response is returned.
+//! Names outside the DNS zone: requests are forwarded to upstream servers, and the first useful
+//! response is returned.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -50,12 +51,15 @@ impl Recursors {
         self.servers.is_empty()
     }
 
-    /// Returns a cached response or the first useful one of an upstream server, or `None` if no server has one.
+    /// Returns a cached response or the first useful one of an upstream server, or `None` if no
+    /// server has one.
     pub async fn resolve(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
         if self.is_empty() {
             return None;
         }
-        self.cache.answer(packet, transport, Instant::now(), || self.query_servers(packet, transport)).await
+        self.cache
+            .answer(packet, transport, Instant::now(), || self.query_servers(packet, transport))
+            .await
     }
 
     /// Contacts the servers one after the other. An error or a refusal counts as no response.
@@ -65,7 +69,8 @@ impl Recursors {
             servers.shuffle(&mut rand::rng());
         }
         for server in servers {
-            // Use a new request ID, so that a client or an observer of its request cannot forge a response.
+            // Use a new request ID, so that a client or an observer of its request cannot forge a
+            // response.
             let mut request = packet.to_vec();
             let id: u16 = rand::random();
             request.get_mut(..2)?.copy_from_slice(&id.to_be_bytes());
@@ -113,20 +118,28 @@ async fn query_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let length = u16::try_from(request.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), request].concat()).await?;
     let answer = read_message(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    if belongs(&answer, request) { Ok(answer) } else { Err(io::Error::other("the answer is to something else")) }
+    if belongs(&answer, request) {
+        Ok(answer)
+    } else {
+        Err(io::Error::other("the answer is to something else"))
+    }
 }
 
 /// Returns whether a message is the response to the request: same ID and question.
 fn belongs(answer: &[u8], request: &[u8]) -> bool {
-    let is_answer = answer.len() >= HEADER_BYTES && answer[2] & 0x80 != 0 && answer[..2] == request[..2];
-    is_answer && question(answer).is_none_or(|asked| Some(asked.to_ascii_lowercase()) == lower_question(request))
+    let is_answer =
+        answer.len() >= HEADER_BYTES && answer[2] & 0x80 != 0 && answer[..2] == request[..2];
+    is_answer
+        && question(answer)
+            .is_none_or(|asked| Some(asked.to_ascii_lowercase()) == lower_question(request))
 }
 
 fn lower_question(request: &[u8]) -> Option<Vec<u8>> {
     question(request).map(<[u8]>::to_ascii_lowercase)
 }
 
-/// Returns the bytes of the first question: name, type and class. Names in questions are not compressed.
+/// Returns the bytes of the first question: name, type and class. Names in questions are not
+/// compressed.
 fn question(message: &[u8]) -> Option<&[u8]> {
     if message.get(4..6)? == [0, 0] {
         return None;
@@ -139,5 +152,7 @@ fn question(message: &[u8]) -> Option<&[u8]> {
 }
 
 fn is_final(answer: &[u8]) -> bool {
-    answer.get(3).is_some_and(|flags| ![RCODE_SERVER_FAILURE, RCODE_REFUSED].contains(&(flags & 0x0f)))
+    answer
+        .get(3)
+        .is_some_and(|flags| ![RCODE_SERVER_FAILURE, RCODE_REFUSED].contains(&(flags & 0x0f)))
 }

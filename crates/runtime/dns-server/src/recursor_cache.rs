@@ -1,4 +1,5 @@
-//! Cache of recursor responses, limited by their TTLs. Concurrent identical requests share one upstream request.
+//! Cache of recursor responses, limited by their TTLs. Concurrent identical requests share one
+//! upstream request.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use tokio::time::Instant;
 
 use super::limits::{RECURSOR_BYTES_MAX, RECURSOR_RESPONSES_MAX, RECURSOR_TTL_MAX};
 
-/// Size of the type and the class, which stand between the name and the TTL of a record (RFC 1035, section 4.1.3).
+/// Size of the type and the class, which stand between the name and the TTL of a record (RFC 1035,
+/// section 4.1.3).
 const TYPE_AND_CLASS_BYTES: usize = 4;
 
 /// Cached response.
@@ -55,14 +57,20 @@ impl RecursorCache {
     ) -> Option<Vec<u8>> {
         let key = (request.get(2..)?.to_vec(), transport == Transport::Tcp);
         let is_expired = |slot: &Slot| {
-            slot.get().is_some_and(|found| found.as_ref().is_none_or(|answer| answer.age(now) >= answer.ttls.lifetime))
+            slot.get().is_some_and(|found| {
+                found.as_ref().is_none_or(|answer| answer.age(now) >= answer.ttls.lifetime)
+            })
         };
         self.0.remove_if(&key, is_expired);
         let slot = self.0.get_or_insert_with(&key, Slot::default);
         let found = slot
             .get_or_init(async || {
                 let packet = fetch().await?;
-                Some(Answer { ttls: Ttls::read(&packet).unwrap_or_default(), packet, received: now })
+                Some(Answer {
+                    ttls: Ttls::read(&packet).unwrap_or_default(),
+                    packet,
+                    received: now,
+                })
             })
             .await;
         if is_expired(&slot) {
@@ -77,8 +85,8 @@ impl Answer {
         now.saturating_duration_since(self.received)
     }
 
-    /// Returns the packet with the ID of a request and the remaining TTLs. The bytes are changed in place, because
-    /// another encoding could exceed the size that the client accepts.
+    /// Returns the packet with the ID of a request and the remaining TTLs. The bytes are changed in
+    /// place, because another encoding could exceed the size that the client accepts.
     fn response_to(&self, request: &[u8], now: Instant) -> Option<Vec<u8>> {
         let mut packet = self.packet.clone();
         packet.get_mut(..2)?.copy_from_slice(request.get(..2)?);
@@ -95,8 +103,8 @@ impl Answer {
 struct Ttls {
     /// Offset in the packet and value in seconds of each TTL.
     fields: Vec<(usize, u32)>,
-    /// Time for which the response may be cached: the lowest TTL, and without answers at most the negative TTL of the
-    /// SOA record (RFC 2308).
+    /// Time for which the response may be cached: the lowest TTL, and without answers at most the
+    /// negative TTL of the SOA record (RFC 2308).
     lifetime: Duration,
 }
 
@@ -149,7 +157,11 @@ mod tests {
         let mut message = Message::new(id, MessageType::Response, OpCode::Query);
         message.add_query(Query::query(name.clone(), RecordType::A));
         for ttl in records {
-            message.add_answer(Record::from_rdata(name.clone(), *ttl, RData::A(A(Ipv4Addr::LOCALHOST))));
+            message.add_answer(Record::from_rdata(
+                name.clone(),
+                *ttl,
+                RData::A(A(Ipv4Addr::LOCALHOST)),
+            ));
         }
         if let Some((ttl, negative)) = soa {
             let soa = SOA::new(name.clone(), name.clone(), 1, 2, 3, 4, negative);
@@ -205,7 +217,9 @@ mod tests {
         let (cache, now) = (RecursorCache::default(), Instant::now());
         for number in 0..RECURSOR_RESPONSES_MAX as u32 * 2 {
             let request = [&[0, 1][..], &number.to_be_bytes()].concat();
-            let answer = cache.answer(&request, Transport::Udp, now, async || Some(message(0, &[3600], None))).await;
+            let answer = cache
+                .answer(&request, Transport::Udp, now, async || Some(message(0, &[3600], None)))
+                .await;
             assert!(answer.is_some());
         }
         assert_eq!(cache.0.weight(), RECURSOR_RESPONSES_MAX);

@@ -9,12 +9,17 @@ use backend::cache::{CachedBody, Key, ResponseCache};
 use backend::query_cache::{Execution, QueryCache};
 use backend::retry::is_refusal;
 use backend::tokens::Tokens;
-use dns::{Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport, answer};
+use dns::{
+    Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport,
+    answer,
+};
 use model::entry::LocalityPreference;
-use model::{CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution};
+use model::{
+    CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution,
+};
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query, QuerySource, ReadMeta,
-    ReadOptions, Request, RequestError, Response,
+    Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query,
+    QuerySource, ReadMeta, ReadOptions, Request, RequestError, Response,
 };
 use telemetry::Timer;
 use tracing::debug;
@@ -37,7 +42,8 @@ pub struct Freshness {
     pub uses_cache: bool,
     /// Maximum age of cached results that could not be refreshed; unlimited if not set.
     pub cache_age_max: Option<Duration>,
-    /// Time after which a cached prepared query is executed again to check its token; `None` without ACLs.
+    /// Time after which a cached prepared query is executed again to check its token; `None`
+    /// without ACLs.
     pub token_ttl: Option<Duration>,
 }
 
@@ -101,7 +107,12 @@ impl DnsServer {
     }
 
     /// Returns the response to a request, or `None` if the request must be ignored.
-    pub async fn handle(&self, packet: &[u8], client: IpAddr, transport: Transport) -> Option<Vec<u8>> {
+    pub async fn handle(
+        &self,
+        packet: &[u8],
+        client: IpAddr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
         let started = Instant::now();
         let question = match Question::read(packet) {
             Ok(question) => question,
@@ -123,7 +134,8 @@ impl DnsServer {
             },
             Plan::Recurse => return Some(self.recurse(context, packet).await),
         };
-        let timer: &Timer = if question.record_type == RecordType::Ptr { &REVERSE } else { &DOMAIN };
+        let timer: &Timer =
+            if question.record_type == RecordType::Ptr { &REVERSE } else { &DOMAIN };
         timer.since(started);
         Some(dns::pack(context, &draft))
     }
@@ -136,17 +148,24 @@ impl DnsServer {
                 self.service(context, datacenter, service, tag.as_deref(), port.as_deref()).await
             }
             Target::Imported { peer, service, tag, port } => {
-                let rows = self.imported(datacenter, peer, service, tag.iter().cloned().collect()).await;
+                let rows =
+                    self.imported(datacenter, peer, service, tag.iter().cloned().collect()).await;
                 let rows = rows.map(|rows| match port {
                     Some(port) => Arc::new(answer::at_port(Arc::unwrap_or_clone(rows), port)),
                     None => rows,
                 });
                 rows.map(|rows| self.choose(context, datacenter, &rows))
             }
-            Target::Mesh { service } => match self.mesh(datacenter, service, self.settings.only_passing).await {
-                Ok(rows) => Ok(self.choose(context, datacenter, &self.nearest(datacenter, service, rows).await)),
-                Err(failure) => Err(failure),
-            },
+            Target::Mesh { service } => {
+                match self.mesh(datacenter, service, self.settings.only_passing).await {
+                    Ok(rows) => Ok(self.choose(
+                        context,
+                        datacenter,
+                        &self.nearest(datacenter, service, rows).await,
+                    )),
+                    Err(failure) => Err(failure),
+                }
+            }
             Target::Virtual { service } => {
                 let rows = self.mesh(datacenter, service, false).await;
                 rows.map(|rows| answer::virtual_address(context, &rows))
@@ -154,7 +173,8 @@ impl DnsServer {
             Target::Ingress { service } => {
                 let (near, meta) = Default::default();
                 let passing = self.settings.only_passing;
-                let query = Query::IngressHealth { service: service.as_str().into(), passing, near, meta };
+                let query =
+                    Query::IngressHealth { service: service.as_str().into(), passing, near, meta };
                 let rows = self.health(datacenter, query).await;
                 rows.map(|rows| self.choose(context, datacenter, &rows))
             }
@@ -167,7 +187,11 @@ impl DnsServer {
                 let query = Query::NodeServices { node: node.as_str().into() };
                 let found = self.fetch(datacenter, query).await;
                 found.map(|found| {
-                    let node = if let Answer::NodeServices(Some(found)) = found { Some(found.node) } else { None };
+                    let node = if let Answer::NodeServices(Some(found)) = found {
+                        Some(found.node)
+                    } else {
+                        None
+                    };
                     answer::node(context, datacenter, node.as_deref())
                 })
             }
@@ -195,7 +219,9 @@ impl DnsServer {
         tag: Option<&str>,
         port: Option<&str>,
     ) -> Result<Draft, Failure> {
-        let rows = self.instances(datacenter, service, tag.map(str::to_owned).into_iter().collect()).await?;
+        let rows = self
+            .instances(datacenter, service, tag.map(str::to_owned).into_iter().collect())
+            .await?;
         // `port.web.service` is not a service, but the parent of the port names.
         if rows.is_empty() && port.is_none() && tag == Some("port") {
             let all = self.instances(datacenter, service, Vec::new()).await?;
@@ -217,31 +243,38 @@ impl DnsServer {
         passing: bool,
     ) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
         let (near, meta) = Default::default();
-        self.health(datacenter, Query::MeshHealth { service: service.into(), passing, near, meta }).await
+        self.health(datacenter, Query::MeshHealth { service: service.into(), passing, near, meta })
+            .await
     }
 
-    /// Returns the nearest healthy instances if a service has `PrioritizeByLocality`, and otherwise all.
+    /// Returns the nearest healthy instances if a service has `PrioritizeByLocality`, and otherwise
+    /// all.
     async fn nearest(
         &self,
         datacenter: &str,
         service: &str,
         rows: Arc<Vec<CheckServiceNode>>,
     ) -> Arc<Vec<CheckServiceNode>> {
-        let is_local = datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&self.settings.datacenter);
+        let is_local =
+            datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&self.settings.datacenter);
         let Some(own) = self.locality.as_ref().filter(|_| is_local) else { return rows };
         let usable = || rows.iter().filter(|row| dns::is_usable(row, self.settings.only_passing));
         let nearest = usable().map(|row| own.proximity(row)).min();
         let is_nearest = |row: &&CheckServiceNode| Some(own.proximity(row)) == nearest;
-        if usable().all(|row| is_nearest(&row)) || self.locality_policy(service).await != Some(LocalityPolicy::Failover)
+        if usable().all(|row| is_nearest(&row))
+            || self.locality_policy(service).await != Some(LocalityPolicy::Failover)
         {
             return rows;
         }
         Arc::new(usable().filter(is_nearest).cloned().collect())
     }
 
-    /// Returns the policy in the resolver of a service, or else in `proxy-defaults`. Both entries are always cached.
+    /// Returns the policy in the resolver of a service, or else in `proxy-defaults`. Both entries
+    /// are always cached.
     async fn locality_policy(&self, service: &str) -> Option<LocalityPolicy> {
-        for (kind, name) in [(EntryKind::ServiceResolver, service), (EntryKind::ProxyDefaults, "global")] {
+        for (kind, name) in
+            [(EntryKind::ServiceResolver, service), (EntryKind::ProxyDefaults, "global")]
+        {
             let query = Query::Mesh(MeshQuery::ConfigEntry { kind, name: name.to_lowercase() });
             let answer = match self.cached("", &query).await {
                 Some(answer) => answer,
@@ -259,27 +292,52 @@ impl DnsServer {
     }
 
     /// Selects the records of a service response.
-    fn choose(&self, context: Context<'_>, datacenter: &str, rows: &Arc<Vec<CheckServiceNode>>) -> Draft {
+    fn choose(
+        &self,
+        context: Context<'_>,
+        datacenter: &str,
+        rows: &Arc<Vec<CheckServiceNode>>,
+    ) -> Draft {
         self.memory.choices.of(context, datacenter, rows).some(context, &mut rand::rng())
     }
 
     /// Executes a prepared query for the client, or for the client subnet sent by a resolver.
-    async fn execute(&self, context: Context<'_>, datacenter: &str, name: &str) -> Result<Draft, Failure> {
-        let subnet = context.question.edns.as_ref().and_then(|edns| edns.client_subnet.as_ref()?.network());
-        let ip = subnet.or(context.client).map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
+    async fn execute(
+        &self,
+        context: Context<'_>,
+        datacenter: &str,
+        name: &str,
+    ) -> Result<Draft, Failure> {
+        let subnet =
+            context.question.edns.as_ref().and_then(|edns| edns.client_subnet.as_ref()?.network());
+        let ip =
+            subnet.or(context.client).map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
         let query_source = QuerySource { near: String::new(), agent: self.node.clone(), ip };
         let seed = rand::random();
-        let wanted = ExecuteQuery { id_or_name: name.to_owned(), query_source, seed, ..ExecuteQuery::default() };
+        let wanted = ExecuteQuery {
+            id_or_name: name.to_owned(),
+            query_source,
+            seed,
+            ..ExecuteQuery::default()
+        };
         let found = self.executed(datacenter, wanted).await?;
         let ttl = model::parse_duration(&found.dns.ttl).ok();
         let ttl = ttl.map(|ttl| u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX));
         Ok(answer::query(context, &found.datacenter, &found, ttl))
     }
 
-    async fn executed(&self, datacenter: &str, wanted: ExecuteQuery) -> Result<Arc<QueryExecution>, Failure> {
+    async fn executed(
+        &self,
+        datacenter: &str,
+        wanted: ExecuteQuery,
+    ) -> Result<Arc<QueryExecution>, Failure> {
         let (cache, token) = (&self.memory.query_cache, self.tokens.dns());
         let Freshness { uses_cache, cache_age_max, token_ttl, .. } = self.freshness;
-        let cached = || uses_cache.then(|| cache.find(datacenter, &token, &wanted, cache_age_max, token_ttl)).flatten();
+        let cached = || {
+            uses_cache
+                .then(|| cache.find(datacenter, &token, &wanted, cache_age_max, token_ttl))
+                .flatten()
+        };
         if let Some(execution) = cached() {
             return Ok(execution.found);
         }
@@ -292,7 +350,12 @@ impl DnsServer {
             Ok((meta, Answer::Execution(found))) => {
                 let found = Arc::new(found);
                 if uses_cache {
-                    cache.insert(datacenter, &token, &wanted, Execution { meta, found: Arc::clone(&found), at });
+                    cache.insert(
+                        datacenter,
+                        &token,
+                        &wanted,
+                        Execution { meta, found: Arc::clone(&found), at },
+                    );
                 }
                 Ok(found)
             }
@@ -321,12 +384,22 @@ impl DnsServer {
         tags: Vec<String>,
     ) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
         let (near, meta) = Default::default();
-        let query =
-            Query::ServiceHealth { service: service.into(), tags, passing: self.settings.only_passing, near, meta };
-        self.health(datacenter, Query::Imported { peer: peer.to_owned(), query: Box::new(query) }).await
+        let query = Query::ServiceHealth {
+            service: service.into(),
+            tags,
+            passing: self.settings.only_passing,
+            near,
+            meta,
+        };
+        self.health(datacenter, Query::Imported { peer: peer.to_owned(), query: Box::new(query) })
+            .await
     }
 
-    async fn health(&self, datacenter: &str, query: Query) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
+    async fn health(
+        &self,
+        datacenter: &str,
+        query: Query,
+    ) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
         match self.fetch(datacenter, query).await? {
             Answer::Health(rows) => Ok(rows),
             other => Err(unexpected(&other)),
@@ -344,12 +417,18 @@ impl DnsServer {
         }
     }
 
-    async fn reverse(&self, context: Context<'_>, address: IpAddr) -> Result<Option<Draft>, Failure> {
+    async fn reverse(
+        &self,
+        context: Context<'_>,
+        address: IpAddr,
+    ) -> Result<Option<Draft>, Failure> {
         let address = address.to_string();
-        let nodes = match self.query_servers("", Query::NodesByAddress { address: address.clone() }).await? {
-            (_, Answer::Nodes(nodes)) => nodes,
-            (_, other) => return Err(unexpected(&other)),
-        };
+        let nodes =
+            match self.query_servers("", Query::NodesByAddress { address: address.clone() }).await?
+            {
+                (_, Answer::Nodes(nodes)) => nodes,
+                (_, other) => return Err(unexpected(&other)),
+            };
         let nodes: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
         if let Some(draft) = answer::reverse(context, &nodes, &[]) {
             return Ok(Some(draft));
@@ -358,7 +437,8 @@ impl DnsServer {
             (_, Answer::ServiceNodes(instances)) => instances,
             (_, other) => return Err(unexpected(&other)),
         };
-        let services: Vec<&NodeService> = instances.iter().map(|instance| instance.service.as_ref()).collect();
+        let services: Vec<&NodeService> =
+            instances.iter().map(|instance| instance.service.as_ref()).collect();
         Ok(answer::reverse(context, &[], &services))
     }
 
@@ -375,10 +455,18 @@ impl DnsServer {
     /// Returns a cached result, or `None` if there is none that is recent enough.
     async fn cached(&self, datacenter: &str, query: &Query) -> Option<Result<Answer, Failure>> {
         let (datacenter, token) = (datacenter.to_owned(), self.tokens.dns().secret().to_owned());
-        let key = Key { datacenter, token, query: query.clone(), filter: String::new(), form: Form::Rows };
+        let key = Key {
+            datacenter,
+            token,
+            query: query.clone(),
+            filter: String::new(),
+            form: Form::Rows,
+        };
         let deadline = tokio::time::Instant::now() + LOOKUP_WAIT;
         match self.memory.answers.get(&self.backend, &key, 0, deadline).await {
-            Ok(Some((held, _))) if self.freshness.cache_age_max.is_none_or(|max| held.age() <= max) => {
+            Ok(Some((held, _)))
+                if self.freshness.cache_age_max.is_none_or(|max| held.age() <= max) =>
+            {
                 match held.body {
                     CachedBody::Rows(rows) => Some(Ok((*rows).clone())),
                     CachedBody::Json(_) => None,
@@ -389,12 +477,21 @@ impl DnsServer {
         }
     }
 
-    async fn query_servers(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Answer), Failure> {
+    async fn query_servers(
+        &self,
+        datacenter: &str,
+        query: Query,
+    ) -> Result<(ReadMeta, Answer), Failure> {
         self.read(datacenter, query).await.map_err(|error| failure(&error))
     }
 
-    async fn read(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Answer), RequestError> {
-        let consistency = if self.freshness.allows_stale { Consistency::Stale } else { Consistency::Default };
+    async fn read(
+        &self,
+        datacenter: &str,
+        query: Query,
+    ) -> Result<(ReadMeta, Answer), RequestError> {
+        let consistency =
+            if self.freshness.allows_stale { Consistency::Stale } else { Consistency::Default };
         let options = ReadOptions {
             consistency,
             max_stale_ms: self.freshness.allows_stale.then_some(self.freshness.stale_ms_max),
@@ -408,19 +505,29 @@ impl DnsServer {
         };
         match tokio::time::timeout(LOOKUP_WAIT, self.backend.call(request)).await {
             Ok(Ok(Response::Read(meta, Body::Rows(answer)))) => Ok((meta, answer)),
-            Ok(Ok(other)) => Err(RequestError::new(ErrorKind::Failed, format!("unexpected response: {other:?}"))),
+            Ok(Ok(other)) => {
+                Err(RequestError::new(ErrorKind::Failed, format!("unexpected response: {other:?}")))
+            }
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(RequestError::new(ErrorKind::Unknown, format!("no response within {LOOKUP_WAIT:?}"))),
+            Err(_) => Err(RequestError::new(
+                ErrorKind::Unknown,
+                format!("no response within {LOOKUP_WAIT:?}"),
+            )),
         }
     }
 
-    /// Returns the response of the recursors. Without recursors, it refuses the request or, for reverse names, returns
-    /// a failure.
+    /// Returns the response of the recursors. Without recursors, it refuses the request or, for
+    /// reverse names, returns a failure.
     async fn recurse(&self, context: Context<'_>, packet: &[u8]) -> Vec<u8> {
         if let Some(answer) = self.recursors.resolve(packet, context.transport).await {
             return answer;
         }
-        let is_reverse = context.question.name.labels().last().is_some_and(|label| label.eq_ignore_ascii_case(b"arpa"));
+        let is_reverse = context
+            .question
+            .name
+            .labels()
+            .last()
+            .is_some_and(|label| label.eq_ignore_ascii_case(b"arpa"));
         let draft = if is_reverse || self.settings.has_recursors {
             Draft::not_resolved(context)
         } else {

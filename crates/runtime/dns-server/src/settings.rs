@@ -21,14 +21,18 @@ pub fn server_of(config: &Config, backend: Backend, tokens: Arc<Tokens>) -> DnsS
         cache_age_max: Some(config.dns.cache_max_age).filter(|age| !age.is_zero()),
         token_ttl: config.acl.enabled.then_some(config.acl.token_ttl),
     };
-    let recursors = Recursors::new(config.recursors.iter().filter_map(resolve).collect(), config.dns.recursor_timeout)
-        .in_random_order(config.dns.random_recursor);
+    let recursors = Recursors::new(
+        config.recursors.iter().filter_map(resolve).collect(),
+        config.dns.recursor_timeout,
+    )
+    .in_random_order(config.dns.random_recursor);
     let mut server = DnsServer::new(backend, settings(config), freshness, recursors, tokens);
     server.locality.clone_from(&config.locality);
     server.on_node((*config.node_name).into())
 }
 
-/// Returns the address of a recursor. A name is resolved once, because the system may send its queries to this agent.
+/// Returns the address of a recursor. A name is resolved once, because the system may send its
+/// queries to this agent.
 fn resolve((host, port): &(String, u16)) -> Option<SocketAddr> {
     let found = (host.as_str(), *port).to_socket_addrs().inspect_err(|error| {
         tracing::error!(target: "agent::dns", host, %error, "cannot resolve a recursor; it is not used until the next reload");
@@ -37,7 +41,8 @@ fn resolve((host, port): &(String, u16)) -> Option<SocketAddr> {
 }
 
 impl DnsServer {
-    /// Returns a server with the reloaded configuration. The domain, datacenter and addresses do not change.
+    /// Returns a server with the reloaded configuration. The domain, datacenter and addresses do
+    /// not change.
     #[must_use]
     pub fn reconfigured(&self, config: &Config) -> Self {
         let mut next = server_of(config, self.backend.clone(), Arc::clone(&self.tokens));
@@ -54,10 +59,16 @@ impl DnsServer {
 pub fn settings(config: &Config) -> DnsSettings {
     let dns = &config.dns;
     let ttls = dns.service_ttl.iter().map(|(name, ttl)| (name.clone(), seconds(*ttl)));
-    let soa = Soa { refresh: dns.soa.refresh, retry: dns.soa.retry, expire: dns.soa.expire, min_ttl: dns.soa.min_ttl };
+    let soa = Soa {
+        refresh: dns.soa.refresh,
+        retry: dns.soa.retry,
+        expire: dns.soa.expire,
+        min_ttl: dns.soa.min_ttl,
+    };
     DnsSettings {
         // The configuration was validated, so the fallback is never used.
-        domain: Name::parse(&config.domain).map_or_else(|_| DnsSettings::default().domain, |name| name.to_lowercase()),
+        domain: Name::parse(&config.domain)
+            .map_or_else(|_| DnsSettings::default().domain, |name| name.to_lowercase()),
         alt_domain: config.alt_domain.as_deref().and_then(|text| Name::parse(text).ok()),
         datacenter: config.datacenter.clone(),
         node_ttl: seconds(dns.node_ttl),

@@ -1,4 +1,5 @@
-//! Cache of the records of services. An entry is valid as long as the catalog rows have not changed.
+//! Cache of the records of services. An entry is valid as long as the catalog rows have not
+//! changed.
 
 use std::sync::{Arc, Weak};
 
@@ -23,7 +24,12 @@ impl Default for ShuffleCache {
 
 impl ShuffleCache {
     /// Returns the records for a request about the service with these rows.
-    pub(super) fn of(&self, context: Context<'_>, datacenter: &str, rows: &Arc<Rows>) -> Arc<Choices> {
+    pub(super) fn of(
+        &self,
+        context: Context<'_>,
+        datacenter: &str,
+        rows: &Arc<Rows>,
+    ) -> Arc<Choices> {
         let key = (context.question.name.to_lowercase(), context.question.record_type);
         if let Some((of, choices)) = self.0.get(&key)
             && of.as_ptr() == Arc::as_ptr(rows)
@@ -31,7 +37,8 @@ impl ShuffleCache {
             return choices;
         }
         let choices = Arc::new(Choices::of_service(context, datacenter, rows));
-        // Rows without another reference are not cached and will be fetched again for the next request.
+        // Rows without another reference are not cached and will be fetched again for the next
+        // request.
         if Arc::strong_count(rows) > 1 && !choices.is_empty() {
             self.0.insert(key, (Arc::downgrade(rows), Arc::clone(&choices)));
         }
@@ -50,15 +57,27 @@ mod tests {
 
     fn rows(instances: usize) -> Arc<Rows> {
         let row = |at: usize| {
-            let node = Node { address: format!("10.0.{}.{}", at >> 8, at & 255), ..Node::default() };
-            CheckServiceNode { node: Arc::new(node), service: Arc::new(NodeService::default()), checks: Vec::new() }
+            let node =
+                Node { address: format!("10.0.{}.{}", at >> 8, at & 255), ..Node::default() };
+            CheckServiceNode {
+                node: Arc::new(node),
+                service: Arc::new(NodeService::default()),
+                checks: Vec::new(),
+            }
         };
         Arc::new((0..instances).map(row).collect())
     }
 
     fn asked(name: &str) -> Question {
         let name = Name::parse(name).expect("a name");
-        Question { id: 1, name, record_type: RecordType::A, class: 1, recursion_desired: false, edns: None }
+        Question {
+            id: 1,
+            name,
+            record_type: RecordType::A,
+            class: 1,
+            recursion_desired: false,
+            edns: None,
+        }
     }
 
     #[test]
@@ -66,7 +85,11 @@ mod tests {
         let (cache, settings) = (ShuffleCache::default(), DnsSettings::default());
         let lookup = |question: &Question, rows: &Arc<Rows>| {
             let (client, transport) = (None, Transport::Udp);
-            cache.of(Context { question, settings: &settings, client, transport, unix_seconds: 0 }, "", rows)
+            cache.of(
+                Context { question, settings: &settings, client, transport, unix_seconds: 0 },
+                "",
+                rows,
+            )
         };
         let (first, second) = (rows(2), rows(3));
         let (_other, _another) = (Arc::clone(&first), Arc::clone(&second));

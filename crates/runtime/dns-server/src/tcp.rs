@@ -16,8 +16,8 @@ use tracing::debug;
 use super::Current;
 use super::limits::{ACCEPT_PAUSE, TCP_CONNECTIONS_MAX, TCP_IDLE, TCP_PER_CLIENT_MAX};
 
-/// Accepts connections until `stop` is canceled. At the connection limit, new connections wait to be accepted;
-/// connections above the limit per client are closed.
+/// Accepts connections until `stop` is canceled. At the connection limit, new connections wait to
+/// be accepted; connections above the limit per client are closed.
 pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: CancellationToken) {
     let limiter = ConnectionLimiter::new(TCP_PER_CLIENT_MAX);
     let permits = Arc::new(Semaphore::new(TCP_CONNECTIONS_MAX));
@@ -33,7 +33,12 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
                 let (server, stop) = (Arc::clone(&server), stop.clone());
                 tokio::spawn(async move {
                     let _held = (slot, permit);
-                    stop.run_until_cancelled(Box::pin(serve_connection(&server, stream, client.ip()))).await;
+                    stop.run_until_cancelled(Box::pin(serve_connection(
+                        &server,
+                        stream,
+                        client.ip(),
+                    )))
+                    .await;
                 });
             }
             Err(error) => {
@@ -44,15 +49,17 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
     }
 }
 
-/// Handles the requests of one connection in order, until the client closes it, sends an invalid request or exceeds the
-/// timeout.
+/// Handles the requests of one connection in order, until the client closes it, sends an invalid
+/// request or exceeds the timeout.
 async fn serve_connection(server: &Current, stream: TcpStream, client: IpAddr) {
     // Responses are written at once, so Nagle's algorithm would only delay them.
     let _ = stream.set_nodelay(true);
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
     while let Ok(Ok(Some(packet))) = timeout(TCP_IDLE, read_message(&mut read)).await {
-        let Some(answer) = server.load_full().handle(&packet, client, Transport::Tcp).await else { return };
+        let Some(answer) = server.load_full().handle(&packet, client, Transport::Tcp).await else {
+            return;
+        };
         let Ok(length) = u16::try_from(answer.len()) else { return };
         let mut framed = Vec::with_capacity(2 + answer.len());
         framed.extend_from_slice(&length.to_be_bytes());
@@ -64,7 +71,9 @@ async fn serve_connection(server: &Current, stream: TcpStream, client: IpAddr) {
 }
 
 /// Reads the next message. Returns `None` if the client closed the connection between messages.
-pub(super) async fn read_message(stream: &mut (impl AsyncReadExt + Unpin)) -> io::Result<Option<Vec<u8>>> {
+pub(super) async fn read_message(
+    stream: &mut (impl AsyncReadExt + Unpin),
+) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 2];
     if stream.read(&mut length[..1]).await? == 0 {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! Tests of the sockets with requests that need no Consul server: `.addr` names, names outside the zone and invalid
-//! packets.
+//! Tests of the sockets with requests that need no Consul server: `.addr` names, names outside the
+//! zone and invalid packets.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -46,11 +46,17 @@ fn start_with_timeout(ip: IpAddr, recursors: Vec<SocketAddr>, timeout: Duration)
         token_ttl: None,
     };
     let recursors = Recursors::new(recursors, timeout);
-    let server =
-        Arc::new(Current::from_pointee(DnsServer::new(backend, settings, freshness, recursors, Arc::default())));
+    let server = Arc::new(Current::from_pointee(DnsServer::new(
+        backend,
+        settings,
+        freshness,
+        recursors,
+        Arc::default(),
+    )));
     let listeners = bind(&[(ip, 0).into()]).expect("a free port");
     let address = listeners[0].address;
-    let task = AbortOnDropHandle::new(tokio::spawn(serve(server, listeners, CancellationToken::new())));
+    let task =
+        AbortOnDropHandle::new(tokio::spawn(serve(server, listeners, CancellationToken::new())));
     Running { address, _task: task }
 }
 
@@ -70,7 +76,10 @@ async fn client(to: SocketAddr) -> UdpSocket {
 
 async fn receive(socket: &UdpSocket) -> Message {
     let mut buffer = [0; 4096];
-    let length = tokio::time::timeout(WAIT, socket.recv(&mut buffer)).await.expect("an answer").expect("an answer");
+    let length = tokio::time::timeout(WAIT, socket.recv(&mut buffer))
+        .await
+        .expect("an answer")
+        .expect("an answer");
     Message::from_vec(&buffer[..length]).expect("a message")
 }
 
@@ -92,7 +101,11 @@ fn addresses(message: &Message) -> Vec<String> {
 async fn answers_come_from_the_address_that_was_asked() {
     let running = start(Ipv4Addr::UNSPECIFIED.into(), Vec::new());
     for ip in [Ipv4Addr::new(127, 0, 0, 1), Ipv4Addr::new(127, 9, 8, 7)] {
-        let answer = send_request((ip, running.address.port()).into(), &question(7, "0a000001.addr.consul.")).await;
+        let answer = send_request(
+            (ip, running.address.port()).into(),
+            &question(7, "0a000001.addr.consul."),
+        )
+        .await;
         assert_eq!((answer.metadata.id, addresses(&answer)), (7, vec!["10.0.0.1".to_owned()]));
     }
 }
@@ -112,7 +125,10 @@ async fn a_tcp_connection_handles_many_requests() {
         stream.write_all(piece).await.expect("connected");
     }
     for id in 0..50 {
-        let length = tokio::time::timeout(WAIT, stream.read_u16()).await.expect("an answer").expect("an answer");
+        let length = tokio::time::timeout(WAIT, stream.read_u16())
+            .await
+            .expect("an answer")
+            .expect("an answer");
         let mut packet = vec![0; usize::from(length)];
         stream.read_exact(&mut packet).await.expect("a whole answer");
         let answer = Message::from_vec(&packet).expect("a message");
@@ -154,7 +170,8 @@ async fn without_servers_lookups_fail_and_outside_names_are_refused() {
     assert_eq!(answer.metadata.response_code, ResponseCode::Refused);
 }
 
-/// Starts an upstream server that always responds with one response code and, for `NoError`, one address.
+/// Starts an upstream server that always responds with one response code and, for `NoError`, one
+/// address.
 async fn upstream(code: ResponseCode) -> (SocketAddr, AbortOnDropHandle<()>) {
     let socket = UdpSocket::bind((LOOPBACK, 0)).await.expect("a free port");
     let address = socket.local_addr().expect("bound");
@@ -184,7 +201,11 @@ async fn recursors_are_asked_in_order_until_one_answers() {
     let (good, _b) = upstream(ResponseCode::NoError).await;
     let mut timeout = Duration::from_millis(300);
     let answer = loop {
-        let running = start_with_timeout(LOOPBACK, vec![silent.local_addr().expect("bound"), failing, good], timeout);
+        let running = start_with_timeout(
+            LOOPBACK,
+            vec![silent.local_addr().expect("bound"), failing, good],
+            timeout,
+        );
         let answer = send_request(running.address, &question(77, "Example.com.")).await;
         // On a busy machine, the timeout can also expire for the recursor that works.
         timeout *= 2;

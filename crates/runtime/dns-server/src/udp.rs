@@ -1,5 +1,5 @@
-//! DNS over UDP. Responses are sent from the address that received the request, even if the socket listens on all
-//! addresses.
+//! DNS over UDP. Responses are sent from the address that received the request, even if the socket
+//! listens on all addresses.
 
 use std::future::Future;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -10,7 +10,9 @@ use std::task::Poll;
 
 use dns::Transport;
 use nix::errno::Errno;
-use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg};
+use nix::sys::socket::{
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg,
+};
 use nix::{cmsg_space, libc};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
@@ -45,14 +47,16 @@ impl Socket {
     }
 
     async fn send(&self, answer: &[u8], route: Route) {
-        if let Err(error) = self.udp.async_io(Interest::WRITABLE, || send(&self.udp, answer, route)).await {
+        if let Err(error) =
+            self.udp.async_io(Interest::WRITABLE, || send(&self.udp, answer, route)).await
+        {
             debug!("cannot send a DNS response to {}: {error}", route.client);
         }
     }
 }
 
-/// Handles requests until `stop` is canceled. Requests that can be answered immediately are handled in place; others
-/// continue in a separate task.
+/// Handles requests until `stop` is canceled. Requests that can be answered immediately are handled
+/// in place; others continue in a separate task.
 pub(super) async fn serve(server: Arc<Current>, socket: Arc<Socket>, stop: CancellationToken) {
     let mut buffer = vec![0; UDP_REQUEST_BYTES_MAX];
     loop {
@@ -63,7 +67,8 @@ pub(super) async fn serve(server: Arc<Current>, socket: Arc<Socket>, stop: Cance
         let (length, route) = match received {
             Ok(received) => received,
             Err(error) => {
-                // The error may belong to an earlier response that could not be delivered; the socket remains usable.
+                // The error may belong to an earlier response that could not be delivered; the
+                // socket remains usable.
                 debug!("cannot read a DNS request: {error}");
                 continue;
             }
@@ -75,7 +80,8 @@ pub(super) async fn serve(server: Arc<Current>, socket: Arc<Socket>, stop: Cance
                 task_socket.send(&answer, route).await;
             }
         });
-        let is_done = std::future::poll_fn(|cx| Poll::Ready(answering.as_mut().poll(cx).is_ready())).await;
+        let is_done =
+            std::future::poll_fn(|cx| Poll::Ready(answering.as_mut().poll(cx).is_ready())).await;
         if is_done {
             continue;
         }
@@ -93,10 +99,13 @@ fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Route)> 
     let mut control = cmsg_space!(libc::in_pktinfo, libc::in6_pktinfo);
     let mut parts = [IoSliceMut::new(buffer)];
     let flags = MsgFlags::MSG_DONTWAIT;
-    let message = recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags)?;
+    let message =
+        recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags)?;
     let client = message.address.as_ref().and_then(to_socket_address).ok_or(Errno::EAFNOSUPPORT)?;
     let destination = message.cmsgs()?.find_map(|control| match control {
-        ControlMessageOwned::Ipv4PacketInfo(info) => Some(IpAddr::from(info.ipi_addr.s_addr.to_ne_bytes())),
+        ControlMessageOwned::Ipv4PacketInfo(info) => {
+            Some(IpAddr::from(info.ipi_addr.s_addr.to_ne_bytes()))
+        }
         ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
         _ => None,
     });
@@ -113,14 +122,23 @@ fn send(socket: &UdpSocket, answer: &[u8], route: Route) -> io::Result<usize> {
             Some(ControlMessage::Ipv4PacketInfo(&v4))
         }
         Some(IpAddr::V6(ip)) => {
-            v6 = libc::in6_pktinfo { ipi6_addr: libc::in6_addr { s6_addr: ip.octets() }, ipi6_ifindex: 0 };
+            v6 = libc::in6_pktinfo {
+                ipi6_addr: libc::in6_addr { s6_addr: ip.octets() },
+                ipi6_ifindex: 0,
+            };
             Some(ControlMessage::Ipv6PacketInfo(&v6))
         }
         None => None,
     };
     let client = SockaddrStorage::from(route.client);
     let parts = [IoSlice::new(answer)];
-    Ok(sendmsg(socket.as_raw_fd(), &parts, control.as_slice(), MsgFlags::MSG_DONTWAIT, Some(&client))?)
+    Ok(sendmsg(
+        socket.as_raw_fd(),
+        &parts,
+        control.as_slice(),
+        MsgFlags::MSG_DONTWAIT,
+        Some(&client),
+    )?)
 }
 
 fn to_socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {

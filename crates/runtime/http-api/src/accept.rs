@@ -3,12 +3,14 @@
 use http::HeaderMap;
 use http::header::ACCEPT;
 
-/// Returns the format that the client prefers. The first one is returned if several are equally preferred, or if the
-/// header is missing or matches none of them.
+/// Returns the format that the client prefers. The first one is returned if several are equally
+/// preferred, or if the header is missing or matches none of them.
 #[must_use]
 pub fn preferred(headers: &HeaderMap, formats: &[&'static str]) -> &'static str {
-    let texts: Vec<&str> = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
-    let ranges: Vec<(&str, f32)> = texts.iter().flat_map(|text| text.split(',')).map(range).collect();
+    let texts: Vec<&str> =
+        headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
+    let ranges: Vec<(&str, f32)> =
+        texts.iter().flat_map(|text| text.split(',')).map(range).collect();
     let mut best = (formats.first().copied().unwrap_or_default(), 0.0);
     for format in formats {
         let quality = quality(format, &ranges);
@@ -36,7 +38,10 @@ fn quality(format: &str, ranges: &[(&str, f32)]) -> f32 {
         Some(("*", "*")) => 1,
         _ => 0,
     };
-    let fitting = ranges.iter().map(|(name, quality)| (precision(name), *quality)).filter(|(fit, _)| *fit > 0);
+    let fitting = ranges
+        .iter()
+        .map(|(name, quality)| (precision(name), *quality))
+        .filter(|(fit, _)| *fit > 0);
     fitting.max_by_key(|(fit, _)| *fit).map_or(0.0, |(_, quality)| quality)
 }
 
@@ -61,8 +66,13 @@ mod tests {
             (Some(prometheus), "text/plain"),
         ];
         for (accept, expected) in cases {
-            let headers = accept.map(|text| (ACCEPT, HeaderValue::from_static(text))).into_iter().collect();
-            assert_eq!(preferred(&headers, &["application/json", "text/plain"]), expected, "{accept:?}");
+            let headers =
+                accept.map(|text| (ACCEPT, HeaderValue::from_static(text))).into_iter().collect();
+            assert_eq!(
+                preferred(&headers, &["application/json", "text/plain"]),
+                expected,
+                "{accept:?}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `/v1/acl`: tokens, policies, roles, auth methods and binding rules. The servers validate and complete the objects;
-//! this module only handles paths and bodies.
+//! `/v1/acl`: tokens, policies, roles, auth methods and binding rules. The servers validate and
+//! complete the objects; this module only handles paths and bodies.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,9 @@ pub async fn bootstrap(call: &mut Call<'_>) -> HttpResult {
     let secret = match call.take_body().await?.as_ref() {
         [] => Token::default(),
         body => {
-            let wrong = |error| Failure::bad_request(format!("Bad request: Bootstrap decoding failed: {error}"));
+            let wrong = |error| {
+                Failure::bad_request(format!("Bad request: Bootstrap decoding failed: {error}"))
+            };
             read_strictly::<Bootstrap>(body).map_err(wrong)?.bootstrap_secret
         }
     };
@@ -239,8 +241,9 @@ pub async fn update(call: &mut Call<'_>, object: AclObject) -> HttpResult {
 }
 
 async fn read_login(call: &mut Call<'_>) -> Result<LoginBody, Failure> {
-    decode::read(&call.take_body().await?)
-        .map_err(|error| Failure::bad_request(format!("Bad request: Failed to decode request body: {error}")))
+    decode::read(&call.take_body().await?).map_err(|error| {
+        Failure::bad_request(format!("Bad request: Failed to decode request body: {error}"))
+    })
 }
 
 /// `POST /v1/acl/login`
@@ -252,13 +255,15 @@ pub async fn login(call: &mut Call<'_>) -> HttpResult {
 /// `POST /v1/acl/oidc/auth-url`
 pub async fn oidc_url(call: &mut Call<'_>) -> HttpResult {
     let LoginBody { auth_method, redirect_uri, client_nonce, meta, .. } = read_login(call).await?;
-    write(call, AclWrite::Login(Login::OidcUrl { auth_method, redirect_uri, client_nonce, meta })).await
+    write(call, AclWrite::Login(Login::OidcUrl { auth_method, redirect_uri, client_nonce, meta }))
+        .await
 }
 
 /// `POST /v1/acl/oidc/callback`
 pub async fn oidc_callback(call: &mut Call<'_>) -> HttpResult {
     let LoginBody { auth_method, state, code, client_nonce, .. } = read_login(call).await?;
-    write(call, AclWrite::Login(Login::OidcCallback { auth_method, state, code, client_nonce })).await
+    write(call, AclWrite::Login(Login::OidcCallback { auth_method, state, code, client_nonce }))
+        .await
 }
 
 fn named(object: AclObject, id: &str) -> Result<(), Failure> {
@@ -289,21 +294,30 @@ pub async fn replication(call: &Call<'_>) -> HttpResult {
         "ReplicatedTokenIndex": index("acl-tokens").unwrap_or(0),
         "LastSuccess": last(|copy| copy.last_success), "LastError": last(|copy| copy.last_error),
     });
-    let failed = copies.iter().filter(|copy| !copy.last_error_message.is_empty()).max_by_key(|copy| copy.last_error);
+    let failed = copies
+        .iter()
+        .filter(|copy| !copy.last_error_message.is_empty())
+        .max_by_key(|copy| copy.last_error);
     if let Some(failed) = failed {
         rendered["LastErrorMessage"] = failed.last_error_message.clone().into();
     }
     Reply::json_of(&rendered)
 }
 
-async fn send_request(call: &Call<'_>, query: AclQuery) -> Result<(server::request::ReadMeta, Json), Failure> {
+async fn send_request(
+    call: &Call<'_>,
+    query: AclQuery,
+) -> Result<(server::request::ReadMeta, Json), Failure> {
     let options = call.read_options()?;
     match call.read(options, Query::Acl(query)).await? {
         (meta, Body::Json { json, .. }) => {
-            let json = serde_json::from_slice(&json).map_err(|error| Failure::internal(error.to_string()))?;
+            let json = serde_json::from_slice(&json)
+                .map_err(|error| Failure::internal(error.to_string()))?;
             Ok((meta, json))
         }
-        (_, Body::Rows(_)) => Err(Failure::internal("unexpected rows from the server in place of JSON")),
+        (_, Body::Rows(_)) => {
+            Err(Failure::internal("unexpected rows from the server in place of JSON"))
+        }
     }
 }
 
@@ -312,13 +326,17 @@ async fn query(call: &Call<'_>, query: AclQuery) -> HttpResult {
     match call.read(options, Query::Acl(query)).await? {
         (meta, Body::Json { found: true, json }) => Ok(Reply::json(json).with_read(&meta)),
         (_, Body::Json { found: false, .. }) => Err(Failure::new(StatusCode::NOT_FOUND, "")),
-        (_, Body::Rows(_)) => Err(Failure::internal("unexpected rows from the server in place of JSON")),
+        (_, Body::Rows(_)) => {
+            Err(Failure::internal("unexpected rows from the server in place of JSON"))
+        }
     }
 }
 
 /// Returns an object, or an error if it does not exist.
 async fn existing(call: &Call<'_>, object: AclObject, asked: AclQuery) -> HttpResult {
-    query(call, asked).await.map_err(|failure| if failure.message().is_empty() { missing(object) } else { failure })
+    query(call, asked)
+        .await
+        .map_err(|failure| if failure.message().is_empty() { missing(object) } else { failure })
 }
 
 fn missing(object: AclObject) -> Failure {
@@ -344,7 +362,12 @@ pub async fn list(call: &Call<'_>, object: AclObject) -> HttpResult {
     let question = match object {
         AclObject::Token => {
             let (policy, role) = (text("policy"), text("role"));
-            AclQuery::Tokens { policy, role, auth_method: text("authmethod"), service_name: text("servicename") }
+            AclQuery::Tokens {
+                policy,
+                role,
+                auth_method: text("authmethod"),
+                service_name: text("servicename"),
+            }
         }
         AclObject::Policy => AclQuery::Policies,
         AclObject::Role => AclQuery::Roles { policy: text("policy") },
@@ -354,14 +377,16 @@ pub async fn list(call: &Call<'_>, object: AclObject) -> HttpResult {
     query(call, question).await
 }
 
-/// Returns a token with the contents of its policies and roles, and with the default policy of this agent.
+/// Returns a token with the contents of its policies and roles, and with the default policy of this
+/// agent.
 async fn expanded_token(call: &Call<'_>, accessor: String) -> HttpResult {
     let (meta, mut token) = send_request(call, AclQuery::TokenExpanded { accessor }).await?;
     if token.is_null() {
         return Err(missing(AclObject::Token));
     }
     let settings = call.state.acl_resolver.settings();
-    token["AgentACLDefaultPolicy"] = if settings.default == acl::Default::Allow { "allow" } else { "deny" }.into();
+    token["AgentACLDefaultPolicy"] =
+        if settings.default == acl::Default::Allow { "allow" } else { "deny" }.into();
     token["AgentACLDownPolicy"] = settings.down_policy.as_str().into();
     token["ResolvedByAgent"] = call.state.node_name.as_str().into();
     Ok(Reply::json_of(&token)?.with_read(&meta))
@@ -398,7 +423,8 @@ pub async fn delete(call: &Call<'_>, object: AclObject) -> HttpResult {
 
 async fn clone(call: &mut Call<'_>, accessor: &str) -> HttpResult {
     let body = call.take_body().await?;
-    let description = if body.is_empty() { String::new() } else { read_token(&body, false)?.0.description };
+    let description =
+        if body.is_empty() { String::new() } else { read_token(&body, false)?.0.description };
     write(call, AclWrite::CloneToken { accessor: accessor.to_owned(), description }).await
 }
 
@@ -420,7 +446,8 @@ fn read_token(body: &[u8], is_new: bool) -> Result<(AclToken, i64), Failure> {
     let read = Node::parse(body).and_then(|mut given| {
         decode::discard(&mut given, &DECIDED);
         decode::discard(&mut given, &["ID", "Legacy"]);
-        let [ttl, rules, name] = ["ExpirationTTL", "Rules", "Name"].map(|name| decode::take::<Json>(&mut given, name));
+        let [ttl, rules, name] =
+            ["ExpirationTTL", "Rules", "Name"].map(|name| decode::take::<Json>(&mut given, name));
         Ok((decode::rest_strictly::<AclToken>(&given)?, ttl?, rules?, name?))
     });
     let (mut token, ttl, rules, name) = read.map_err(|error| wrong(&error.to_string()))?;
@@ -428,7 +455,9 @@ fn read_token(body: &[u8], is_new: bool) -> Result<(AclToken, i64), Failure> {
         Json::String(text) => parse_nanos(&text).map_err(|error| wrong(&error.to_string()))?,
         Json::Null => 0,
         // A token whose lifetime is lost would never expire.
-        other => other.as_i64().ok_or_else(|| wrong("ExpirationTTL must be a duration such as 1h"))?,
+        other => {
+            other.as_i64().ok_or_else(|| wrong("ExpirationTTL must be a duration such as 1h"))?
+        }
     };
     if is_new && model::protection::is_set(&rules) {
         return Err(wrong("Rules cannot be specified for a token; put them in a policy"));
@@ -445,14 +474,20 @@ fn identify(object: AclObject, own: &mut String, in_path: Option<String>) -> Res
         _ if !is_given => None,
         (AclObject::Token | AclObject::AuthMethod, false) => None,
         (AclObject::Policy, false) => {
-            return Err(Failure::bad_request("Bad request: Cannot specify the ID when creating a new policy"));
+            return Err(Failure::bad_request(
+                "Bad request: Cannot specify the ID when creating a new policy",
+            ));
         }
         (AclObject::Token, true) => Some("Token Accessor ID".to_owned()),
         (AclObject::AuthMethod, true) => Some("AuthMethod Name".to_owned()),
-        (AclObject::Policy | AclObject::Role | AclObject::BindingRule, _) => Some(format!("{} ID", object.in_bodies())),
+        (AclObject::Policy | AclObject::Role | AclObject::BindingRule, _) => {
+            Some(format!("{} ID", object.in_bodies()))
+        }
     };
     if let Some(what) = what {
-        return Err(Failure::bad_request(format!("Bad request: {what} in URL and payload do not match")));
+        return Err(Failure::bad_request(format!(
+            "Bad request: {what} in URL and payload do not match"
+        )));
     }
     if let Some(id) = in_path {
         *own = id;
@@ -473,13 +508,16 @@ async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> Http
         AclObject::AuthMethod => AclWrite::AuthMethod(read_object(&body, object)?),
     };
     let own = match &mut change {
-        AclWrite::UpdateToken { token, .. } | AclWrite::CreateToken { token, .. } => &mut token.accessor_id,
+        AclWrite::UpdateToken { token, .. } | AclWrite::CreateToken { token, .. } => {
+            &mut token.accessor_id
+        }
         AclWrite::Policy(policy) => &mut policy.id,
         AclWrite::Role(role) => &mut role.id,
         AclWrite::BindingRule(rule) => &mut rule.id,
         AclWrite::AuthMethod(method) => {
             if !method.max_token_ttl.is_empty() {
-                parse_nanos(&method.max_token_ttl).map_err(|error| decoding_failed(object, &error.to_string()))?;
+                parse_nanos(&method.max_token_ttl)
+                    .map_err(|error| decoding_failed(object, &error.to_string()))?;
             }
             &mut method.name
         }
@@ -530,7 +568,8 @@ pub async fn set_agent_token(call: &mut Call<'_>) -> HttpResult {
     };
     let acl_resolver = call.state.acl_resolver.clone();
     let set = tokio::task::spawn_blocking(move || acl_resolver.tokens().set(kind, token)).await;
-    set.map_err(|error| Failure::internal(error.to_string()))?.map_err(|error| Failure::internal(error.to_string()))?;
+    set.map_err(|error| Failure::internal(error.to_string()))?
+        .map_err(|error| Failure::internal(error.to_string()))?;
     call.state.agent.local.sync_now();
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -20,12 +20,24 @@ pub(super) struct Record<'a> {
 
 impl<'a> Record<'a> {
     /// Records the start of a request.
-    pub(super) async fn begin(audit: &'a Audit, call: &Call<'_>, head: &'a Parts, path: &'a str) -> Self {
+    pub(super) async fn begin(
+        audit: &'a Audit,
+        call: &Call<'_>,
+        head: &'a Parts,
+        path: &'a str,
+    ) -> Self {
         // An invalid token is recorded without an accessor; the request is rejected later.
         let caller = call.caller().await.ok();
-        let accessor = caller.and_then(|caller| caller.token().map(|token| token.accessor_id.clone()));
-        let record =
-            Self { audit, id: Uuid::new_v4(), head, path, client: call.client, accessor: accessor.unwrap_or_default() };
+        let accessor =
+            caller.and_then(|caller| caller.token().map(|token| token.accessor_id.clone()));
+        let record = Self {
+            audit,
+            id: Uuid::new_v4(),
+            head,
+            path,
+            client: call.client,
+            accessor: accessor.unwrap_or_default(),
+        };
         record.note(&Stage::Start);
         record
     }

@@ -1,5 +1,5 @@
-//! Conditions that requests must meet before they are handled. Requests forwarded to the servers are authorized there,
-//! in `server::acl::table`.
+//! Conditions that requests must meet before they are handled. Requests forwarded to the servers
+//! are authorized there, in `server::acl::table`.
 
 use acl::{Level, Resource};
 use http::StatusCode;
@@ -38,7 +38,9 @@ pub async fn check(call: &Call<'_>, access: Access) -> Result<(), Failure> {
         Access::AclsEnabled => return Err(acls_disabled()),
         Access::PeeringEnabled if call.state.has_peering => return Ok(()),
         Access::PeeringEnabled => {
-            return Err(Failure::internal("Peering is disabled: set peering.enabled on this agent"));
+            return Err(Failure::internal(
+                "Peering is disabled: set peering.enabled on this agent",
+            ));
         }
         Access::Agent(level) => (Resource::Agent, level),
         Access::Node(level) => (Resource::Node, level),

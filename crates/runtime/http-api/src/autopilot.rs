@@ -27,10 +27,13 @@ pub async fn config(call: &mut Call<'_>) -> HttpResult {
 /// Replaces the configuration. With `?cas`, only if it has not changed.
 pub async fn set_config(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
-    let config: AutopilotConfig = read(&body)
-        .map_err(|error| Failure::bad_request(format!("Bad request: Error parsing autopilot config: {error}")))?;
+    let config: AutopilotConfig = read(&body).map_err(|error| {
+        Failure::bad_request(format!("Bad request: Error parsing autopilot config: {error}"))
+    })?;
     let cas = call.query.get("cas").map(parse_u64).transpose();
-    let cas = cas.map_err(|error| Failure::bad_request(format!("Bad request: Error parsing cas value: {error}")))?;
+    let cas = cas.map_err(|error| {
+        Failure::bad_request(format!("Bad request: Error parsing cas value: {error}"))
+    })?;
     let change = AutopilotChange { config, cas, is_initial: false };
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), Write::Autopilot(change)).await?))
 }
@@ -72,7 +75,9 @@ pub async fn usage(call: &mut Call<'_>) -> HttpResult {
             Response::Names(all) => all,
             other => return Err(unexpected(&other)),
         };
-        for datacenter in all.into_iter().filter(|name| !usage.contains_key(name)).collect::<Vec<_>>() {
+        for datacenter in
+            all.into_iter().filter(|name| !usage.contains_key(name)).collect::<Vec<_>>()
+        {
             let (_, found) = usage_in(call, &datacenter, stale).await?;
             usage.insert(datacenter, found);
         }
@@ -90,7 +95,11 @@ pub async fn usage(call: &mut Call<'_>) -> HttpResult {
     Ok(Reply::json_of(&body)?.with_read(&meta))
 }
 
-async fn usage_in(call: &Call<'_>, datacenter: &str, stale: bool) -> Result<(ReadMeta, ServiceUsage), Failure> {
+async fn usage_in(
+    call: &Call<'_>,
+    datacenter: &str,
+    stale: bool,
+) -> Result<(ReadMeta, ServiceUsage), Failure> {
     match call.send_to(datacenter, Action::Cluster(Cluster::Usage { stale })).await? {
         Response::Usage(meta, usage) => Ok((meta, usage)),
         other => Err(unexpected(&other)),

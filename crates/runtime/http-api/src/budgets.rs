@@ -15,7 +15,8 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    /// Adds a chunk. Returns whether any caller can send this much. `length` is the announced size of the body.
+    /// Adds a chunk. Returns whether any caller can send this much. `length` is the announced size
+    /// of the body.
     pub(crate) fn admits(&mut self, chunk: &[u8], length: Option<u64>) -> bool {
         self.bytes += chunk.len();
         if length.unwrap_or(0).max(self.bytes as u64) > REQUEST_BYTES_MAX as u64 {
@@ -27,7 +28,8 @@ impl Allowance {
     }
 }
 
-/// Checks that a caller can send a large request. `elsewhere` is the destination if it is another datacenter.
+/// Checks that a caller can send a large request. `elsewhere` is the destination if it is another
+/// datacenter.
 pub(crate) async fn require_authentication(
     resolver: &AclResolver,
     backend: &Backend,

@@ -38,7 +38,8 @@ impl Control {
         Some(control)
     }
 
-    /// Returns whether a cached result of this age is acceptable. Results that are updated continuously have no age.
+    /// Returns whether a cached result of this age is acceptable. Results that are updated
+    /// continuously have no age.
     fn accepts(self, age: Duration) -> bool {
         age.is_zero() || (!self.must_revalidate && self.max_age.is_none_or(|max| age <= max))
     }
@@ -73,7 +74,9 @@ impl Call<'_> {
         let Some((held, is_hit)) = found else {
             return Ok(self.mark_uncached(self.catalog_read(options, query).await?));
         };
-        if !held.age().is_zero() && self.state.acl_resolver.settings().down_policy == DownPolicy::Deny {
+        if !held.age().is_zero()
+            && self.state.acl_resolver.settings().down_policy == DownPolicy::Deny
+        {
             // No server can report a revocation.
             self.caller().await?;
         }
@@ -82,17 +85,24 @@ impl Call<'_> {
         }
         match self.catalog_read(options, query).await {
             Ok(fresh) => Ok(self.mark_uncached(fresh)),
-            Err(_) if control.stale_if_error.is_some_and(|max| held.age() <= max) => reply(&held, wanted, true),
+            Err(_) if control.stale_if_error.is_some_and(|max| held.age() <= max) => {
+                reply(&held, wanted, true)
+            }
             Err(failure) => Err(failure),
         }
     }
 
     fn cache_control(&self) -> Result<Control, Failure> {
-        let header = self.headers.get(CACHE_CONTROL).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let header = self
+            .headers
+            .get(CACHE_CONTROL)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
         Control::parse(header).ok_or(Failure::bad_request("Invalid Cache-Control header."))
     }
 
-    /// Returns the cached result of a prepared query, if caching is requested and the result is recent enough.
+    /// Returns the cached result of a prepared query, if caching is requested and the result is
+    /// recent enough.
     pub fn cached_execution(&self, query: &ExecuteQuery) -> Result<Option<Execution>, Failure> {
         if !self.query.has("cached") || !self.state.use_cache {
             return Ok(None);
@@ -104,12 +114,24 @@ impl Call<'_> {
         let max_age = control.max_age.filter(|age| !age.is_zero());
         let (datacenter, token) = (self.query.text("dc"), self.token());
         let acls = self.state.acl_resolver.settings();
-        Ok(self.state.query_cache.find(datacenter, &token, query, max_age, acls.enabled.then_some(acls.ttl)))
+        Ok(self.state.query_cache.find(
+            datacenter,
+            &token,
+            query,
+            max_age,
+            acls.enabled.then_some(acls.ttl),
+        ))
     }
 
-    /// Returns the cached result of a prepared query whose execution has failed, if the down policy permits that.
-    pub fn execution_after(&self, failure: &Failure, query: &ExecuteQuery) -> Result<Option<Execution>, Failure> {
-        let is_outage = failure.is_server_error() && self.state.acl_resolver.settings().down_policy != DownPolicy::Deny;
+    /// Returns the cached result of a prepared query whose execution has failed, if the down policy
+    /// permits that.
+    pub fn execution_after(
+        &self,
+        failure: &Failure,
+        query: &ExecuteQuery,
+    ) -> Result<Option<Execution>, Failure> {
+        let is_outage = failure.is_server_error()
+            && self.state.acl_resolver.settings().down_policy != DownPolicy::Deny;
         self.state.query_cache.failed(self.query.text("dc"), &self.token(), query, is_outage);
         self.cached_execution(query)
     }
@@ -117,7 +139,12 @@ impl Call<'_> {
     /// Caches the result of a prepared query, if the client uses the cache.
     pub fn cache_execution(&self, query: &ExecuteQuery, execution: &Execution) {
         if self.query.has("cached") && self.state.use_cache {
-            self.state.query_cache.insert(self.query.text("dc"), &self.token(), query, execution.clone());
+            self.state.query_cache.insert(
+                self.query.text("dc"),
+                &self.token(),
+                query,
+                execution.clone(),
+            );
         }
     }
 }
@@ -137,7 +164,9 @@ fn reply(held: &CachedResult, wanted: Consistency, is_hit: bool) -> HttpResult {
 
 /// Adds the headers for a cache hit and its age.
 pub fn mark_hit(reply: Reply, age: Duration) -> Reply {
-    reply.with_header(X_CACHE, HeaderValue::from_static("HIT")).with_header(AGE, HeaderValue::from(age.as_secs()))
+    reply
+        .with_header(X_CACHE, HeaderValue::from_static("HIT"))
+        .with_header(AGE, HeaderValue::from(age.as_secs()))
 }
 
 #[cfg(test)]
@@ -147,8 +176,12 @@ mod tests {
     #[test]
     fn unknown_parts_of_the_header_are_ignored() {
         let seconds = Duration::from_secs;
-        let control = Control::parse("no-transform, Max-Age=5,stale-if-error=30").expect("a header");
-        assert_eq!((control.max_age, control.stale_if_error), (Some(seconds(5)), Some(seconds(30))));
+        let control =
+            Control::parse("no-transform, Max-Age=5,stale-if-error=30").expect("a header");
+        assert_eq!(
+            (control.max_age, control.stale_if_error),
+            (Some(seconds(5)), Some(seconds(30)))
+        );
         assert!(control.accepts(seconds(5)) && !control.accepts(seconds(6)));
         let control = Control::parse("must-revalidate").expect("a header");
         assert!(control.accepts(seconds(0)) && !control.accepts(seconds(1)));

@@ -13,7 +13,11 @@ pub async fn register(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let mut registration: Registration = call.json().await?;
     registration.service.iter_mut().for_each(NodeService::accept_from_client);
-    registration.check.iter_mut().chain(&mut registration.checks).for_each(HealthCheck::accept_from_client);
+    registration
+        .check
+        .iter_mut()
+        .chain(&mut registration.checks)
+        .for_each(HealthCheck::accept_from_client);
     let datacenter = registration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, registration.into()).await?))
 }
@@ -110,7 +114,9 @@ pub async fn node_services(call: &mut Call<'_>) -> HttpResult {
     };
     let list = List {
         node: found.as_ref().map(|found| &*found.node),
-        services: found.as_ref().map(|found| found.services.values().map(|service| &**service).collect()),
+        services: found
+            .as_ref()
+            .map(|found| found.services.values().map(|service| &**service).collect()),
     };
     Ok(Reply::json_of(&list)?.with_read(&meta).with_consistency(&meta))
 }

@@ -62,7 +62,9 @@ async fn read(call: &Call<'_>, query: Query, needs_rows: bool) -> HttpResult {
     let options = call.read_options()?;
     let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers)?;
     match body {
-        Body::Json { found: false, .. } if needs_rows => Ok(Reply::empty(StatusCode::NOT_FOUND).with_read(&meta)),
+        Body::Json { found: false, .. } if needs_rows => {
+            Ok(Reply::empty(StatusCode::NOT_FOUND).with_read(&meta))
+        }
         Body::Json { json, .. } => Ok(Reply::json(json).with_read(&meta)),
         Body::Rows(_) => Err(Failure::internal("unexpected rows from the server in place of JSON")),
     }
@@ -75,8 +77,10 @@ pub async fn update(call: &mut Call<'_>) -> HttpResult {
     let Some(Position { vec, error, adjustment, height }) = coord else {
         return Err(Failure::bad_request("Missing Coord: where the node is"));
     };
-    let coordinate = NodeCoordinate { node, segment, coord: Coordinate { vec, error, adjustment, height } };
-    let datacenter = if datacenter.is_empty() { call.query.text("dc").to_owned() } else { datacenter };
+    let coordinate =
+        NodeCoordinate { node, segment, coord: Coordinate { vec, error, adjustment, height } };
+    let datacenter =
+        if datacenter.is_empty() { call.query.text("dc").to_owned() } else { datacenter };
     call.write_in(&datacenter, Write::Coordinate(coordinate)).await?;
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -2,8 +2,9 @@
 //!
 //! [`read`] decodes a body into a type, and is the way to add a body.
 //!
-//! Newer clients may send fields that this server does not know, so it ignores them and logs them once. Objects that
-//! control access use [`read_strictly`] , because a lost field could grant more than was meant.
+//! Newer clients may send fields that this server does not know, so it ignores them and logs them
+//! once. Objects that control access use [`read_strictly`] , because a lost field could grant more
+//! than was meant.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -55,8 +56,12 @@ pub fn rest_strictly<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeEr
     lenient::decode(body, &refuse)
 }
 
-/// Removes a field that the type of a body does not have, and decodes it. Two spellings of it are an error.
-pub fn take<T: DeserializeOwned + Default>(body: &mut Node<'_>, name: &str) -> Result<T, DecodeError> {
+/// Removes a field that the type of a body does not have, and decodes it. Two spellings of it are
+/// an error.
+pub fn take<T: DeserializeOwned + Default>(
+    body: &mut Node<'_>,
+    name: &str,
+) -> Result<T, DecodeError> {
     let Node::Map(pairs) = body else { return Ok(T::default()) };
     let taken = pairs.extract_if(.., |(key, _)| lenient::same_name(key, name));
     let taken = Node::Map(taken.filter(|(_, value)| *value != Node::Null).collect());
@@ -75,10 +80,11 @@ pub fn discard(body: &mut Node<'_>, names: &[&str]) {
     }
 }
 
-/// Returns whether a field names the namespace or partition. Others than the default one are errors, because the request
-/// would affect the wrong object.
+/// Returns whether a field names the namespace or partition. Others than the default one are
+/// errors, because the request would affect the wrong object.
 fn is_tenancy(field: &Decoder<'_>) -> Result<bool, DecodeError> {
-    let Some(unit) = TENANCY_FIELDS.into_iter().find(|unit| lenient::same_name(unit, field.name())) else {
+    let Some(unit) = TENANCY_FIELDS.into_iter().find(|unit| lenient::same_name(unit, field.name()))
+    else {
         return Ok(false);
     };
     match field.node() {
@@ -96,13 +102,21 @@ pub fn is_default_tenancy(name: &str) -> bool {
 
 fn refuse(field: &Decoder<'_>) -> Result<(), DecodeError> {
     // The name of a template identifies it.
-    if is_tenancy(field)? || lenient::same_name(field.name(), "TemplateID") { Ok(()) } else { lenient::refuse(field) }
+    if is_tenancy(field)? || lenient::same_name(field.name(), "TemplateID") {
+        Ok(())
+    } else {
+        lenient::refuse(field)
+    }
 }
 
-/// Logs an ignored field when it is first seen. Stops at [`UNKNOWN_FIELDS_MAX`] names, which limits the memory use.
+/// Logs an ignored field when it is first seen. Stops at [`UNKNOWN_FIELDS_MAX`] names, which limits
+/// the memory use.
 fn warn_once(field: &Decoder<'_>) -> Result<(), DecodeError> {
     static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if is_tenancy(field)? || UNUSED_FIELDS.contains(&field.name()) || field.name().len() > UNKNOWN_FIELD_BYTES_MAX {
+    if is_tenancy(field)?
+        || UNUSED_FIELDS.contains(&field.name())
+        || field.name().len() > UNKNOWN_FIELD_BYTES_MAX
+    {
         return Ok(());
     }
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);

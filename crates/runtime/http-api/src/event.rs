@@ -1,4 +1,5 @@
-//! `/v1/event`: user events, which are sent through gossip and buffered in the memory of each agent.
+//! `/v1/event`: user events, which are sent through gossip and buffered in the memory of each
+//! agent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,8 @@ pub async fn fire(call: &mut Call<'_>) -> HttpResult {
     let failed = |error: &dyn std::fmt::Display| Failure::internal(error.to_string());
     if is_elsewhere {
         let encoded = user_event::encode(&event).map_err(|error| failed(&error))?;
-        call.cluster(Cluster::FireEvent { name: event.name.clone(), event: encoded.into() }).await?;
+        call.cluster(Cluster::FireEvent { name: event.name.clone(), event: encoded.into() })
+            .await?;
     } else {
         call.state.agent.events.fire(&event).await.map_err(|error| failed(&error))?;
     }
@@ -68,7 +70,8 @@ pub async fn list(call: &Call<'_>) -> HttpResult {
 }
 
 fn event_json(event: &UserEvent) -> serde_json::Value {
-    let payload = (!event.payload.is_empty()).then(|| base64::engine::general_purpose::STANDARD.encode(&event.payload));
+    let payload = (!event.payload.is_empty())
+        .then(|| base64::engine::general_purpose::STANDARD.encode(&event.payload));
     json!({
         "ID": event.id,
         "Name": event.name,

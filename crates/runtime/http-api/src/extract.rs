@@ -14,8 +14,8 @@ pub use lenient::parse_bool;
 use model::{NodeName, TextMap, Token, parse_duration};
 use server::acl::Caller;
 use server::request::{
-    Action, Body as Rows, Cluster, Consistency, Form, Page, Query as Question, ReadMeta, ReadOptions, Request,
-    Response, Write,
+    Action, Body as Rows, Cluster, Consistency, Form, Page, Query as Question, ReadMeta,
+    ReadOptions, Request, Response, Write,
 };
 
 use super::HttpState;
@@ -45,8 +45,8 @@ pub struct Call<'a> {
     pub headers: &'a HeaderMap,
     /// Client address.
     pub client: Option<IpAddr>,
-    /// Request body, until it is taken. The mutex is never contended; it only allows sharing a `Call` across await
-    /// points.
+    /// Request body, until it is taken. The mutex is never contended; it only allows sharing a
+    /// `Call` across await points.
     pub body: Mutex<Body>,
     /// State for forwarding the request to Consul during a migration.
     pub forwarding: Forwarding,
@@ -61,21 +61,30 @@ impl Call<'_> {
         Ok(String::from_utf8_lossy(self.path_suffix))
     }
 
-    /// Rejects namespaces and partitions other than the default one, which only exist in Consul Enterprise.
+    /// Rejects namespaces and partitions other than the default one, which only exist in Consul
+    /// Enterprise.
     pub fn refuse_namespace(&self) -> Result<(), Failure> {
-        let units = [("ns", "X-Consul-Namespace", "Namespaces"), ("partition", "X-Consul-Partition", "Partitions")];
+        let units = [
+            ("ns", "X-Consul-Namespace", "Namespaces"),
+            ("partition", "X-Consul-Partition", "Partitions"),
+        ];
         for (parameter, header, what) in units {
             if !is_default_tenancy(self.query.text(parameter)) {
                 return Err(enterprise("query parameter", parameter, what));
             }
-            if self.headers.get(header).is_some_and(|value| !value.to_str().is_ok_and(is_default_tenancy)) {
+            if self
+                .headers
+                .get(header)
+                .is_some_and(|value| !value.to_str().is_ok_and(is_default_tenancy))
+            {
                 return Err(enterprise("header", header, what));
             }
         }
         Ok(())
     }
 
-    /// Returns whether the client requests text instead of JSON, with `?format` or else with the `Accept` header.
+    /// Returns whether the client requests text instead of JSON, with `?format` or else with the
+    /// `Accept` header.
     #[must_use]
     pub fn wants_text(&self, format: &str) -> bool {
         match self.query.text("format") {
@@ -84,8 +93,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the token of the request: `?token`, `X-Consul-Token`, `Authorization: Bearer` or the agent's default
-    /// token, in this order.
+    /// Returns the token of the request: `?token`, `X-Consul-Token`, `Authorization: Bearer` or the
+    /// agent's default token, in this order.
     #[must_use]
     pub fn token(&self) -> Token {
         let header = |name: &str| self.headers.get(name).and_then(|value| value.to_str().ok());
@@ -95,7 +104,9 @@ impl Call<'_> {
             scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
         };
         let given = self.query.get("token").filter(|token| !token.is_empty());
-        let secret = given.or_else(|| header("x-consul-token").filter(|token| !token.is_empty())).or_else(bearer);
+        let secret = given
+            .or_else(|| header("x-consul-token").filter(|token| !token.is_empty()))
+            .or_else(bearer);
         secret.map_or_else(|| self.state.acl_resolver.tokens().default_token(), Token::new)
     }
 
@@ -145,14 +156,23 @@ impl Call<'_> {
     fn page(&self) -> Result<Page, Failure> {
         let number = |name: &str| match self.query.text(name) {
             "" => Ok(None),
-            text => parse_u64(text).map(Some).map_err(|_| Failure::bad_request(format!("Invalid {name}"))),
+            text => parse_u64(text)
+                .map(Some)
+                .map_err(|_| Failure::bad_request(format!("Invalid {name}"))),
         };
         let depth = number("depth")?.map(|depth| u32::try_from(depth).unwrap_or(u32::MAX));
         if depth.is_some() && !self.query.text("separator").is_empty() {
-            return Err(Failure::bad_request("Conflicting flags: depth and separator; depth counts folders of \"/\""));
+            return Err(Failure::bad_request(
+                "Conflicting flags: depth and separator; depth counts folders of \"/\"",
+            ));
         }
         let merges_config = self.query.has("merge-central-config");
-        Ok(Page { limit: number("limit")?, after: self.query.text("after").to_owned(), depth, merges_config })
+        Ok(Page {
+            limit: number("limit")?,
+            after: self.query.text("after").to_owned(),
+            depth,
+            merges_config,
+        })
     }
 
     /// Returns the consistency mode and the maximum age of stale results, in milliseconds.
@@ -161,21 +181,28 @@ impl Call<'_> {
         let max_stale_ms = match query.text("max_stale") {
             "" => None,
             text => {
-                let age = parse_duration(text)
-                    .map_err(|_| Failure::bad_request(format!("Invalid max_stale value {text:?}")))?;
+                let age = parse_duration(text).map_err(|_| {
+                    Failure::bad_request(format!("Invalid max_stale value {text:?}"))
+                })?;
                 Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
             }
         };
         let stale = query.has("stale") || max_stale_ms.is_some();
         match (stale, query.has("consistent")) {
-            (true, true) => Err(Failure::bad_request("Cannot specify ?stale with ?consistent, conflicting semantics.")),
-            (_, true) if query.has("cached") => {
-                Err(Failure::bad_request("Cannot specify ?cached with ?consistent, conflicting semantics."))
-            }
+            (true, true) => Err(Failure::bad_request(
+                "Cannot specify ?stale with ?consistent, conflicting semantics.",
+            )),
+            (_, true) if query.has("cached") => Err(Failure::bad_request(
+                "Cannot specify ?cached with ?consistent, conflicting semantics.",
+            )),
             (_, true) => Ok((Consistency::Consistent, None)),
             (true, false) => Ok((Consistency::Stale, max_stale_ms)),
             (false, false) => {
-                match self.state.discovery_stale_ms_max.filter(|_| self.is_discovery && !query.has("cached")) {
+                match self
+                    .state
+                    .discovery_stale_ms_max
+                    .filter(|_| self.is_discovery && !query.has("cached"))
+                {
                     Some(age) => Ok((Consistency::Stale, Some(age))),
                     None => Ok((Consistency::Default, None)),
                 }
@@ -203,7 +230,8 @@ impl Call<'_> {
     /// Returns the pairs of `?node-meta=key:value`.
     #[must_use]
     pub fn node_meta(&self) -> TextMap {
-        let pairs = self.query.all("node-meta").map(|pair| pair.split_once(':').unwrap_or((pair, "")));
+        let pairs =
+            self.query.all("node-meta").map(|pair| pair.split_once(':').unwrap_or((pair, "")));
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
@@ -222,14 +250,23 @@ impl Call<'_> {
     pub async fn send_to(&self, datacenter: &str, mut action: Action) -> Result<Response, Failure> {
         self.mark_for_source(&mut action);
         let request = Request { datacenter: datacenter.to_owned(), token: self.token(), action };
-        Ok(self.state.backend.call(request).await.inspect_err(|error| self.forwarding.observe(error))?)
+        Ok(self
+            .state
+            .backend
+            .call(request)
+            .await
+            .inspect_err(|error| self.forwarding.observe(error))?)
     }
 
-    /// Restricts a catalog or health query to services imported from the cluster peer in `?peer`, if specified.
+    /// Restricts a catalog or health query to services imported from the cluster peer in `?peer`,
+    /// if specified.
     #[must_use]
     pub fn of_peer(&self, query: Question) -> Question {
         match self.query.text("peer") {
-            peer if self.is_discovery && !peer.is_empty() && !matches!(query, Question::Imported { .. }) => {
+            peer if self.is_discovery
+                && !peer.is_empty()
+                && !matches!(query, Question::Imported { .. }) =>
+            {
                 Question::Imported { peer: peer.to_owned(), query: Box::new(query) }
             }
             _ => query,
@@ -237,7 +274,11 @@ impl Call<'_> {
     }
 
     /// Reads the replicated state.
-    pub async fn read(&self, options: ReadOptions, query: Question) -> Result<(ReadMeta, Rows), Failure> {
+    pub async fn read(
+        &self,
+        options: ReadOptions,
+        query: Question,
+    ) -> Result<(ReadMeta, Rows), Failure> {
         match self.send_request(Action::Read(options, self.of_peer(query))).await? {
             Response::Read(mut meta, body) => {
                 // Do not reveal to requests without a token that results were filtered.
@@ -248,8 +289,8 @@ impl Call<'_> {
         }
     }
 
-    /// Reads the replicated state as JSON, which is returned unchanged, with the headers of catalog and health
-    /// endpoints.
+    /// Reads the replicated state as JSON, which is returned unchanged, with the headers of catalog
+    /// and health endpoints.
     pub async fn catalog_read(&self, options: ReadOptions, query: Question) -> HttpResult {
         if self.wants_wan_addresses(&query) {
             return self.read_with_wan_addresses(options, query).await;
@@ -266,7 +307,9 @@ impl Call<'_> {
         let (meta, body) = self.read(self.read_options()?, query).await?;
         match body {
             Rows::Json { found, json } => Ok((meta, found.then(|| Reply::json(json)))),
-            Rows::Rows(_) => Err(Failure::internal("unexpected rows from the server in place of JSON")),
+            Rows::Rows(_) => {
+                Err(Failure::internal("unexpected rows from the server in place of JSON"))
+            }
         }
     }
 
@@ -274,7 +317,8 @@ impl Call<'_> {
     #[must_use]
     pub fn mark_uncached(&self, reply: Reply) -> Reply {
         if self.query.has("cached") {
-            return reply.with_header(HeaderName::from_static("x-cache"), HeaderValue::from_static("MISS"));
+            return reply
+                .with_header(HeaderName::from_static("x-cache"), HeaderValue::from_static("MISS"));
         }
         reply
     }
@@ -312,31 +356,45 @@ impl Call<'_> {
         std::mem::take(self.body.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads the body up to `max` bytes. `too_large` creates the error message for a larger body or `Content-Length`.
-    /// The body of an unauthenticated caller must be small.
+    /// Reads the body up to `max` bytes. `too_large` creates the error message for a larger body or
+    /// `Content-Length`. The body of an unauthenticated caller must be small.
     pub async fn take_body_within(
         &mut self,
         max: usize,
         too_large: impl Fn(u64, usize) -> String,
     ) -> Result<Bytes, Failure> {
-        let refuse = |size: u64| Failure::new(StatusCode::PAYLOAD_TOO_LARGE, too_large(size, max)).closing();
-        let length = self.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        let refuse =
+            |size: u64| Failure::new(StatusCode::PAYLOAD_TOO_LARGE, too_large(size, max)).closing();
+        let length = self
+            .headers
+            .get(CONTENT_LENGTH)
+            .and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         if let Some(size) = length.filter(|size| *size > max as u64) {
             return Err(refuse(size));
         }
         let mut body = self.take_stream();
         let mut whole = BodyBuffer::default();
         let mut allowance = self.state.acl_resolver.is_enabled().then(Allowance::default);
-        let deadline = self.state.limits.configured.read_timeout.map(|timeout| tokio::time::Instant::now() + timeout);
+        let deadline = self
+            .state
+            .limits
+            .configured
+            .read_timeout
+            .map(|timeout| tokio::time::Instant::now() + timeout);
         while let Some(frame) = next_frame_before(&mut body, deadline).await? {
             if whole.len() + frame.len() > max {
-                // The amount received beyond the limit is arbitrary, so the message contains the limit plus one.
+                // The amount received beyond the limit is arbitrary, so the message contains the
+                // limit plus one.
                 return Err(refuse(max as u64 + 1));
             }
             if allowance.take_if(|allowance| !allowance.admits(&frame, length)).is_some() {
                 let elsewhere = self.is_elsewhere().then(|| self.query.text("dc"));
-                let checked =
-                    require_authentication(&self.state.acl_resolver, &self.state.backend, self.token(), elsewhere);
+                let checked = require_authentication(
+                    &self.state.acl_resolver,
+                    &self.state.backend,
+                    self.token(),
+                    elsewhere,
+                );
                 Box::pin(checked).await.map_err(|error| Failure::from(error).closing())?;
             }
             whole.push(frame, length);
@@ -356,7 +414,9 @@ impl From<DecodeError> for Failure {
 }
 
 fn enterprise(kind: &str, name: &str, what: &str) -> Failure {
-    Failure::bad_request(format!("Bad request: Invalid {kind}: {name:?} - {what} are a Consul Enterprise feature"))
+    Failure::bad_request(format!(
+        "Bad request: Invalid {kind}: {name:?} - {what} are a Consul Enterprise feature"
+    ))
 }
 
 /// Buffer for a complete body. A body with a single frame is not copied.
@@ -377,7 +437,8 @@ impl BodyBuffer {
             return;
         }
         if let Some(first) = self.first.take() {
-            let expected = length.and_then(|length| usize::try_from(length).ok()).unwrap_or(first.len() * 2);
+            let expected =
+                length.and_then(|length| usize::try_from(length).ok()).unwrap_or(first.len() * 2);
             self.joined.reserve(expected.max(first.len() + frame.len()));
             self.joined.extend_from_slice(&first);
         }
@@ -389,7 +450,10 @@ impl BodyBuffer {
     }
 }
 
-async fn next_frame_before(body: &mut Body, deadline: Option<tokio::time::Instant>) -> Result<Option<Bytes>, Failure> {
+async fn next_frame_before(
+    body: &mut Body,
+    deadline: Option<tokio::time::Instant>,
+) -> Result<Option<Bytes>, Failure> {
     let Some(deadline) = deadline else { return next_frame(body).await };
     let text = "the request body took longer than http_config.read_timeout";
     let frame = Box::pin(tokio::time::timeout_at(deadline, next_frame(body))).await;
@@ -401,12 +465,14 @@ pub async fn next_frame(body: &mut Body) -> Result<Option<Bytes>, Failure> {
     loop {
         let frame = match tokio::time::timeout(BODY_PAUSE_MAX, body.frame()).await {
             Err(_) => {
-                let text = format!("the request body stalled for {} seconds", BODY_PAUSE_MAX.as_secs());
+                let text =
+                    format!("the request body stalled for {} seconds", BODY_PAUSE_MAX.as_secs());
                 return Err(Failure::new(StatusCode::REQUEST_TIMEOUT, text).closing());
             }
             Ok(None) => return Ok(None),
             Ok(Some(Err(error))) => {
-                return Err(Failure::bad_request(format!("cannot read the request body: {error}")).closing());
+                return Err(Failure::bad_request(format!("cannot read the request body: {error}"))
+                    .closing());
             }
             Ok(Some(Ok(frame))) => frame,
         };
@@ -416,7 +482,8 @@ pub async fn next_frame(body: &mut Body) -> Result<Option<Bytes>, Failure> {
     }
 }
 
-/// Returns the error for a response of an unexpected type, which a server of another version may send.
+/// Returns the error for a response of an unexpected type, which a server of another version may
+/// send.
 #[must_use]
 pub fn unexpected(response: &Response) -> Failure {
     let kind = match response {
@@ -431,7 +498,9 @@ pub fn unexpected(response: &Response) -> Failure {
         Response::Renewed(_) => "a session",
         Response::Transfer { .. } => "a transfer",
         Response::Json(_) => "an object",
-        Response::AutopilotConfig(_) | Response::AutopilotHealth(_) | Response::AutopilotState(_) => "autopilot",
+        Response::AutopilotConfig(_)
+        | Response::AutopilotHealth(_)
+        | Response::AutopilotState(_) => "autopilot",
         Response::Usage(..) => "usage",
         Response::DatacenterCoordinates(_) => "coordinates",
         Response::Replication(_) => "replication",

@@ -22,8 +22,8 @@ pub fn is_accepted(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Returns the compressed body, or `None` if it is too small to benefit. Large bodies are compressed on a blocking
-/// thread.
+/// Returns the compressed body, or `None` if it is too small to benefit. Large bodies are
+/// compressed on a blocking thread.
 pub async fn compress(body: &Bytes) -> Option<Bytes> {
     match body.len() {
         0..GZIP_BYTES_MIN => None,
@@ -49,7 +49,9 @@ mod tests {
 
     #[test]
     fn acceptance_follows_the_header() {
-        for (value, accepted) in [("gzip", true), ("deflate, GZIP;q=0.5", true), ("gzip;q=0", false), ("br", false)] {
+        for (value, accepted) in
+            [("gzip", true), ("deflate, GZIP;q=0.5", true), ("gzip;q=0", false), ("br", false)]
+        {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT_ENCODING, value.parse().expect("a header value"));
             assert_eq!(is_accepted(&headers), accepted, "{value}");
@@ -60,11 +62,14 @@ mod tests {
     #[tokio::test]
     async fn bodies_come_back_whole() {
         for len in [GZIP_BYTES_MIN, GZIP_INLINE_BYTES_MAX, GZIP_INLINE_BYTES_MAX * 3] {
-            let body = Bytes::from(b"abcdefg".iter().copied().cycle().take(len).collect::<Vec<_>>());
+            let body =
+                Bytes::from(b"abcdefg".iter().copied().cycle().take(len).collect::<Vec<_>>());
             let packed = compress(&body).await.expect("large enough");
             assert!(packed.len() < body.len() / 4);
             let mut unpacked = Vec::new();
-            flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut unpacked).expect("valid gzip");
+            flate2::read::GzDecoder::new(&packed[..])
+                .read_to_end(&mut unpacked)
+                .expect("valid gzip");
             assert_eq!(unpacked, body);
         }
         assert_eq!(compress(&Bytes::from_static(b"small")).await, None);

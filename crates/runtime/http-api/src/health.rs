@@ -26,7 +26,8 @@ pub async fn service(call: &mut Call<'_>) -> HttpResult {
 pub async fn services(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
-    let query = Query::AllHealth { tags: call.tags(), passing: passing(call)?, meta: call.node_meta() };
+    let query =
+        Query::AllHealth { tags: call.tags(), passing: passing(call)?, meta: call.node_meta() };
     if call.query.has("stream") {
         return stream::health(call, query);
     }

@@ -1,5 +1,5 @@
-//! Host information for `/v1/agent/host`: memory, processors, disk and kernel. It is read from `/proc` and `statvfs`;
-//! values that cannot be read are omitted and listed in `Errors`.
+//! Host information for `/v1/agent/host`: memory, processors, disk and kernel. It is read from
+//! `/proc` and `statvfs`; values that cannot be read are omitted and listed in `Errors`.
 
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -32,7 +32,8 @@ pub fn describe() -> Json {
 }
 
 fn nanoseconds(time: SystemTime) -> u64 {
-    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_nanos()).unwrap_or(u64::MAX)
+    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_nanos())
+        .unwrap_or(u64::MAX)
 }
 
 fn read(path: &str) -> Result<String, String> {
@@ -52,7 +53,9 @@ fn memory() -> Result<Json, String> {
             "MemFree" => "free".to_owned(),
             "MemAvailable" => "available".to_owned(),
             "Shmem" => "shared".to_owned(),
-            other => other.to_ascii_lowercase().replace(['(', ')'], "_").trim_end_matches('_').to_owned(),
+            other => {
+                other.to_ascii_lowercase().replace(['(', ')'], "_").trim_end_matches('_').to_owned()
+            }
         };
         if let Some(number) = number {
             facts.insert(name, json!(number * unit));
@@ -78,9 +81,12 @@ fn processor(block: &str) -> Json {
         let mut pairs = block.lines().filter_map(|line| line.split_once(':'));
         pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim()).unwrap_or_default()
     };
-    let number =
-        |name: &str| fact(name).split(' ').next().and_then(|text| text.parse::<f64>().ok()).unwrap_or_default();
-    let whole = |name: &str| fact(name).split(' ').next().and_then(|text| text.parse::<i64>().ok()).unwrap_or_default();
+    let number = |name: &str| {
+        fact(name).split(' ').next().and_then(|text| text.parse::<f64>().ok()).unwrap_or_default()
+    };
+    let whole = |name: &str| {
+        fact(name).split(' ').next().and_then(|text| text.parse::<i64>().ok()).unwrap_or_default()
+    };
     json!({
         "cpu": whole("processor"),
         "vendorId": fact("vendor_id"),
@@ -100,7 +106,11 @@ fn processor(block: &str) -> Json {
 
 fn host() -> Result<Json, String> {
     let uptime = read("/proc/uptime")?;
-    let uptime = uptime.split('.').next().and_then(|seconds| seconds.parse::<u64>().ok()).unwrap_or_default();
+    let uptime = uptime
+        .split('.')
+        .next()
+        .and_then(|seconds| seconds.parse::<u64>().ok())
+        .unwrap_or_default();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let release = read("/etc/os-release").unwrap_or_default();
     let release = |key: &str| {
@@ -108,7 +118,8 @@ fn host() -> Result<Json, String> {
         line.unwrap_or_default().trim_matches('"').to_owned()
     };
     let processes = fs::read_dir("/proc").map_err(|error| format!("cannot read /proc: {error}"))?;
-    let is_process = |name: &std::ffi::OsStr| name.to_string_lossy().bytes().all(|byte| byte.is_ascii_digit());
+    let is_process =
+        |name: &std::ffi::OsStr| name.to_string_lossy().bytes().all(|byte| byte.is_ascii_digit());
     Ok(json!({
         "hostname": read("/proc/sys/kernel/hostname")?.trim(),
         "uptime": uptime,
@@ -171,14 +182,17 @@ mod tests {
         assert!(host["Memory"]["total"].as_u64() > host["Memory"]["free"].as_u64());
         assert!(host["CPU"].as_array().is_some_and(|list| !list.is_empty()));
         assert!(host["Disk"]["total"].as_u64().is_some_and(|bytes| bytes > 1_000_000));
-        assert!(host["CollectionTime"].as_u64().is_some_and(|time| time > 1_700_000_000_000_000_000));
+        assert!(
+            host["CollectionTime"].as_u64().is_some_and(|time| time > 1_700_000_000_000_000_000)
+        );
         assert!(!host["Host"]["kernelVersion"].as_str().unwrap().is_empty());
     }
 
     #[test]
     fn a_processor_is_read_from_its_block() {
-        let rendered =
-            processor("processor\t: 3\nvendor_id\t: X\ncpu MHz\t\t: 2596.1\ncache size\t: 1024 KB\nflags\t: a b");
+        let rendered = processor(
+            "processor\t: 3\nvendor_id\t: X\ncpu MHz\t\t: 2596.1\ncache size\t: 1024 KB\nflags\t: a b",
+        );
         assert_eq!(
             (&rendered["cpu"], &rendered["mhz"], &rendered["cacheSize"]),
             (&json!(3), &json!(2596.1), &json!(1024))

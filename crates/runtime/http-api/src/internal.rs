@@ -18,12 +18,14 @@ pub async fn nodes(call: &mut Call<'_>) -> HttpResult {
 }
 
 async fn list(call: &Call<'_>, query: UiQuery) -> HttpResult {
-    let (meta, reply) = call.document(Query::Ui(query)).await.map_err(Failure::with_read_headers)?;
+    let (meta, reply) =
+        call.document(Query::Ui(query)).await.map_err(Failure::with_read_headers)?;
     let reply = reply.ok_or_else(|| Failure::internal("the server has no such list"))?;
     Ok(reply.with_read(&meta))
 }
 
-/// Returns the services associated with a gateway, with their summaries and the addresses of the gateway's listeners.
+/// Returns the services associated with a gateway, with their summaries and the addresses of the
+/// gateway's listeners.
 pub async fn gateway(call: &mut Call<'_>) -> HttpResult {
     let gateway = ServiceName::new(call.name("Missing gateway name")?);
     let domain = call.state.domain.clone();

@@ -45,23 +45,38 @@ fn options(call: &Call<'_>) -> Result<(u8, bool), Failure> {
         "" => 0,
         text => {
             let number: i64 = text.parse().map_err(|_| {
-                bad(format!("Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"))
+                bad(format!(
+                    "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
+                ))
             })?;
-            let range = format!("Invalid relay-factor: Relay factor must be in range: [0, {RELAY_FACTOR_MAX}]");
-            u8::try_from(number).ok().filter(|factor| *factor <= RELAY_FACTOR_MAX).ok_or_else(|| bad(range))?
+            let range = format!(
+                "Invalid relay-factor: Relay factor must be in range: [0, {RELAY_FACTOR_MAX}]"
+            );
+            u8::try_from(number)
+                .ok()
+                .filter(|factor| *factor <= RELAY_FACTOR_MAX)
+                .ok_or_else(|| bad(range))?
         }
     };
     let local_only = match call.query.text("local-only") {
         "" => false,
         text => parse_bool(text).ok_or_else(|| {
-            bad(format!("Error parsing local-only: strconv.ParseBool: parsing {text:?}: invalid syntax"))
+            bad(format!(
+                "Error parsing local-only: strconv.ParseBool: parsing {text:?}: invalid syntax"
+            ))
         })?,
     };
     Ok((relay_factor, local_only))
 }
 
-/// Runs the operation on the LAN pools of all other datacenters concurrently, through their servers.
-async fn in_other_datacenters(call: &Call<'_>, operation: KeyOperation, key: &str, relay_factor: u8) -> Vec<KeyReport> {
+/// Runs the operation on the LAN pools of all other datacenters concurrently, through their
+/// servers.
+async fn in_other_datacenters(
+    call: &Call<'_>,
+    operation: KeyOperation,
+    key: &str,
+    relay_factor: u8,
+) -> Vec<KeyReport> {
     // The local datacenter is always included.
     let mut names = match call.send_to("", Action::Cluster(Cluster::Datacenters)).await {
         Ok(Response::Names(names)) => names,
@@ -72,12 +87,16 @@ async fn in_other_datacenters(call: &Call<'_>, operation: KeyOperation, key: &st
     let reports = names.into_iter().map(|datacenter| async move {
         let question = Cluster::Keys { operation, key: key.to_owned(), relay_factor };
         let result = match call.send_to(&datacenter, Action::Cluster(question)).await {
-            Ok(Response::Json(json)) => serde_json::from_slice::<WireReport>(&json).map_err(|error| error.to_string()),
+            Ok(Response::Json(json)) => {
+                serde_json::from_slice::<WireReport>(&json).map_err(|error| error.to_string())
+            }
             Ok(other) => Err(unexpected(&other).message().to_string()),
             Err(failure) => Err(failure.message().to_string()),
         };
-        result
-            .map_or_else(|error| KeyReport { datacenter, error: Some(error), ..KeyReport::default() }, KeyReport::from)
+        result.map_or_else(
+            |error| KeyReport { datacenter, error: Some(error), ..KeyReport::default() },
+            KeyReport::from,
+        )
     });
     futures::future::join_all(reports).await
 }
@@ -104,9 +123,15 @@ async fn all_pools(
             None => None,
         }
     };
-    let in_others =
-        async { if local_only { Vec::new() } else { in_other_datacenters(call, operation, key, relay_factor).await } };
-    let (wan, lan, others) = tokio::join!(in_wan, run(&context.lan, operation, key, relay_factor), in_others);
+    let in_others = async {
+        if local_only {
+            Vec::new()
+        } else {
+            in_other_datacenters(call, operation, key, relay_factor).await
+        }
+    };
+    let (wan, lan, others) =
+        tokio::join!(in_wan, run(&context.lan, operation, key, relay_factor), in_others);
     let lan = KeyReport { datacenter: datacenter(), ..lan };
     let reports: Vec<KeyReport> = wan.into_iter().chain([lan]).chain(others).collect();
     match errors(&reports).as_slice() {

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use http::StatusCode;
 use model::{Blob, Key, SessionId, parse_nanos};
-use server::request::{Action, Answer as Rows, Body, Form, KvChange, KvCopy, KvVerb, Query, Response, Write};
+use server::request::{
+    Action, Answer as Rows, Body, Form, KvChange, KvCopy, KvVerb, Query, Response, Write,
+};
 
 use super::extract::{Call, parse_u64, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
@@ -11,8 +13,8 @@ use super::stream;
 
 const MISSING_KEY: &str = "Missing key name";
 
-/// `GET`: returns one entry, all entries with a prefix (`?recurse`), their keys (`?keys`), or an unencoded value
-/// (`?raw`).
+/// `GET`: returns one entry, all entries with a prefix (`?recurse`), their keys (`?keys`), or an
+/// unencoded value (`?raw`).
 pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let mut options = call.read_options()?;
     call.refuse_namespace()?;
@@ -52,20 +54,24 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let (meta, body) = call.read(options, query).await?;
     let reply = match body {
         // The root always exists, so the list of its keys may be empty.
-        Body::Json { found: false, .. } if is_keys && is_root => Reply::json(Bytes::from_static(b"[]")),
+        Body::Json { found: false, .. } if is_keys && is_root => {
+            Reply::json(Bytes::from_static(b"[]"))
+        }
         Body::Json { found: false, .. } => Reply::empty(StatusCode::NOT_FOUND),
         Body::Json { json, .. } => Reply::json(json),
         Body::Rows(Rows::Kv(entries)) => match entries.first() {
             Some(entry) => Reply::raw(entry.value.0.clone()),
             None => Reply::empty(StatusCode::NOT_FOUND),
         },
-        Body::Rows(_) => return Err(Failure::internal("unexpected rows from the server in place of an entry")),
+        Body::Rows(_) => {
+            return Err(Failure::internal("unexpected rows from the server in place of an entry"));
+        }
     };
     Ok(reply.with_read(&meta))
 }
 
-/// `PUT`: writes a key, optionally only if it has not changed (`?cas`), or together with acquiring or releasing its
-/// lock (`?acquire`, `?release`).
+/// `PUT`: writes a key, optionally only if it has not changed (`?cas`), or together with acquiring
+/// or releasing its lock (`?acquire`, `?release`).
 pub async fn put(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     if call.query.has("copy-from") || call.query.has("move-from") {
@@ -98,12 +104,22 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
     };
     change(
         call,
-        KvChange { verb, key, value: Blob(value), flags, index: cas.unwrap_or(0), session, ttl, ..KvChange::default() },
+        KvChange {
+            verb,
+            key,
+            value: Blob(value),
+            flags,
+            index: cas.unwrap_or(0),
+            session,
+            ttl,
+            ..KvChange::default()
+        },
     )
     .await
 }
 
-/// Copies or moves all keys with a prefix (`?copy-from`, `?move-from`) to the prefix in the path, atomically.
+/// Copies or moves all keys with a prefix (`?copy-from`, `?move-from`) to the prefix in the path,
+/// atomically.
 async fn copy(call: &Call<'_>) -> HttpResult {
     let others = ["cas", "acquire", "release", "flags", "ttl"];
     let pairs: Vec<(&str, &str)> =
@@ -116,14 +132,17 @@ async fn copy(call: &Call<'_>) -> HttpResult {
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), Write::KvCopy(copy)).await?))
 }
 
-/// `DELETE`: deletes one key, optionally only if it has not changed (`?cas`), or all keys with a prefix (`?recurse`).
+/// `DELETE`: deletes one key, optionally only if it has not changed (`?cas`), or all keys with a
+/// prefix (`?recurse`).
 pub async fn delete(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let is_recurse = call.query.has("recurse");
     let key = if is_recurse { Key::new(call.path_suffix) } else { key(call)? };
     refuse_conflicts(call, &[("cas", "recurse")])?;
     if call.query.has("ttl") {
-        return Err(Failure::bad_request("Conflicting flags: ttl is for writing a key, not for deleting it"));
+        return Err(Failure::bad_request(
+            "Conflicting flags: ttl is for writing a key, not for deleting it",
+        ));
     }
     let (verb, index) = match (is_recurse, number(call, "cas")?) {
         (true, _) => (KvVerb::DeleteTree, 0),
@@ -136,7 +155,9 @@ pub async fn delete(call: &mut Call<'_>) -> HttpResult {
 async fn change(call: &Call<'_>, change: KvChange) -> HttpResult {
     match call.send_request(Action::Write(Write::Kv(change))).await? {
         Response::Written(done) => Ok(Reply::boolean(done)),
-        Response::Locked { fencing_token } => Ok(Reply::boolean(true).with_fencing_token(fencing_token)),
+        Response::Locked { fencing_token } => {
+            Ok(Reply::boolean(true).with_fencing_token(fencing_token))
+        }
         other => Err(unexpected(&other)),
     }
 }
@@ -155,11 +176,14 @@ fn number(call: &Call<'_>, name: &str) -> Result<Option<u64>, Failure> {
 
 /// Parses `?at-index`.
 fn at_index(call: &Call<'_>) -> Result<Option<u64>, Failure> {
-    let wrong = |text: &str| Failure::bad_request(format!("Invalid at-index {text:?}: it must be an index"));
+    let wrong = |text: &str| {
+        Failure::bad_request(format!("Invalid at-index {text:?}: it must be an index"))
+    };
     call.query.get("at-index").map(|text| text.parse().map_err(|_| wrong(text))).transpose()
 }
 
-/// Parses the TTL of an entry in nanoseconds; 0 disables expiration. The leader enforces the limits.
+/// Parses the TTL of an entry in nanoseconds; 0 disables expiration. The leader enforces the
+/// limits.
 fn ttl(call: &Call<'_>) -> Result<u64, Failure> {
     call.query.get("ttl").map_or(Ok(0), parse_ttl)
 }
@@ -176,7 +200,10 @@ pub fn parse_ttl(text: &str) -> Result<u64, Failure> {
 
 fn refuse_conflicts(call: &Call<'_>, pairs: &[(&str, &str)]) -> Result<(), Failure> {
     if pairs.iter().any(|(one, other)| call.query.has(one) && call.query.has(other)) {
-        return Err(Failure::bad_request(format!("Conflicting flags: {}", call.query.to_sorted_text())));
+        return Err(Failure::bad_request(format!(
+            "Conflicting flags: {}",
+            call.query.to_sorted_text()
+        )));
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! The HTTP API.
 //!
-//! `listener` accepts connections, `routes` contains the route table, and each group of endpoints has one file with its
-//! handlers. Handlers convert a request to a [`server::request::Request`], send it through the [`Backend`] and return
-//! the JSON response unchanged. This crate does not access the store or Raft; only the agent endpoints use gossip and
-//! local registrations.
+//! `listener` accepts connections, `routes` contains the route table, and each group of endpoints
+//! has one file with its handlers. Handlers convert a request to a [`server::request::Request`],
+//! send it through the [`Backend`] and return the JSON response unchanged. This crate does not
+//! access the store or Raft; only the agent endpoints use gossip and local registrations.
 
 mod accept;
 mod acl;
@@ -102,14 +102,15 @@ pub struct HttpState {
     pub query_cache: QueryCache,
     /// Enable `?cached`.
     pub use_cache: bool,
-    /// Maximum age of the state, in milliseconds, for catalog and health requests without a consistency mode; `None`
-    /// requires the leader's state.
+    /// Maximum age of the state, in milliseconds, for catalog and health requests without a
+    /// consistency mode; `None` requires the leader's state.
     pub discovery_stale_ms_max: Option<u64>,
     /// True if the service mesh is enabled on this agent. If not, the servers may still support it.
     pub has_mesh: bool,
     /// True if peering with other clusters is enabled.
     pub has_peering: bool,
-    /// Default for connections without a matching intention; `None` if the ACL default policy decides.
+    /// Default for connections without a matching intention; `None` if the ACL default policy
+    /// decides.
     pub default_intention_allow: Option<bool>,
     /// Cache of leaf certificates requested through this agent.
     pub leaf_certificates: Arc<LeafCertCache>,

@@ -8,8 +8,8 @@ use server::limits::{WAIT_DEFAULT, WAIT_MAX};
 pub const KV_VALUE_BYTES_MAX: usize = 512 * 1024;
 /// Maximum body size of a transaction in bytes (configurable with `limits.txn_max_req_len`).
 pub const TXN_BYTES_MAX: usize = KV_VALUE_BYTES_MAX;
-/// Maximum number of operations in a transaction (configurable with `limits.txn_max_ops`). Consul allows 64, newer
-/// versions 128. The cost of a transaction is already limited by its size.
+/// Maximum number of operations in a transaction (configurable with `limits.txn_max_ops`). Consul
+/// allows 64, newer versions 128. The cost of a transaction is already limited by its size.
 pub const TXN_OPERATIONS_MAX: usize = 8192;
 /// Maximum body size of all other requests in bytes.
 pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -19,8 +19,8 @@ pub const HEAD_BYTES_MAX: usize = 128 * 1024;
 pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
-/// Timeout for a request head and for idle connections. It is greater than the 90 seconds after which Go clients close
-/// idle connections, so that the client closes first.
+/// Timeout for a request head and for idle connections. It is greater than the 90 seconds after
+/// which Go clients close idle connections, so that the client closes first.
 pub const HEAD_WAIT: Duration = Duration::from_secs(120);
 /// Maximum pause within a request body.
 pub const BODY_PAUSE_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,5 @@
-//! `/v1/internal/ui/metrics-proxy/`: provides access to the configured Prometheus server for the web UI.
+//! `/v1/internal/ui/metrics-proxy/`: provides access to the configured Prometheus server for the
+//! web UI.
 
 use acl::{Level, Resource};
 use bytes::Bytes;
@@ -30,8 +31,9 @@ impl MetricsProxy {
     /// If a header is invalid. The message contains its name, but not its value.
     pub fn new(settings: &UiMetrics) -> Result<Self, String> {
         let header = |(name, value): &(String, String)| {
-            let wrong =
-                |what: &str| format!("ui_config.metrics_proxy.add_headers: {name:?}: the {what} cannot be sent");
+            let wrong = |what: &str| {
+                format!("ui_config.metrics_proxy.add_headers: {name:?}: the {what} cannot be sent")
+            };
             let parsed: HeaderName = name.parse().map_err(|_| wrong("name"))?;
             let mut value = HeaderValue::from_str(value).map_err(|_| wrong("value"))?;
             value.set_sensitive(true);
@@ -54,8 +56,8 @@ impl MetricsProxy {
     }
 }
 
-/// Forwards a request of the web UI. Metrics contain the names of services and nodes, so the caller needs read access
-/// to all of them.
+/// Forwards a request of the web UI. Metrics contain the names of services and nodes, so the caller
+/// needs read access to all of them.
 pub async fn handle(call: &mut Call<'_>) -> HttpResult {
     let Some(metrics_proxy) = &call.state.metrics_proxy else {
         return Err(Failure::new(
@@ -71,7 +73,8 @@ pub async fn handle(call: &mut Call<'_>) -> HttpResult {
     let asked = fetch::json(&url, "", Credential::Headers(&metrics_proxy.headers), Sent::Nothing);
     let late = |_| Err(format!("no answer within {} seconds", METRICS_PROXY_TIMEOUT.as_secs()));
     let found = timeout(METRICS_PROXY_TIMEOUT, asked).await.unwrap_or_else(late);
-    let found = found.map_err(|reason| Failure::new(StatusCode::BAD_GATEWAY, format!("Prometheus: {reason}")))?;
+    let found = found
+        .map_err(|reason| Failure::new(StatusCode::BAD_GATEWAY, format!("Prometheus: {reason}")))?;
     Ok(Reply::json(Bytes::from(found.to_string())))
 }
 
@@ -83,7 +86,10 @@ mod tests {
         MetricsProxy::new(&UiMetrics {
             base_url: "http://p:9090/x".into(),
             paths: vec!["/api/v1/query".into()],
-            headers: headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            headers: headers
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
         })
     }
 
@@ -101,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_header_that_cannot_be_sent_is_named_without_its_value() {
-        let text = metrics_proxy(&[("X-Good", "a"), ("X-Bad", "secret\n")]).expect_err("a line break");
+        let text =
+            metrics_proxy(&[("X-Good", "a"), ("X-Bad", "secret\n")]).expect_err("a line break");
         assert!(text.contains("X-Bad") && !text.contains("secret"), "{text}");
     }
 }

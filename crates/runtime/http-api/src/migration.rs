@@ -1,7 +1,7 @@
 //! `/v1/operator/migration`, and the requests that go to Consul during a migration.
 //!
-//! An agent does not know the phase. It handles each request as usual, and forwards it if the leader says that Consul
-//! owns the data.
+//! An agent does not know the phase. It handles each request as usual, and forwards it if the
+//! leader says that Consul owns the data.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,7 +17,8 @@ use server::request::{Action, Cluster, Consistency, RequestError, Response};
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 
-/// Query parameters of Concord that Consul would ignore. The copy answers such reads, and such writes are refused.
+/// Query parameters of Concord that Consul would ignore. The copy answers such reads, and such
+/// writes are refused.
 const OWN_PARAMETERS: &[&str] = &[
     "after",
     "at-index",
@@ -61,19 +62,22 @@ impl Forwarding {
 impl Call<'_> {
     fn can_forward(&self) -> bool {
         let route = self.forwarding.route;
-        let is_own = |name: &&str| self.query.has(name) && !(*name == "limit" && route == "/v1/query/");
+        let is_own =
+            |name: &&str| self.query.has(name) && !(*name == "limit" && route == "/v1/query/");
         is_forwarded(route) && !OWN_ENDPOINTS.contains(&route) && !OWN_PARAMETERS.iter().any(is_own)
     }
 
     /// Marks a read that must not be answered from the copy of Consul's state.
     pub(crate) fn mark_for_source(&self, action: &mut Action) {
         if let Action::Read(options, _) = action {
-            let may_be_old = options.consistency == Consistency::Stale && options.max_stale_ms.is_none();
+            let may_be_old =
+                options.consistency == Consistency::Stale && options.max_stale_ms.is_none();
             options.needs_source = !may_be_old && self.can_forward();
         }
     }
 
-    /// Returns whether the request must be forwarded instead of returning the result of its handler.
+    /// Returns whether the request must be forwarded instead of returning the result of its
+    /// handler.
     pub(crate) fn must_forward(&mut self) -> bool {
         std::mem::take(self.forwarding.is_needed.get_mut()) && self.can_forward()
     }
@@ -82,7 +86,9 @@ impl Call<'_> {
 /// Forwards a request. Returns `None` if the switch came first; the handler can then run again.
 pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<Reply>, Failure> {
     if call.headers.contains_key(migration::LOOP_HEADER) {
-        return Err(Failure::internal("migration.addresses names an agent of Concord instead of a server of Consul"));
+        return Err(Failure::internal(
+            "migration.addresses names an agent of Concord instead of a server of Consul",
+        ));
     }
     let (min_index, wait_ms) = call.blocking()?;
     let pair = |(name, value): (&str, &str)| match name {
@@ -94,14 +100,33 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
         _ => call.forwarding.body.clone(),
     };
     let (method, path) = (head.method.to_string(), head.uri.path().to_owned());
-    let request = Forwarded { method, path, query: call.query.pairs().map(pair).collect(), min_index, wait_ms, body };
+    let request = Forwarded {
+        method,
+        path,
+        query: call.query.pairs().map(pair).collect(),
+        min_index,
+        wait_ms,
+        body,
+    };
     match send(call, MigrationRequest::Forward(request)).await? {
         MigrationReply::Forwarded { status, headers, body } => {
-            let reply = Reply::untyped(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), body);
-            let parse = |(name, value)| Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?));
-            Ok(Some(headers.into_iter().filter_map(parse).fold(reply, |it, (name, value)| it.with_header(name, value))))
+            let reply = Reply::untyped(
+                StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
+                body,
+            );
+            let parse = |(name, value)| {
+                Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
+            };
+            Ok(Some(
+                headers
+                    .into_iter()
+                    .filter_map(parse)
+                    .fold(reply, |it, (name, value)| it.with_header(name, value)),
+            ))
         }
-        MigrationReply::Status(_) => Err(Failure::internal("unexpected status of the migration from the server")),
+        MigrationReply::Status(_) => {
+            Err(Failure::internal("unexpected status of the migration from the server"))
+        }
         MigrationReply::Switched => {
             call.body = Body::from(call.forwarding.body.clone()).into();
             Ok(None)
@@ -111,8 +136,11 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
 
 /// Adds this node to a new session that has none. Consul would use the node of its server.
 fn with_node(body: &Bytes, node: &str) -> Bytes {
-    let mut fields: serde_json::Map<String, Json> = serde_json::from_slice(body).unwrap_or_default();
-    fields.retain(|name, value| !name.eq_ignore_ascii_case("node") || value.as_str().is_some_and(|it| !it.is_empty()));
+    let mut fields: serde_json::Map<String, Json> =
+        serde_json::from_slice(body).unwrap_or_default();
+    fields.retain(|name, value| {
+        !name.eq_ignore_ascii_case("node") || value.as_str().is_some_and(|it| !it.is_empty())
+    });
     if !fields.keys().any(|name| name.eq_ignore_ascii_case("node")) {
         fields.insert("Node".to_owned(), node.into());
     }
@@ -136,18 +164,26 @@ pub async fn control(call: &mut Call<'_>, request: MigrationRequest) -> HttpResu
     }
 }
 
-/// Makes the switch. `?partial` accepts the loss of data, and `?max-pause` limits the time for which requests are held.
+/// Makes the switch. `?partial` accepts the loss of data, and `?max-pause` limits the time for
+/// which requests are held.
 pub async fn switch(call: &mut Call<'_>) -> HttpResult {
     let pause = match call.query.text("max-pause") {
         "" => Some(SWITCH_PAUSE_DEFAULT),
-        text => parse_duration(text).ok().filter(|pause| !pause.is_zero() && *pause <= SWITCH_PAUSE_MAX),
+        text => {
+            parse_duration(text).ok().filter(|pause| !pause.is_zero() && *pause <= SWITCH_PAUSE_MAX)
+        }
     };
     let Some(pause) = pause else {
         let max = format_duration(SWITCH_PAUSE_MAX);
-        return Err(Failure::bad_request(format!("Invalid max-pause: it must be a duration of at most {max}")));
+        return Err(Failure::bad_request(format!(
+            "Invalid max-pause: it must be a duration of at most {max}"
+        )));
     };
     let pause_ms_max = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-    let is_partial = call.query.get("partial").is_some_and(|text| lenient::parse_bool(text).unwrap_or(text.is_empty()));
+    let is_partial = call
+        .query
+        .get("partial")
+        .is_some_and(|text| lenient::parse_bool(text).unwrap_or(text.is_empty()));
     control(call, MigrationRequest::Switch { is_partial, pause_ms_max }).await
 }
 

@@ -10,7 +10,10 @@ use super::reply::{Failure, HttpResult, Reply};
 /// Returns the servers in the Raft configuration.
 pub async fn raft_configuration(call: &mut Call<'_>) -> HttpResult {
     let (consistency, _) = call.consistency()?;
-    match call.cluster(Cluster::RaftConfiguration { stale: consistency == Consistency::Stale }).await? {
+    match call
+        .cluster(Cluster::RaftConfiguration { stale: consistency == Consistency::Stale })
+        .await?
+    {
         Response::RaftConfiguration(configuration) => Reply::json_of(&configuration),
         other => Err(unexpected(&other)),
     }
@@ -28,7 +31,9 @@ pub async fn remove_peer(call: &mut Call<'_>) -> HttpResult {
             ));
         }
         (id, "") => Cluster::RemovePeer { id: ServerId::new(id), address: String::new() },
-        (_, address) => Cluster::RemovePeer { id: ServerId::default(), address: address.to_owned() },
+        (_, address) => {
+            Cluster::RemovePeer { id: ServerId::default(), address: address.to_owned() }
+        }
     };
     match call.cluster(question).await? {
         Response::Done => Ok(Reply::empty(StatusCode::OK)),

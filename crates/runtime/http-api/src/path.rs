@@ -1,5 +1,6 @@
-//! Normalization of request paths before they are matched with the routes: decodes them, and redirects paths with `.`
-//! or `..`. Empty segments are preserved, because names of services and keys may contain `//`.
+//! Normalization of request paths before they are matched with the routes: decodes them, and
+//! redirects paths with `.` or `..`. Empty segments are preserved, because names of services and
+//! keys may contain `//`.
 
 use std::borrow::Cow;
 
@@ -39,9 +40,9 @@ pub fn shortest(path: &[u8]) -> String {
     escape::encode_path(&clean(path))
 }
 
-/// Returns whether the path after a route's pattern is used unchanged as a name. Names may contain `//`. A leading `/`
-/// is only part of the name if it is encoded, or if the name refers to an object of this agent; otherwise it is
-/// considered a duplicate slash sent by the client.
+/// Returns whether the path after a route's pattern is used unchanged as a name. Names may contain
+/// `//`. A leading `/` is only part of the name if it is encoded, or if the name refers to an
+/// object of this agent; otherwise it is considered a duplicate slash sent by the client.
 #[must_use]
 pub fn is_literal(pattern: &str, rest: &[u8], raw: &str) -> bool {
     !rest.starts_with(b"/") || pattern.starts_with("/v1/agent/") || !raw.contains("//")
@@ -105,7 +106,11 @@ mod tests {
 
     #[test]
     fn names_that_begin_with_a_slash_are_taken_where_they_are_meant() {
-        assert!(is_literal("/v1/agent/service/deregister/", b"/web", "/v1/agent/service/deregister//web"));
+        assert!(is_literal(
+            "/v1/agent/service/deregister/",
+            b"/web",
+            "/v1/agent/service/deregister//web"
+        ));
         assert!(is_literal("/v1/kv/", b"a//b", "/v1/kv/a//b"));
         assert!(is_literal("/v1/catalog/service/", b"/web", "/v1/catalog/service/%2Fweb"));
         assert!(!is_literal("/v1/catalog/service/", b"/web", "/v1/catalog/service//web"));

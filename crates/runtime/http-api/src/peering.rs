@@ -23,7 +23,8 @@ struct Body {
 pub async fn generate_token(call: &mut Call<'_>) -> HttpResult {
     let body: Body = call.json().await?;
     let addresses = body.server_external_addresses;
-    let request = PeeringRequest::GenerateToken { name: body.peer_name, meta: body.meta, addresses };
+    let request =
+        PeeringRequest::GenerateToken { name: body.peer_name, meta: body.meta, addresses };
     match change(call, request).await? {
         Response::Json(json) => Ok(Reply::json(json)),
         other => Err(unexpected(&other)),
@@ -37,7 +38,11 @@ pub async fn establish(call: &mut Call<'_>) -> HttpResult {
         let text = "PeeringToken is required in the payload when establishing a new peering.";
         return Err(Failure::bad_request(text));
     }
-    let request = PeeringRequest::Establish { name: body.peer_name, meta: body.meta, token: body.peering_token };
+    let request = PeeringRequest::Establish {
+        name: body.peer_name,
+        meta: body.meta,
+        token: body.peering_token,
+    };
     match change(call, request).await? {
         Response::Done => Ok(Reply::json(Bytes::from_static(b"{}"))),
         other => Err(unexpected(&other)),

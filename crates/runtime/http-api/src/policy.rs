@@ -1,5 +1,5 @@
-//! Rules from the configuration that apply to all requests: blocked endpoints, networks that can write, and additional
-//! response headers.
+//! Rules from the configuration that apply to all requests: blocked endpoints, networks that can
+//! write, and additional response headers.
 
 use std::net::IpAddr;
 
@@ -20,13 +20,16 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Parses the settings. `allows_by_default` is the ACL default policy, which every response contains as a header.
+    /// Parses the settings. `allows_by_default` is the ACL default policy, which every response
+    /// contains as a header.
     ///
     /// # Errors
     /// If a header is invalid; the message contains its name.
     pub fn new(settings: &Http, allows_by_default: bool) -> Result<Self, String> {
         let header = |(name, value): (&String, &String)| {
-            let wrong = |what: &str| format!("http_config.response_headers: {name:?}: the {what} cannot be sent");
+            let wrong = |what: &str| {
+                format!("http_config.response_headers: {name:?}: the {what} cannot be sent")
+            };
             let parsed: HeaderName = name.parse().map_err(|_| wrong("name"))?;
             Ok((parsed, HeaderValue::from_str(value).map_err(|_| wrong("value"))?))
         };
@@ -35,25 +38,34 @@ impl Policy {
         Ok(Self {
             blocked: settings.block_endpoints.clone(),
             // Invalid networks were rejected when the configuration was loaded.
-            writers: settings.allow_write_http_from.iter().filter_map(|network| network.parse().ok()).collect(),
+            writers: settings
+                .allow_write_http_from
+                .iter()
+                .filter_map(|network| network.parse().ok())
+                .collect(),
             headers: std::iter::once(Ok((DEFAULT_ACL_POLICY, default)))
                 .chain(configured)
                 .collect::<Result<_, String>>()?,
         })
     }
 
-    /// Rejects a blocked endpoint, regardless of the method. `path` is decoded. Its case is ignored, as in the names of services.
+    /// Rejects a blocked endpoint, regardless of the method. `path` is decoded. Its case is
+    /// ignored, as in the names of services.
     pub fn check_blocked(&self, path: &[u8]) -> Result<(), Failure> {
-        let is_prefix =
-            |prefix: &String| path.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix.as_bytes()));
+        let is_prefix = |prefix: &String| {
+            path.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix.as_bytes()))
+        };
         match self.blocked.iter().any(is_prefix) {
-            true => Err(Failure::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration")),
+            true => Err(Failure::new(
+                StatusCode::FORBIDDEN,
+                "Endpoint is blocked by agent configuration",
+            )),
             false => Ok(()),
         }
     }
 
-    /// Rejects writes from clients outside of the allowed networks. Clients of a Unix socket have no address and are
-    /// controlled by its permissions.
+    /// Rejects writes from clients outside of the allowed networks. Clients of a Unix socket have
+    /// no address and are controlled by its permissions.
     pub fn check_writer(&self, method: &Method, client: Option<IpAddr>) -> Result<(), Failure> {
         let reads = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
         let may_write = |ip: IpAddr| self.writers.iter().any(|network| network.contains(ip));
@@ -87,21 +99,34 @@ mod tests {
 
     #[test]
     fn writes_are_limited_to_the_configured_networks() {
-        let may = |method: Method, ip: &str| policy().check_writer(&method, ip.parse().ok()).is_ok();
-        assert!(may(Method::GET, "8.8.8.8") && may(Method::PUT, "10.1.1.1") && may(Method::PUT, "::ffff:10.1.1.1"));
+        let may =
+            |method: Method, ip: &str| policy().check_writer(&method, ip.parse().ok()).is_ok();
+        assert!(
+            may(Method::GET, "8.8.8.8")
+                && may(Method::PUT, "10.1.1.1")
+                && may(Method::PUT, "::ffff:10.1.1.1")
+        );
         assert!(!may(Method::PUT, "8.8.8.8") && !may(Method::DELETE, "::1"));
         assert!(may(Method::PUT, "a unix socket"));
     }
 
     #[test]
     fn blocked_endpoints_are_refused_to_all() {
-        assert!(policy().check_blocked(b"/v1/acl/tokens").is_err() && policy().check_blocked(b"/v1/kv/").is_ok());
+        assert!(
+            policy().check_blocked(b"/v1/acl/tokens").is_err()
+                && policy().check_blocked(b"/v1/kv/").is_ok()
+        );
     }
 
     #[test]
     fn headers_that_cannot_be_sent_are_named() {
-        let settings = Http { response_headers: [("a b".to_owned(), String::new())].into(), ..Http::default() };
-        assert!(Policy::new(&settings, true).unwrap_err().contains("\"a b\": the name cannot be sent"));
+        let settings = Http {
+            response_headers: [("a b".to_owned(), String::new())].into(),
+            ..Http::default()
+        };
+        assert!(
+            Policy::new(&settings, true).unwrap_err().contains("\"a b\": the name cannot be sent")
+        );
         let mut headers = HeaderMap::new();
         policy().add_headers(&mut headers);
         assert_eq!(headers["x-a"], "b");

@@ -9,7 +9,8 @@ use http::{Method, StatusCode};
 use model::{NodeName, PreparedQuery};
 use serde::Serialize;
 use server::request::{
-    Answer as Rows, Body, Consistency, ExecuteQuery, Form, Query, QueryChange, QuerySource, ReadMeta, Write,
+    Answer as Rows, Body, Consistency, ExecuteQuery, Form, Query, QueryChange, QuerySource,
+    ReadMeta, Write,
 };
 use uuid::Uuid;
 
@@ -39,7 +40,13 @@ impl<'a, T: Serialize> WithQueryMeta<'a, T> {
         };
         // Consul encodes this field as a Go duration, in nanoseconds.
         let last_contact = meta.last_contact_ms * 1_000_000;
-        let facts = Self { response, index: 0, last_contact, known_leader: meta.known_leader, consistency_level };
+        let facts = Self {
+            response,
+            index: 0,
+            last_contact,
+            known_leader: meta.known_leader,
+            consistency_level,
+        };
         let meta = ReadMeta { index: 1, ..*meta };
         Ok(Reply::json_of(&facts)?.with_read(&meta).with_consistency(&meta))
     }
@@ -86,7 +93,8 @@ pub async fn update(call: &mut Call<'_>) -> HttpResult {
     refuse_verbs(call, &Method::PUT)?;
     let body = call.take_body().await?;
     // Without a body, a missing query is reported before any other error.
-    let mut query = if body.is_empty() { PreparedQuery::default() } else { super::decode::read(&body)? };
+    let mut query =
+        if body.is_empty() { PreparedQuery::default() } else { super::decode::read(&body)? };
     query.id = String::from_utf8_lossy(call.path_suffix).into_owned();
     change(call, QueryChange::Update(query)).await
 }
@@ -120,7 +128,8 @@ async fn explain(call: &Call<'_>, id_or_name: &str) -> HttpResult {
     let mut options = call.read_options()?;
     options.form = Form::Rows;
     let query = Query::ExplainQuery { id_or_name: id_or_name.to_owned() };
-    let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers_unless_missing)?;
+    let (meta, body) =
+        call.read(options, query).await.map_err(Failure::with_read_headers_unless_missing)?;
     match body {
         Body::Rows(Rows::PreparedQueries(found)) if found.len() == 1 => {
             WithQueryMeta::reply(&Explanation { query: &found[0] }, &meta)
@@ -134,7 +143,9 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
     options.form = Form::Rows;
     let limit = match call.query.text("limit") {
         "" => 0,
-        text => parse_limit(text).map_err(|reason| Failure::internal(format!("Bad limit: {reason}")))?,
+        text => {
+            parse_limit(text).map_err(|reason| Failure::internal(format!("Bad limit: {reason}")))?
+        }
     };
     let connect = match call.query.text("connect") {
         "" => false,
@@ -146,7 +157,8 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
     };
     let near = call.query.text("near").to_owned();
     let ip = call.client.map(|ip| ip.to_string()).unwrap_or_default();
-    let agent = if call.is_elsewhere() { NodeName::default() } else { call.state.node_name.clone() };
+    let agent =
+        if call.is_elsewhere() { NodeName::default() } else { call.state.node_name.clone() };
     let query_source = QuerySource { near, agent, ip };
     let id_or_name = id_or_name.to_owned();
     let wanted = ExecuteQuery { id_or_name, limit, connect, query_source, seed: rand::random() };
@@ -185,6 +197,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
     }
-    let limit: i64 = text.parse().map_err(|_| format!("strconv.Atoi: parsing {text:?}: value out of range"))?;
+    let limit: i64 =
+        text.parse().map_err(|_| format!("strconv.Atoi: parsing {text:?}: value out of range"))?;
     Ok(usize::try_from(limit).unwrap_or(0))
 }

@@ -1,6 +1,7 @@
 //! Indentation of compact JSON without parsing it into values.
 
-/// Indents with four spaces per level and adds a trailing line feed. Empty arrays and objects stay on one line.
+/// Indents with four spaces per level and adds a trailing line feed. Empty arrays and objects stay
+/// on one line.
 #[must_use]
 pub fn render_pretty(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len() * 2 + 1);

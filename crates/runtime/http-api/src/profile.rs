@@ -24,7 +24,9 @@ The profiles have no call stacks. For those, use perf or heaptrack.
 
 /// Returns the command line without the values of flags, which can be tokens, keys and passwords.
 fn command_line(words: impl Iterator<Item = String>) -> String {
-    let is_flag = |word: &str| word.starts_with('-') && word.chars().all(|c| c == '-' || c.is_ascii_lowercase());
+    let is_flag = |word: &str| {
+        word.starts_with('-') && word.chars().all(|c| c == '-' || c.is_ascii_lowercase())
+    };
     let shown = |(at, word): (usize, String)| match word.split_once('=') {
         Some((flag, _)) if is_flag(flag) => format!("{flag}=hidden"),
         None if at < 2 || is_flag(&word) => word,
@@ -36,7 +38,8 @@ fn command_line(words: impl Iterator<Item = String>) -> String {
 fn seconds(call: &Call<'_>, default: u64) -> Result<Duration, Failure> {
     let seconds = match call.query.text("seconds") {
         "" => default,
-        text => parse_u64(text).map_err(|error| Failure::bad_request(format!("Invalid seconds: {error}")))?,
+        text => parse_u64(text)
+            .map_err(|error| Failure::bad_request(format!("Invalid seconds: {error}")))?,
     };
     let duration = Duration::from_secs(seconds.max(1));
     if duration > DURATION_MAX {
@@ -66,9 +69,16 @@ pub async fn handle(call: &Call<'_>) -> HttpResult {
         b"heap" => (profile::memory(), "application/octet-stream"),
         b"goroutine" => (profile::threads(), "application/octet-stream"),
         b"trace" => (profile::timeline(seconds(call, TIMELINE_SECONDS)?).await, "application/json"),
-        _ => return Err(Failure::new(StatusCode::NOT_FOUND, format!("Unknown profile. Available profiles:\n{INDEX}"))),
+        _ => {
+            return Err(Failure::new(
+                StatusCode::NOT_FOUND,
+                format!("Unknown profile. Available profiles:\n{INDEX}"),
+            ));
+        }
     };
-    let bytes = bytes.map_err(|error| Failure::internal(format!("cannot read /proc for the profile: {error}")))?;
+    let bytes = bytes.map_err(|error| {
+        Failure::internal(format!("cannot read /proc for the profile: {error}"))
+    })?;
     let reply = Reply::text(StatusCode::OK, bytes);
     Ok(reply.with_header(http::header::CONTENT_TYPE, HeaderValue::from_static(kind)))
 }

@@ -62,11 +62,13 @@ impl<'a> Query<'a> {
         self.get(name).unwrap_or_default()
     }
 
-    /// Returns the bytes of the first value, which may be invalid UTF-8, or an empty vector if the parameter is
-    /// missing.
+    /// Returns the bytes of the first value, which may be invalid UTF-8, or an empty vector if the
+    /// parameter is missing.
     #[must_use]
     pub fn bytes(&self, name: &str) -> Vec<u8> {
-        let value = split(self.raw).find(|(key, _)| decode(key).is_ok_and(|key| key == name)).map(|(_, value)| value);
+        let value = split(self.raw)
+            .find(|(key, _)| decode(key).is_ok_and(|key| key == name))
+            .map(|(_, value)| value);
         value.and_then(|value| decode_bytes(value).ok()).unwrap_or_default()
     }
 

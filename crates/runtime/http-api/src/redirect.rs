@@ -15,7 +15,9 @@ pub fn redirect(method: &Method, path: String, raw_query: &str) -> Response {
     if method == Method::GET {
         let link = format!("<a href=\"{}\">Moved Permanently</a>.\n\n", html_text(&target));
         *response.body_mut() = Body::from(link);
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
         let nothing_else = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'");
         response.headers_mut().insert(CONTENT_SECURITY_POLICY, nothing_else);
     }

@@ -6,7 +6,8 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::{
-    ALLOW, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
+    ALLOW, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, VARY,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, StatusCode};
 use serde::Serialize;
@@ -23,7 +24,8 @@ const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader")
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 const EFFECTIVE_CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
 const QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
-/// Newer clients use this header to detect responses from a streaming backend, which have no contact with the leader.
+/// Newer clients use this header to detect responses from a streaming backend, which have no
+/// contact with the leader.
 const BLOCKING_QUERY: HeaderValue = HeaderValue::from_static("blocking-query");
 const FILTERED_BY_ACLS: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("x-concord-fencing-token");
@@ -60,13 +62,19 @@ impl Reply {
     /// Creates a response with compact JSON.
     #[must_use]
     pub fn json(body: Bytes) -> Self {
-        Self { status: StatusCode::OK, content: Content::Json, body: Payload::Whole(body), headers: Vec::new() }
+        Self {
+            status: StatusCode::OK,
+            content: Content::Json,
+            body: Payload::Whole(body),
+            headers: Vec::new(),
+        }
     }
 
     /// Serializes a value as JSON, with `<`, `>` and `&` escaped as in Consul.
     pub fn json_of(value: &impl Serialize) -> HttpResult {
-        let text = model::to_json(value)
-            .map_err(|error| Failure::internal(format!("cannot encode the response as JSON: {error}")))?;
+        let text = model::to_json(value).map_err(|error| {
+            Failure::internal(format!("cannot encode the response as JSON: {error}"))
+        })?;
         Ok(Self::json(text.into()))
     }
 
@@ -79,21 +87,36 @@ impl Reply {
     /// Returns an unencoded stored value.
     #[must_use]
     pub fn raw(body: Bytes) -> Self {
-        Self { status: StatusCode::OK, content: Content::Raw, body: Payload::Whole(body), headers: Vec::new() }
+        Self {
+            status: StatusCode::OK,
+            content: Content::Raw,
+            body: Payload::Whole(body),
+            headers: Vec::new(),
+        }
     }
 
     /// Returns plain text.
     #[must_use]
     pub fn text(status: StatusCode, body: impl Into<Bytes>) -> Self {
-        Self { status, content: Content::Text, body: Payload::Whole(body.into()), headers: Vec::new() }
+        Self {
+            status,
+            content: Content::Text,
+            body: Payload::Whole(body.into()),
+            headers: Vec::new(),
+        }
     }
 
-    /// Returns a streamed body, which is neither indented nor compressed. Used for events and archives of unknown
-    /// length.
+    /// Returns a streamed body, which is neither indented nor compressed. Used for events and
+    /// archives of unknown length.
     #[must_use]
     pub fn stream(content_type: HeaderValue, body: Body) -> Self {
         let headers = vec![(CONTENT_TYPE, content_type)];
-        Self { status: StatusCode::OK, content: Content::None, body: Payload::Stream(body), headers }
+        Self {
+            status: StatusCode::OK,
+            content: Content::None,
+            body: Payload::Stream(body),
+            headers,
+        }
     }
 
     /// Returns a body whose content type, if any, is set as a header.
@@ -105,7 +128,12 @@ impl Reply {
     /// Returns a response without a body.
     #[must_use]
     pub fn empty(status: StatusCode) -> Self {
-        Self { status, content: Content::None, body: Payload::Whole(Bytes::new()), headers: Vec::new() }
+        Self {
+            status,
+            content: Content::None,
+            body: Payload::Whole(Bytes::new()),
+            headers: Vec::new(),
+        }
     }
 
     /// Changes the status.
@@ -155,7 +183,8 @@ impl Reply {
         self.with_header(FENCING_TOKEN, HeaderValue::from(token))
     }
 
-    /// Adds the effective consistency mode. Catalog and health endpoints return it, key-value endpoints do not.
+    /// Adds the effective consistency mode. Catalog and health endpoints return it, key-value
+    /// endpoints do not.
     #[must_use]
     pub fn with_consistency(mut self, meta: &ReadMeta) -> Self {
         let word = match meta.consistency {
@@ -211,7 +240,8 @@ impl Failure {
     /// Creates an error with status 405 and the allowed methods, such as `OPTIONS,GET`.
     #[must_use]
     pub fn method_not_allowed(method: &http::Method, allowed: HeaderValue) -> Self {
-        let mut failure = Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed"));
+        let mut failure =
+            Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed"));
         failure.headers.push((ALLOW, allowed));
         failure
     }
@@ -289,7 +319,11 @@ async fn render_reply(reply: Reply, render_options: RenderOptions) -> Response {
         Content::Text => set(headers, CONTENT_TYPE, TEXT),
         Content::Raw => {
             set(headers, CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-            set(headers, http::header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+            set(
+                headers,
+                http::header::CONTENT_SECURITY_POLICY,
+                HeaderValue::from_static("sandbox"),
+            );
         }
         Content::None => {}
     }
@@ -305,7 +339,11 @@ async fn render_reply(reply: Reply, render_options: RenderOptions) -> Response {
 }
 
 /// Returns the encoded body, and whether it is compressed.
-async fn render_body(mut body: Bytes, content: Content, render_options: RenderOptions) -> (Body, bool) {
+async fn render_body(
+    mut body: Bytes,
+    content: Content,
+    render_options: RenderOptions,
+) -> (Body, bool) {
     if render_options.pretty && content == Content::Json {
         body = render_pretty(&body).into();
     }
@@ -369,7 +407,10 @@ mod tests {
 
     #[tokio::test]
     async fn streams_pass_through_as_they_are() {
-        let reply = Reply::stream(HeaderValue::from_static("text/event-stream"), Body::from("data: {}\n\n"));
+        let reply = Reply::stream(
+            HeaderValue::from_static("text/event-stream"),
+            Body::from("data: {}\n\n"),
+        );
         let response = render(Ok(reply), RenderOptions { pretty: true, gzip: true }).await;
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         assert!(!response.headers().contains_key("content-encoding"));

@@ -1,7 +1,7 @@
 //! Route table: each endpoint with its path, method, condition and handler.
 //!
-//! A path that ends in `/` matches all paths below it; the rest of the path is [`Call::path_suffix`]. The longest match
-//! applies.
+//! A path that ends in `/` matches all paths below it; the rest of the path is
+//! [`Call::path_suffix`]. The longest match applies.
 
 use futures::future::BoxFuture;
 use http::Method;
@@ -14,8 +14,9 @@ use super::authorize::Access;
 use super::extract::Call;
 use super::reply::HttpResult;
 use super::{
-    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh, metrics_proxy, migration,
-    openapi, operator, peering, prepared_query, profile, session, snapshot, status, txn,
+    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh,
+    metrics_proxy, migration, openapi, operator, peering, prepared_query, profile, session,
+    snapshot, status, txn,
 };
 
 /// Handler of a request.
@@ -39,7 +40,8 @@ pub struct Endpoint {
     pub handler: Handler,
 }
 
-/// Builds the table from rows `METHOD condition => handler`. Additional arguments of a handler follow the request.
+/// Builds the table from rows `METHOD condition => handler`. Additional arguments of a handler
+/// follow the request.
 macro_rules! routes {
     ($($family:literal => {$(
         $pattern:literal => {$(
@@ -322,5 +324,6 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
 /// Returns the methods and paths of the whole API, for tests that cover all of it.
 pub fn table() -> impl Iterator<Item = (&'static Method, &'static str)> {
     let routes = FAMILIES.iter().flat_map(|(_, routes)| *routes);
-    routes.flat_map(|route| route.endpoints.iter().map(|endpoint| (&endpoint.method, route.pattern)))
+    routes
+        .flat_map(|route| route.endpoints.iter().map(|endpoint| (&endpoint.method, route.pattern)))
 }

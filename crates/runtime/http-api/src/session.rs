@@ -2,7 +2,9 @@
 
 use http::{HeaderName, HeaderValue, StatusCode};
 use lenient::Node;
-use model::{CheckId, Json, NodeName, SERF_CHECK_ID, ServiceCheck, Session, SessionBehavior, SessionId};
+use model::{
+    CheckId, Json, NodeName, SERF_CHECK_ID, ServiceCheck, Session, SessionBehavior, SessionId,
+};
 use serde::{Deserialize, Serialize};
 use server::request::{Body, Cluster, Query, Response, Write};
 use uuid::Uuid;
@@ -34,7 +36,8 @@ struct CreateFields {
     checks: Option<Vec<CheckId>>,
 }
 
-/// Creates a session. The ID is generated here, so that retrying the request does not create a duplicate.
+/// Creates a session. The ID is generated here, so that retrying the request does not create a
+/// duplicate.
 pub async fn create(call: &mut Call<'_>) -> HttpResult {
     #[derive(Serialize)]
     struct Created<'a> {
@@ -50,8 +53,11 @@ pub async fn create(call: &mut Call<'_>) -> HttpResult {
 }
 
 fn read_session(body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
-    let failed = |reason: &dyn std::fmt::Display| Failure::bad_request(format!("Request decode failed: {reason}"));
-    let given: CreateFields = if body.is_empty() { CreateFields::default() } else { read_body(body)? };
+    let failed = |reason: &dyn std::fmt::Display| {
+        Failure::bad_request(format!("Request decode failed: {reason}"))
+    };
+    let given: CreateFields =
+        if body.is_empty() { CreateFields::default() } else { read_body(body)? };
     let behavior = match given.behavior.as_str() {
         "" | "release" => SessionBehavior::Release,
         "delete" => SessionBehavior::Delete,
@@ -72,8 +78,8 @@ fn read_session(body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
     })
 }
 
-/// Returns the checks on which a session depends, from both fields that can contain them. If either field is explicitly
-/// empty, there are none. `serfHealth` in the old field adds nothing.
+/// Returns the checks on which a session depends, from both fields that can contain them. If either
+/// field is explicitly empty, there are none. `serfHealth` in the old field adds nothing.
 fn bindings(
     body: &[u8],
     node_checks: Option<Vec<CheckId>>,
@@ -94,14 +100,19 @@ fn bindings(
 
 fn is_null(body: &[u8], name: &str) -> bool {
     match Node::parse(body) {
-        Ok(Node::Map(pairs)) => pairs.iter().any(|(key, value)| lenient::same_name(key, name) && *value == Node::Null),
+        Ok(Node::Map(pairs)) => {
+            pairs.iter().any(|(key, value)| lenient::same_name(key, name) && *value == Node::Null)
+        }
         _ => false,
     }
 }
 
 fn lock_delay(given: &Json) -> Result<i64, lenient::Error> {
-    let delay =
-        if given.is_null() { LOCK_DELAY } else { lenient::decode::<model::Nanos>(&given.into(), &lenient::ignore)?.0 };
+    let delay = if given.is_null() {
+        LOCK_DELAY
+    } else {
+        lenient::decode::<model::Nanos>(&given.into(), &lenient::ignore)?.0
+    };
     Ok(if delay < LOCK_DELAY_SECONDS_BELOW { delay.wrapping_mul(1_000_000_000) } else { delay })
 }
 
@@ -119,12 +130,15 @@ pub async fn renew(call: &mut Call<'_>) -> HttpResult {
     let id = SessionId::new(call.name(MISSING_SESSION)?);
     match call.cluster(Cluster::RenewSession { id: id.clone() }).await? {
         Response::Renewed(Some(session)) => Reply::json_of(&[session]),
-        Response::Renewed(None) => Err(Failure::new(StatusCode::NOT_FOUND, format!("Session id '{id}' not found"))),
+        Response::Renewed(None) => {
+            Err(Failure::new(StatusCode::NOT_FOUND, format!("Session id '{id}' not found")))
+        }
         other => Err(unexpected(&other)),
     }
 }
 
-/// Returns one session as a list with at most one element. If the leader responds, it includes the remaining TTL.
+/// Returns one session as a list with at most one element. If the leader responds, it includes the
+/// remaining TTL.
 pub async fn info(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
     let id = SessionId::new(call.name(MISSING_SESSION)?);

@@ -24,14 +24,17 @@ pub async fn save(call: &mut Call<'_>) -> HttpResult {
         let (backend, server, pull) = (backend.clone(), server.clone(), pull.clone());
         async move {
             let Some(Piece::Bytes(bytes)) = piece else { return None };
-            // If an error ends the body without its last chunk, the client detects that it is incomplete.
+            // If an error ends the body without its last chunk, the client detects that it is
+            // incomplete.
             Some(match backend.pull(&server, pull).await {
                 Ok(next) => (vec![Ok(bytes)], Some(next)),
                 Err(error) => (vec![Ok(bytes), Err(error)], None),
             })
         }
     });
-    let pieces = futures::StreamExt::flat_map(pieces, |few: Vec<Result<Bytes, RequestError>>| stream::iter(few));
+    let pieces = futures::StreamExt::flat_map(pieces, |few: Vec<Result<Bytes, RequestError>>| {
+        stream::iter(few)
+    });
     let reply = Reply::stream(HeaderValue::from_static(CONTENT_TYPE), Body::from_stream(pieces));
     Ok(reply.with_read(&meta))
 }
@@ -45,7 +48,8 @@ pub async fn restore(call: &mut Call<'_>) -> HttpResult {
     let backend = call.state.backend.clone();
     let token = call.token();
     let remote_target = remote_target(call, &server);
-    let push = |piece| Push { transfer, token: token.clone(), elsewhere: remote_target.clone(), piece };
+    let push =
+        |piece| Push { transfer, token: token.clone(), elsewhere: remote_target.clone(), piece };
     let mut body = call.take_stream();
     let mut gathered = BytesMut::new();
     while let Some(frame) = next_frame(&mut body).await? {
@@ -53,7 +57,10 @@ pub async fn restore(call: &mut Call<'_>) -> HttpResult {
         if gathered.len() >= PIECE_BYTES {
             let piece = Piece::Bytes(gathered.split().freeze());
             // An error may be returned before the whole body was sent. The rest is not needed.
-            backend.push(&server, push(piece)).await.map_err(|error| Failure::from(error).closing())?;
+            backend
+                .push(&server, push(piece))
+                .await
+                .map_err(|error| Failure::from(error).closing())?;
         }
     }
     if !gathered.is_empty() {

@@ -63,7 +63,10 @@ impl Drop for SocketFile {
 ///
 /// # Errors
 /// If an address cannot be bound.
-pub fn bind(addresses: &[SocketAddr], tls: Option<&Arc<AgentTls>>) -> Result<Vec<Listener>, BindError> {
+pub fn bind(
+    addresses: &[SocketAddr],
+    tls: Option<&Arc<AgentTls>>,
+) -> Result<Vec<Listener>, BindError> {
     let open = |address| match listen::tcp(address) {
         Ok(socket) => Ok(Listener::Tcp(socket, tls.cloned())),
         Err(reason) => Err(BindError::Address { address, reason }),
@@ -75,14 +78,20 @@ pub fn bind(addresses: &[SocketAddr], tls: Option<&Arc<AgentTls>>) -> Result<Vec
 ///
 /// # Errors
 /// If a path cannot be bound, or its owner or permissions cannot be set.
-pub fn bind_unix(paths: &[PathBuf], render_options: &UnixSockets) -> Result<Vec<Listener>, BindError> {
+pub fn bind_unix(
+    paths: &[PathBuf],
+    render_options: &UnixSockets,
+) -> Result<Vec<Listener>, BindError> {
     let open = |path: &Path| -> io::Result<Listener> {
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
             return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
         }
         match std::fs::symlink_metadata(path) {
             Ok(found) if !std::os::unix::fs::FileTypeExt::is_socket(&found.file_type()) => {
-                return Err(io::Error::new(io::ErrorKind::AlreadyExists, "there is a file that is no socket"));
+                return Err(io::Error::new(
+                    io::ErrorKind::AlreadyExists,
+                    "there is a file that is no socket",
+                ));
             }
             Ok(_) => std::fs::remove_file(path)?,
             Err(_) => {}
@@ -116,7 +125,9 @@ fn number(name: &str, list: &str) -> io::Result<Option<u32>> {
         let mut fields = line.split(':');
         (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
     });
-    found.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{name:?} is not in {list}")))
+    found.map(Some).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::NotFound, format!("{name:?} is not in {list}"))
+    })
 }
 
 impl Listener {
@@ -147,7 +158,10 @@ impl Listener {
 /// Socket that accepts connections.
 pub(super) enum OpenListener {
     Tcp(TcpListener, Option<Arc<AgentTls>>),
-    Unix(UnixListener, #[expect(dead_code, reason = "held for its drop, which removes the file")] SocketFile),
+    Unix(
+        UnixListener,
+        #[expect(dead_code, reason = "held for its drop, which removes the file")] SocketFile,
+    ),
 }
 
 /// Accepted connection.
@@ -159,10 +173,13 @@ pub(super) enum Accepted {
 impl OpenListener {
     pub(super) async fn accept(&self) -> io::Result<Accepted> {
         match self {
-            Self::Tcp(listener, tls) => {
-                listener.accept().await.map(|(stream, peer)| Accepted::Tcp(stream, peer, tls.clone()))
+            Self::Tcp(listener, tls) => listener
+                .accept()
+                .await
+                .map(|(stream, peer)| Accepted::Tcp(stream, peer, tls.clone())),
+            Self::Unix(listener, _) => {
+                listener.accept().await.map(|(stream, _)| Accepted::Unix(stream))
             }
-            Self::Unix(listener, _) => listener.accept().await.map(|(stream, _)| Accepted::Unix(stream)),
         }
     }
 }
@@ -177,7 +194,10 @@ mod tests {
         let first = bind(&[any], None).expect("a free port");
         let address = first[0].local_addr().expect("bound");
         let error = bind(&[address], None).expect_err("taken");
-        assert!(error.to_string().starts_with(&format!("cannot listen for HTTP on {address}: ")), "{error}");
+        assert!(
+            error.to_string().starts_with(&format!("cannot listen for HTTP on {address}: ")),
+            "{error}"
+        );
     }
 
     #[test]
@@ -185,10 +205,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let path = dir.path().join("http.sock");
         let render_options = UnixSockets { mode: Some(0o640), ..UnixSockets::default() };
-        drop(std::os::unix::net::UnixListener::bind(&path).expect("a socket nobody serves any more"));
-        let open = bind_unix(std::slice::from_ref(&path), &render_options).expect("the dead one is replaced");
+        drop(
+            std::os::unix::net::UnixListener::bind(&path).expect("a socket nobody serves any more"),
+        );
+        let open = bind_unix(std::slice::from_ref(&path), &render_options)
+            .expect("the dead one is replaced");
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o640);
-        let error = bind_unix(std::slice::from_ref(&path), &render_options).expect_err("somebody listens");
+        let error =
+            bind_unix(std::slice::from_ref(&path), &render_options).expect_err("somebody listens");
         assert!(error.to_string().contains("another process listens there"), "{error}");
         drop(open);
         assert!(!path.exists(), "removed at the end");

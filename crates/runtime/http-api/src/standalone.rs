@@ -39,7 +39,8 @@ impl StandaloneAgent {
             discard_check_output: false,
             ..LocalSettings::default()
         };
-        let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("nothing to load");
+        let local =
+            LocalAgent::open(settings, None, &[], &[], None).await.expect("nothing to load");
         let lan = Pool::start(alone()).await.expect("loopback can be bound");
         let (control, queue) = ControlHandle::channel();
         let connections = ConnectionPool::new();
@@ -80,7 +81,9 @@ impl StandaloneAgent {
             has_mesh: false,
             has_peering: true,
             default_intention_allow: None,
-            leaf_certificates: Arc::new(backend::leaf_certificates::LeafCertCache::new("dc1".to_owned())),
+            leaf_certificates: Arc::new(backend::leaf_certificates::LeafCertCache::new(
+                "dc1".to_owned(),
+            )),
             proxies: Arc::default(),
             translate_wan_addresses: false,
             has_coordinates: true,

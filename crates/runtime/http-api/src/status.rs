@@ -24,11 +24,14 @@ pub async fn peers(call: &mut Call<'_>) -> HttpResult {
     }
 }
 
-/// Returns 200 if this agent knows a leader, otherwise 503 with the reason. For readiness probes; not in Consul.
+/// Returns 200 if this agent knows a leader, otherwise 503 with the reason. For readiness probes;
+/// not in Consul.
 pub async fn ready(call: &mut Call<'_>) -> HttpResult {
     let unready = |reason: String| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     Ok(match call.send_to("", Action::Cluster(Cluster::Leader)).await {
-        Ok(Response::Leader(address)) if !address.is_empty() => Reply::text(StatusCode::OK, "ready"),
+        Ok(Response::Leader(address)) if !address.is_empty() => {
+            Reply::text(StatusCode::OK, "ready")
+        }
         Ok(_) => unready("no leader is known".to_owned()),
         Err(failure) => unready(format!("no server responded: {}", failure.message())),
     })

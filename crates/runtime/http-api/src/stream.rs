@@ -1,9 +1,9 @@
-//! Change streams: server-sent events with only the changed rows, requested with `?stream` on keys and on the health of
-//! a service.
+//! Change streams: server-sent events with only the changed rows, requested with `?stream` on keys
+//! and on the health of a service.
 //!
-//! Changes are not queued. The next result is requested after the client has read the previous one, so a slow client
-//! receives several changes of a key as one. Each stream stores the names of its rows, which are needed to detect
-//! deletions, and a queue of events; both are limited.
+//! Changes are not queued. The next result is requested after the client has read the previous one,
+//! so a slow client receives several changes of a key as one. Each stream stores the names of its
+//! rows, which are needed to detect deletions, and a queue of events; both are limited.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeSet, HashMap};
@@ -17,7 +17,8 @@ use model::{Key, KvSince, Token};
 use serde::Serialize;
 use serde_json::json;
 use server::request::{
-    Action, Answer as Rows, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Action, Answer as Rows, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request,
+    RequestError, Response,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -63,8 +64,10 @@ where
             drop(reason_sender.send(reason));
         }
     });
-    let frames = stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)));
-    let last = stream::once(cause).filter_map(async |cause| Some(frame("end", None, &json!({"Reason": cause.ok()?}))));
+    let frames =
+        stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)));
+    let last = stream::once(cause)
+        .filter_map(async |cause| Some(frame("end", None, &json!({"Reason": cause.ok()?}))));
     let body = HttpBody::from_stream(frames.chain(last).map(Ok::<Bytes, std::convert::Infallible>));
     let reply = Reply::stream(HeaderValue::from_static("text/event-stream"), body);
     Ok(reply.with_header(CACHE_CONTROL, HeaderValue::from_static("no-cache")))
@@ -103,7 +106,12 @@ impl Frames {
         }
     }
 
-    async fn event(&self, event: &str, index: Option<u64>, data: &impl Serialize) -> Result<(), End> {
+    async fn event(
+        &self,
+        event: &str,
+        index: Option<u64>,
+        data: &impl Serialize,
+    ) -> Result<(), End> {
         self.send(frame(event, index, data)).await
     }
 }
@@ -147,17 +155,25 @@ impl Source {
             ..ReadOptions::default()
         };
         let action = Action::Read(options, query);
-        let request = Request { datacenter: self.datacenter.clone(), token: self.token.clone(), action };
+        let request =
+            Request { datacenter: self.datacenter.clone(), token: self.token.clone(), action };
         match self.backend.call(request).await? {
             Response::Read(meta, Body::Rows(rows)) => Ok((meta, rows)),
             other => Err(End::Because(unexpected(&other).message().to_owned())),
         }
     }
 
-    async fn since(&self, prefix: &Key, since: u64, min_index: u64) -> Result<(ReadMeta, KvSince), End> {
+    async fn since(
+        &self,
+        prefix: &Key,
+        since: u64,
+        min_index: u64,
+    ) -> Result<(ReadMeta, KvSince), End> {
         match self.read(Query::KvSince { prefix: prefix.clone(), since }, min_index).await? {
             (meta, Rows::KvSince(changes)) => Ok((meta, changes)),
-            _ => Err(End::Because("unexpected rows from the server in place of changes".to_owned())),
+            _ => {
+                Err(End::Because("unexpected rows from the server in place of changes".to_owned()))
+            }
         }
     }
 
@@ -179,10 +195,12 @@ fn within_limit(rows: usize) -> Result<(), End> {
 }
 
 async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) -> Result<(), End> {
-    // Read the keys first. Later deletions are included in the following changes, so none are missed.
+    // Read the keys first. Later deletions are included in the following changes, so none are
+    // missed.
     let mut known = source.known_keys(&prefix).await?;
     let (mut meta, mut changes) = source.since(&prefix, resume, 0).await?;
-    let is_resumed = resume > 0 && resume <= changes.index && changes.is_complete && changes.deleted.is_empty();
+    let is_resumed =
+        resume > 0 && resume <= changes.index && changes.is_complete && changes.deleted.is_empty();
     if !is_resumed {
         if resume > 0 {
             frames.event("reset", None, &json!({"Index": changes.index})).await?;
@@ -211,9 +229,11 @@ async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) ->
             frames.send(format!("id: {index}\n: nothing new\n\n").into()).await?;
             continue;
         }
-        // A deleted key may represent a recursive delete. The remaining keys then determine which ones were deleted.
-        let is_tree =
-            |key: &Key| known.range(key.clone()..).take(2).any(|other| other != key && other.starts_with(key));
+        // A deleted key may represent a recursive delete. The remaining keys then determine which
+        // ones were deleted.
+        let is_tree = |key: &Key| {
+            known.range(key.clone()..).take(2).any(|other| other != key && other.starts_with(key))
+        };
         let left = match changes.deleted.iter().any(|(key, _)| is_tree(key)) {
             true => source.known_keys(&prefix).await?,
             false => BTreeSet::new(),
@@ -223,7 +243,11 @@ async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) ->
 }
 
 /// Sends all entries and an event that marks their end. Returns the current index.
-async fn send_all(frames: &Frames, known: &mut BTreeSet<Key>, mut changes: KvSince) -> Result<u64, End> {
+async fn send_all(
+    frames: &Frames,
+    known: &mut BTreeSet<Key>,
+    mut changes: KvSince,
+) -> Result<u64, End> {
     let index = changes.index;
     changes.deleted.clear();
     send_changes(frames, known, changes, &BTreeSet::new()).await?;
@@ -241,8 +265,11 @@ async fn send_changes(
     let written: BTreeSet<Key> = changes.entries.iter().map(|entry| entry.key.clone()).collect();
     let mut events: Vec<(u64, &'static str, serde_json::Value)> = Vec::new();
     for (prefix, at) in &changes.deleted {
-        let under: Vec<Key> =
-            known.range(prefix.clone()..).take_while(|key| key.starts_with(prefix)).cloned().collect();
+        let under: Vec<Key> = known
+            .range(prefix.clone()..)
+            .take_while(|key| key.starts_with(prefix))
+            .cloned()
+            .collect();
         for key in under {
             if !written.contains(&key) && (key == *prefix || !left.contains(&key)) {
                 known.remove(&key);
@@ -265,13 +292,20 @@ async fn send_changes(
     Ok(())
 }
 
-async fn watch_health(source: Source, frames: Frames, query: Query, resume: u64) -> Result<(), End> {
+async fn watch_health(
+    source: Source,
+    frames: Frames,
+    query: Query,
+    resume: u64,
+) -> Result<(), End> {
     let mut known: HashMap<(String, String, String), u64> = HashMap::new();
     let mut index = 0;
     loop {
         let (meta, rows) = source.read(query.clone(), index).await?;
         let Rows::Health(rows) = rows else {
-            return Err(End::Because("unexpected rows from the server in place of instances".to_owned()));
+            return Err(End::Because(
+                "unexpected rows from the server in place of instances".to_owned(),
+            ));
         };
         within_limit(rows.len())?;
         let is_first = index == 0;
@@ -279,7 +313,8 @@ async fn watch_health(source: Source, frames: Frames, query: Query, resume: u64)
             frames.send(Bytes::from_static(b": nothing new\n\n")).await?;
             continue;
         }
-        // Deleted instances are not stored, so a stream can only be resumed if the client has missed nothing.
+        // Deleted instances are not stored, so a stream can only be resumed if the client has
+        // missed nothing.
         let is_resumed = is_first && resume == meta.index;
         if is_first && resume > 0 && !is_resumed {
             frames.event("reset", None, &json!({"Index": meta.index})).await?;
@@ -289,14 +324,20 @@ async fn watch_health(source: Source, frames: Frames, query: Query, resume: u64)
             let json = model::to_json(row).unwrap_or_default();
             let mut hasher = DefaultHasher::new();
             json.hash(&mut hasher);
-            let name = (row.service.service.to_string(), row.node.node.to_string(), row.service.id.to_string());
+            let name = (
+                row.service.service.to_string(),
+                row.node.node.to_string(),
+                row.service.id.to_string(),
+            );
             if gone.remove(&name) != Some(hasher.finish()) && !is_resumed {
                 frames.event("put", None, row).await?;
             }
             known.insert(name, hasher.finish());
         }
         for (service, node, id) in gone.into_keys() {
-            frames.event("delete", None, &json!({"Service": service, "Node": node, "ServiceID": id})).await?;
+            frames
+                .event("delete", None, &json!({"Service": service, "Node": node, "ServiceID": id}))
+                .await?;
         }
         index = meta.index;
         frames.event("current", Some(index), &json!({"Index": index})).await?;

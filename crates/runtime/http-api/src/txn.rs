@@ -6,14 +6,16 @@ use http::StatusCode;
 use model::{Blob, ObjectVerb, TxnOp, TxnRead, TxnResponse, TxnResult};
 use serde_json::{Value, json};
 use server::request::{
-    Action, Answer as Rows, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response, Write,
+    Action, Answer as Rows, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response,
+    Write,
 };
 
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
 use super::txn_body::{CheckOperation, KvOperation, NodeOperation, Operation, ServiceOperation};
 
-/// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency mode.
+/// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency
+/// mode.
 pub async fn put(call: &mut Call<'_>) -> HttpResult {
     let operations = read_operations(call).await?;
     let reads: Option<Vec<TxnRead>> = operations.iter().map(as_read).collect();
@@ -24,7 +26,8 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
         };
     };
     let (consistency, max_stale_ms) = call.consistency()?;
-    let options = ReadOptions { consistency, max_stale_ms, form: Form::Rows, ..ReadOptions::default() };
+    let options =
+        ReadOptions { consistency, max_stale_ms, form: Form::Rows, ..ReadOptions::default() };
     match call.read(options, Query::Txn { operations: operations_of_read }).await? {
         (meta, Body::Rows(Rows::Txn(response))) => reply(&response, Some(&meta)),
         _ => Err(Failure::internal("unexpected rows from the server in place of a transaction")),
@@ -53,7 +56,11 @@ async fn read_operations(call: &mut Call<'_>) -> Result<Vec<TxnOp>, Failure> {
     if operations.len() > limits.txn_operations_max {
         return Err(Failure::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("Transaction contains too many operations ({} > {})", operations.len(), limits.txn_operations_max),
+            format!(
+                "Transaction contains too many operations ({} > {})",
+                operations.len(),
+                limits.txn_operations_max
+            ),
         ));
     }
     let mut converted = Vec::with_capacity(operations.len());
@@ -83,7 +90,11 @@ fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure
     if value.len() > value_max {
         return Err(Failure::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("Value for key {:?} is too large ({} > {value_max} bytes)", key.to_text(), value.len()),
+            format!(
+                "Value for key {:?} is too large ({} > {value_max} bytes)",
+                key.to_text(),
+                value.len()
+            ),
         ));
     }
     let verb = match verb.as_str() {
@@ -111,7 +122,9 @@ fn convert_node(operation: NodeOperation) -> TxnOp {
     let node = model::Node { peer_name: String::new(), ..operation.node };
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Node { verb, node },
-        None if operation.verb == "get" => TxnOp::Read(TxnRead::Node { id: node.id, node: node.node }),
+        None if operation.verb == "get" => {
+            TxnOp::Read(TxnRead::Node { id: node.id, node: node.node })
+        }
         None => refused("Node", &operation.verb),
     }
 }
@@ -131,7 +144,9 @@ fn convert_check(operation: CheckOperation) -> TxnOp {
     check.accept_from_client();
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Check { verb, check },
-        None if operation.verb == "get" => TxnOp::Read(TxnRead::Check { node: check.node, id: check.check_id }),
+        None if operation.verb == "get" => {
+            TxnOp::Read(TxnRead::Check { node: check.node, id: check.check_id })
+        }
         None => refused("Check", &operation.verb),
     }
 }
@@ -168,7 +183,10 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, Failure> {
 }
 
 fn reply(response: &TxnResponse, read: Option<&ReadMeta>) -> HttpResult {
-    let results = response.errors.is_empty().then(|| response.results.iter().map(result_json).collect::<Vec<_>>());
+    let results = response
+        .errors
+        .is_empty()
+        .then(|| response.results.iter().map(result_json).collect::<Vec<_>>());
     let errors = (!response.errors.is_empty()).then_some(&response.errors);
     let mut body = json!({"Results": results, "Errors": errors});
     if let Some(meta) = read {

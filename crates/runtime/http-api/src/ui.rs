@@ -1,7 +1,8 @@
 //! Web UI: static files, either embedded in the program or from a custom directory.
 //!
-//! Every path below the base path that is not a file returns the main page, which interprets the rest of the path. The
-//! UI only uses the public API, and this module does not depend on its contents.
+//! Every path below the base path that is not a file returns the main page, which interprets the
+//! rest of the path. The UI only uses the public API, and this module does not depend on its
+//! contents.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,8 +11,9 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::{
-    ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderMap, HeaderName,
-    HeaderValue, IF_NONE_MATCH, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+    ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderMap,
+    HeaderName, HeaderValue, IF_NONE_MATCH, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
+    X_FRAME_OPTIONS,
 };
 use http::{Method, StatusCode};
 use model::digest::sha256;
@@ -82,10 +84,16 @@ impl Ui {
         &self.base
     }
 
-    /// Serves a request if its decoded path is below the base path, otherwise returns `None`. API routes take
-    /// precedence.
-    pub async fn handle(&self, method: &Method, path: &[u8], headers: &HeaderMap) -> Option<Response> {
-        let tail = path.strip_prefix(self.base.as_bytes()).filter(|_| !path.starts_with(b"/v1/"))?;
+    /// Serves a request if its decoded path is below the base path, otherwise returns `None`. API
+    /// routes take precedence.
+    pub async fn handle(
+        &self,
+        method: &Method,
+        path: &[u8],
+        headers: &HeaderMap,
+    ) -> Option<Response> {
+        let tail =
+            path.strip_prefix(self.base.as_bytes()).filter(|_| !path.starts_with(b"/v1/"))?;
         if !matches!(*method, Method::GET | Method::HEAD) {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
@@ -94,21 +102,24 @@ impl Ui {
         }
         let (name, content) = self.find(std::str::from_utf8(tail).unwrap_or_default()).await;
         let content = match content {
-            Ok(content) if name == INDEX => Bytes::from(self.fill(&String::from_utf8_lossy(&content))),
+            Ok(content) if name == INDEX => {
+                Bytes::from(self.fill(&String::from_utf8_lossy(&content)))
+            }
             Ok(content) => content,
             Err(error) => return Some(failed(&error)),
         };
         Some(file(&name, content, headers).await)
     }
 
-    /// Returns the file with a name, or the main page. File names cannot contain directories. Normalized paths contain
-    /// no `..`, but this function rejects it as well.
+    /// Returns the file with a name, or the main page. File names cannot contain directories.
+    /// Normalized paths contain no `..`, but this function rejects it as well.
     async fn find(&self, name: &str) -> (String, Result<Bytes, std::io::Error>) {
         let Some(dir) = &self.dir else {
             let found = FILES.iter().find(|(file, _)| *file == name).unwrap_or(&FILES[0]);
             return (found.0.to_owned(), Ok(Bytes::from_static(found.1)));
         };
-        let is_inside = !name.is_empty() && name.split('/').all(|part| !part.is_empty() && part != ".." && part != ".");
+        let is_inside = !name.is_empty()
+            && name.split('/').all(|part| !part.is_empty() && part != ".." && part != ".");
         if is_inside
             && !name.contains(['\\', '\0'])
             && let Ok(content) = read(&dir.join(name)).await
@@ -119,7 +130,8 @@ impl Ui {
     }
 
     fn fill(&self, page: &str) -> String {
-        page.replace("{{settings}}", &attribute(&self.settings)).replace("{{base}}", &attribute(&self.base))
+        page.replace("{{settings}}", &attribute(&self.settings))
+            .replace("{{base}}", &attribute(&self.base))
     }
 }
 
@@ -136,7 +148,9 @@ fn failed(error: &std::io::Error) -> Response {
     let text = format!("cannot read index.html in ui_dir: {error}");
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = StatusCode::NOT_FOUND;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response
 }
 
@@ -144,7 +158,8 @@ async fn file(name: &str, content: Bytes, asked: &HeaderMap) -> Response {
     let tag = format!("\"{}\"", hex(&sha256(&content).as_ref()[..12]));
     let mut response = Response::new(Body::empty());
     let same = asked.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
-    let compressed = if !same && gzip::is_accepted(asked) { gzip::compress(&content).await } else { None };
+    let compressed =
+        if !same && gzip::is_accepted(asked) { gzip::compress(&content).await } else { None };
     let headers = response.headers_mut();
     let mut set = |name: HeaderName, value: HeaderValue| headers.insert(name, value);
     set(CONTENT_TYPE, HeaderValue::from_static(content_type(name)));
@@ -152,7 +167,8 @@ async fn file(name: &str, content: Bytes, asked: &HeaderMap) -> Response {
     set(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     set(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     set(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    // Browsers must revalidate cached files, so that a new version of the agent takes effect immediately.
+    // Browsers must revalidate cached files, so that a new version of the agent takes effect
+    // immediately.
     set(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     set(VARY, HeaderValue::from_static("Accept-Encoding"));
     if let Ok(tag) = HeaderValue::try_from(tag) {
@@ -194,7 +210,8 @@ mod tests {
     use super::*;
 
     fn page(dir: Option<PathBuf>) -> Ui {
-        let dashboards = BTreeMap::from([("service".to_owned(), "https://g/\"><script>".to_owned())]);
+        let dashboards =
+            BTreeMap::from([("service".to_owned(), "https://g/\"><script>".to_owned())]);
         Ui::new(UiSettings {
             base: "/ui/".into(),
             datacenter: "dc1".into(),
@@ -216,23 +233,39 @@ mod tests {
     async fn every_address_gives_the_page_with_its_settings() {
         let ui = page(None);
         for path in ["/ui/", "/ui/dc1/services", "/ui/dc1/services/a b", "/ui/v1/kv/x"] {
-            let (status, headers, body) = send_request(&ui, Method::GET, path).await.expect("below the page");
+            let (status, headers, body) =
+                send_request(&ui, Method::GET, path).await.expect("below the page");
             assert_eq!(status, 200, "{path}");
             assert_eq!(headers[CONTENT_TYPE], "text/html; charset=utf-8");
-            assert!(headers[CONTENT_SECURITY_POLICY].to_str().expect("text").contains("script-src 'self'"));
+            assert!(
+                headers[CONTENT_SECURITY_POLICY]
+                    .to_str()
+                    .expect("text")
+                    .contains("script-src 'self'")
+            );
             assert!(body.contains("<base href=\"/ui/\">"), "{body}");
-            assert!(body.contains("&quot;acls&quot;:true") && !body.contains("><script>"), "{body}");
+            assert!(
+                body.contains("&quot;acls&quot;:true") && !body.contains("><script>"),
+                "{body}"
+            );
         }
     }
 
     #[tokio::test]
     async fn files_have_their_type_and_are_not_sent_twice() {
         let ui = page(None);
-        for (name, kind) in [("app.js", "text/javascript"), ("app.css", "text/css"), ("icon.svg", "image/svg+xml")] {
-            let (_, headers, _) = send_request(&ui, Method::GET, &format!("/ui/{name}")).await.expect("below the page");
+        for (name, kind) in
+            [("app.js", "text/javascript"), ("app.css", "text/css"), ("icon.svg", "image/svg+xml")]
+        {
+            let (_, headers, _) = send_request(&ui, Method::GET, &format!("/ui/{name}"))
+                .await
+                .expect("below the page");
             assert!(headers[CONTENT_TYPE].to_str().expect("text").starts_with(kind), "{name}");
             let known = HeaderMap::from_iter([(IF_NONE_MATCH, headers[ETAG].clone())]);
-            let again = ui.handle(&Method::GET, format!("/ui/{name}").as_bytes(), &known).await.expect("a file");
+            let again = ui
+                .handle(&Method::GET, format!("/ui/{name}").as_bytes(), &known)
+                .await
+                .expect("a file");
             assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
         }
     }
@@ -242,7 +275,10 @@ mod tests {
         let everywhere = Ui::new(UiSettings { base: "/".into(), ..UiSettings::default() });
         assert!(send_request(&everywhere, Method::GET, "/v1/nothing").await.is_none());
         assert!(send_request(&page(None), Method::GET, "/uix").await.is_none());
-        assert_eq!(send_request(&page(None), Method::POST, "/ui/").await.expect("below the page").0, 405);
+        assert_eq!(
+            send_request(&page(None), Method::POST, "/ui/").await.expect("below the page").0,
+            405
+        );
     }
 
     #[tokio::test]
@@ -254,17 +290,24 @@ mod tests {
         std::fs::write(own.join("a.txt"), "text").expect("a file");
         std::fs::write(dir.path().join("secret"), "secret").expect("a file");
         let ui = page(Some(own.clone()));
-        for (path, body) in
-            [("a.txt", "text"), ("", "own /ui/"), ("../secret", "own /ui/"), ("//etc/passwd", "own /ui/")]
-        {
+        for (path, body) in [
+            ("a.txt", "text"),
+            ("", "own /ui/"),
+            ("../secret", "own /ui/"),
+            ("//etc/passwd", "own /ui/"),
+        ] {
             assert_eq!(
-                send_request(&ui, Method::GET, &format!("/ui/{path}")).await.expect("below the page").2,
+                send_request(&ui, Method::GET, &format!("/ui/{path}"))
+                    .await
+                    .expect("below the page")
+                    .2,
                 body,
                 "{path}"
             );
         }
         std::fs::remove_file(own.join("index.html")).expect("it is there");
-        let (status, _, body) = send_request(&ui, Method::GET, "/ui/").await.expect("below the page");
+        let (status, _, body) =
+            send_request(&ui, Method::GET, "/ui/").await.expect("below the page");
         assert!(status == 404 && body.contains("ui_dir"), "{status} {body}");
     }
 }

@@ -1,9 +1,11 @@
-//! Translation of node and service addresses of other datacenters to their WAN addresses (`translate_wan_addrs`).
+//! Translation of node and service addresses of other datacenters to their WAN addresses
+//! (`translate_wan_addrs`).
 
 use std::sync::Arc;
 
 use model::{
-    AddressChoice, CheckServiceNode, Family, Node, NodeService, NodeServices, QueryExecution, ServiceInstance,
+    AddressChoice, CheckServiceNode, Family, Node, NodeService, NodeServices, QueryExecution,
+    ServiceInstance,
 };
 use server::request::{Answer as Rows, Body, Form, Query, ReadOptions};
 
@@ -21,13 +23,23 @@ fn node(node: &Arc<Node>) -> Arc<Node> {
 
 fn service(service: &Arc<NodeService>) -> Arc<NodeService> {
     match (CHOICE.of_service(service), CHOICE.port(service)) {
-        (address, port) if address == service.address && port == service.port => Arc::clone(service),
-        (address, port) => Arc::new(NodeService { address: address.to_owned(), port, ..NodeService::clone(service) }),
+        (address, port) if address == service.address && port == service.port => {
+            Arc::clone(service)
+        }
+        (address, port) => Arc::new(NodeService {
+            address: address.to_owned(),
+            port,
+            ..NodeService::clone(service)
+        }),
     }
 }
 
 fn instance(row: &CheckServiceNode) -> CheckServiceNode {
-    CheckServiceNode { node: node(&row.node), service: service(&row.service), checks: row.checks.clone() }
+    CheckServiceNode {
+        node: node(&row.node),
+        service: service(&row.service),
+        checks: row.checks.clone(),
+    }
 }
 
 fn node_services(found: &NodeServices) -> NodeServices {
@@ -47,7 +59,10 @@ pub fn translated(rows: Rows) -> Rows {
     match rows {
         Rows::Nodes(rows) => Rows::Nodes(rows.iter().map(node).collect()),
         Rows::ServiceNodes(rows) => {
-            let row = |it: &ServiceInstance| ServiceInstance { node: node(&it.node), service: service(&it.service) };
+            let row = |it: &ServiceInstance| ServiceInstance {
+                node: node(&it.node),
+                service: service(&it.service),
+            };
             Rows::ServiceNodes(rows.iter().map(row).collect())
         }
         Rows::NodeServices(found) => Rows::NodeServices(found.as_ref().map(node_services)),
@@ -86,7 +101,9 @@ impl Call<'_> {
             Rows::ServiceNodes(rows) => Reply::json_of(&rows),
             Rows::NodeServices(found) => Reply::json_of(&found),
             Rows::Health(rows) => Reply::json_of(&rows),
-            _ => Err(Failure::internal("unexpected rows from the server in place of nodes or services")),
+            _ => Err(Failure::internal(
+                "unexpected rows from the server in place of nodes or services",
+            )),
         };
         Ok(reply?.with_read(&meta).with_consistency(&meta))
     }
@@ -101,18 +118,33 @@ mod tests {
     fn wan_addresses_replace_the_local_ones() {
         let tagged = |address: &str| [(WAN.to_owned(), address.to_owned())].into();
         let found = |address: &str| {
-            let before =
-                Node { address: "10.0.0.1".to_owned(), tagged_addresses: Some(tagged(address)), ..Node::default() };
+            let before = Node {
+                address: "10.0.0.1".to_owned(),
+                tagged_addresses: Some(tagged(address)),
+                ..Node::default()
+            };
             node(&Arc::new(before)).address.clone()
         };
         assert_eq!((found("99.0.0.1"), found("")), ("99.0.0.1".to_owned(), "10.0.0.1".to_owned()));
         let outside = ServiceAddress { address: "99.0.0.2".to_owned(), port: 8080 };
-        let before =
-            NodeService { port: 80, tagged_addresses: [(WAN.to_owned(), outside)].into(), ..NodeService::default() };
+        let before = NodeService {
+            port: 80,
+            tagged_addresses: [(WAN.to_owned(), outside)].into(),
+            ..NodeService::default()
+        };
         let after = service(&Arc::new(before));
         assert_eq!((after.address.as_str(), after.port), ("99.0.0.2", 8080));
-        let tagged_addresses = [(WAN.to_owned(), ServiceAddress { address: "99.0.0.2".to_owned(), port: 0 })].into();
-        assert_eq!(service(&Arc::new(NodeService { port: 80, tagged_addresses, ..NodeService::default() })).port, 80);
+        let tagged_addresses =
+            [(WAN.to_owned(), ServiceAddress { address: "99.0.0.2".to_owned(), port: 0 })].into();
+        assert_eq!(
+            service(&Arc::new(NodeService {
+                port: 80,
+                tagged_addresses,
+                ..NodeService::default()
+            }))
+            .port,
+            80
+        );
         assert_eq!(service(&Arc::new(NodeService { port: 80, ..NodeService::default() })).port, 80);
     }
 }

@@ -1,5 +1,6 @@
-//! Local registrations of this agent: registering, deregistering, check results, and the views for the HTTP API.
-//! Changes are stored on disk before they are acknowledged; `sync` writes them to the catalog.
+//! Local registrations of this agent: registering, deregistering, check results, and the views for
+//! the HTTP API. Changes are stored on disk before they are acknowledged; `sync` writes them to the
+//! catalog.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +18,10 @@ use server::request::{Request, RequestError, Response};
 use tokio::sync::{Notify, watch};
 
 use super::author::{Author, LocalNode};
-use super::build::{BuiltCheck, Rules, build_service, build_service_as, build_service_checks, build_standalone_check};
+use super::build::{
+    BuiltCheck, Rules, build_service, build_service_as, build_service_checks,
+    build_standalone_check,
+};
 use super::error::LocalError;
 use super::expose::rerouted;
 use super::keyed_locks::KeyedLocks;
@@ -85,7 +89,8 @@ struct Registration {
 }
 
 /// Function that sends a request to the servers.
-pub type ServerCall = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, RequestError>> + Send + Sync>;
+pub type ServerCall =
+    Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, RequestError>> + Send + Sync>;
 
 /// Local registrations of this agent.
 pub struct LocalAgent {
@@ -97,7 +102,8 @@ pub struct LocalAgent {
     pub(super) runner: Runner,
     registry: Mutex<Registry>,
     changes: watch::Sender<u64>,
-    /// Last change that was written to the catalog or rejected by it; `None` until the first synchronization.
+    /// Last change that was written to the catalog or rejected by it; `None` until the first
+    /// synchronization.
     synced: watch::Sender<Option<u64>>,
     full_sync: Notify,
     /// Locks by the name of the registration, so that disk and memory stay consistent.
@@ -113,7 +119,12 @@ impl LocalAgent {
         this: Weak<Self>,
     ) -> Self {
         Self {
-            runner: Runner::new(this, settings.check_tls.clone(), send_request, settings.flap_half_life),
+            runner: Runner::new(
+                this,
+                settings.check_tls.clone(),
+                send_request,
+                settings.flap_half_life,
+            ),
             node: ArcSwap::from_pointee(settings.node.clone()),
             discards_output: AtomicBool::new(settings.discard_check_output),
             settings,
@@ -132,7 +143,8 @@ impl LocalAgent {
         self.node.load_full()
     }
 
-    /// Applies reloadable settings: the metadata of the node, and whether check output is discarded.
+    /// Applies reloadable settings: the metadata of the node, and whether check output is
+    /// discarded.
     pub fn reconfigure(&self, meta: &model::TextMap, discard_check_output: bool) {
         self.discards_output.store(discard_check_output, Ordering::Relaxed);
         let old = self.node();
@@ -157,7 +169,8 @@ impl LocalAgent {
         &self.settings
     }
 
-    /// Returns the token for the agent's own requests: updating the node's record and reading the catalog.
+    /// Returns the token for the agent's own requests: updating the node's record and reading the
+    /// catalog.
     #[must_use]
     pub fn agent_token(&self) -> Token {
         self.settings.tokens.agent()
@@ -179,7 +192,8 @@ impl LocalAgent {
     }
 
     fn lock(&self) -> MutexGuard<'_, Registry> {
-        // A panic can only have left a complete entry in or out of the registry, so it can still be used.
+        // A panic can only have left a complete entry in or out of the registry, so it can still be
+        // used.
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -199,14 +213,18 @@ impl LocalAgent {
         self.changes.send_modify(|change| *change += 1);
     }
 
-    /// Waits until the catalog has accepted or rejected all current registrations. Waits at most [`CATALOG_WAIT_MAX`],
-    /// so that registering also works without servers.
+    /// Waits until the catalog has accepted or rejected all current registrations. Waits at most
+    /// [`CATALOG_WAIT_MAX`], so that registering also works without servers.
     pub async fn wait_for_sync(&self) {
         let change = *self.changes.borrow();
         let mut synced = self.synced.subscribe();
         if synced.borrow().is_some() {
             // Ignore the timeout: the registration is stored locally in any case.
-            let _ = tokio::time::timeout(CATALOG_WAIT_MAX, synced.wait_for(|synced| *synced >= Some(change))).await;
+            let _ = tokio::time::timeout(
+                CATALOG_WAIT_MAX,
+                synced.wait_for(|synced| *synced >= Some(change)),
+            )
+            .await;
         }
     }
 
@@ -223,8 +241,8 @@ impl LocalAgent {
         self.full_sync.notified().await;
     }
 
-    /// Registers a service with its checks and replaces one with the same ID. Existing checks of the service are kept
-    /// unless `replace_checks` is set.
+    /// Registers a service with its checks and replaces one with the same ID. Existing checks of
+    /// the service are kept unless `replace_checks` is set.
     ///
     /// # Errors
     /// If the definition is rejected or cannot be stored. Nothing has changed then.
@@ -237,7 +255,8 @@ impl LocalAgent {
         self.add_service(spec, author, replace_checks).await.map(drop)
     }
 
-    /// Like [`Self::register_service`]. Returns the IDs of the checks of the service and its sidecar.
+    /// Like [`Self::register_service`]. Returns the IDs of the checks of the service and its
+    /// sidecar.
     pub(super) async fn add_service(
         &self,
         spec: &ServiceSpec,
@@ -254,14 +273,31 @@ impl LocalAgent {
                 self.mutations.lock(names.chain([service.id.as_str()])).await
             }
         };
-        let sidecar = spec.sidecar().map(|given| self.build_sidecar(given, &service, spec)).transpose()?;
+        let sidecar =
+            spec.sidecar().map(|given| self.build_sidecar(given, &service, spec)).transpose()?;
         let source = author.source;
-        let mut all = vec![Registration { service, checks, token: spec.token.clone(), source, is_sidecar: false }];
+        let mut all = vec![Registration {
+            service,
+            checks,
+            token: spec.token.clone(),
+            source,
+            is_sidecar: false,
+        }];
         if let Some((sidecar, service, checks)) = sidecar {
-            all.push(Registration { service, checks, token: sidecar.token, source, is_sidecar: true });
+            all.push(Registration {
+                service,
+                checks,
+                token: sidecar.token,
+                source,
+                is_sidecar: true,
+            });
         }
         self.admit(author, &all)?;
-        let ids = all.iter().flat_map(|it| &it.checks).map(|built| built.check.check_id.clone()).collect();
+        let ids = all
+            .iter()
+            .flat_map(|it| &it.checks)
+            .map(|built| built.check.check_id.clone())
+            .collect();
         for registration in all {
             self.put_service(registration, replace_checks).await?;
         }
@@ -270,7 +306,8 @@ impl LocalAgent {
 
     /// Authorizes services with their checks, before any of them is registered.
     fn admit(&self, author: &Author, all: &[Registration]) -> Result<(), LocalError> {
-        let added: Vec<&NodeService> = all.iter().map(|registration| &registration.service).collect();
+        let added: Vec<&NodeService> =
+            all.iter().map(|registration| &registration.service).collect();
         for Registration { service, checks, is_sidecar, .. } in all {
             let caller = if *is_sidecar { &author.sidecar } else { &author.caller };
             self.authorize(caller, &added, |written, node| {
@@ -282,7 +319,8 @@ impl LocalAgent {
         checks.try_for_each(|check| self.allow_script(&check.spec, author.source))
     }
 
-    /// Authorizes the objects that `collect` adds to a write set. The caller must hold the locks of their IDs.
+    /// Authorizes the objects that `collect` adds to a write set. The caller must hold the locks of
+    /// their IDs.
     pub(super) fn authorize(
         &self,
         caller: &Caller,
@@ -290,7 +328,9 @@ impl LocalAgent {
         collect: impl FnOnce(&mut WriteSet, &LocalNode<'_>),
     ) -> Result<(), LocalError> {
         let node = &self.settings.node.node;
-        self.with_registry(|registry| LocalNode { node, registry, added }.authorize(caller, collect))
+        self.with_registry(|registry| {
+            LocalNode { node, registry, added }.authorize(caller, collect)
+        })
     }
 
     /// Returns the sidecar of a service as a registration.
@@ -317,17 +357,27 @@ impl LocalAgent {
     }
 
     /// Stores a service with its checks on disk and in the registry, and starts the checks.
-    async fn put_service(&self, registration: Registration, replace_checks: bool) -> Result<(), LocalError> {
+    async fn put_service(
+        &self,
+        registration: Registration,
+        replace_checks: bool,
+    ) -> Result<(), LocalError> {
         let Registration { service, checks, token, source, is_sidecar } = registration;
         let id = service.id.clone();
         let dropped = self.with_registry(|registry| {
-            self.has_capacity(registry, usize::from(!registry.services().contains_key(&id)), checks.len())?;
+            self.has_capacity(
+                registry,
+                usize::from(!registry.services().contains_key(&id)),
+                checks.len(),
+            )?;
             let mut dropped = if replace_checks { registry.checks_of(&id) } else { Vec::new() };
             dropped.retain(|old| !checks.iter().any(|new| new.check.check_id == *old));
             Ok::<_, LocalError>(dropped)
         })?;
-        let stored = StoredService { token: token.clone(), service: service.clone(), source, is_sidecar };
-        let stored_checks: Vec<StoredCheck> = checks.iter().map(|built| stored_check(built, &token, source)).collect();
+        let stored =
+            StoredService { token: token.clone(), service: service.clone(), source, is_sidecar };
+        let stored_checks: Vec<StoredCheck> =
+            checks.iter().map(|built| stored_check(built, &token, source)).collect();
         let removed = dropped.clone();
         self.on_disk(move |store| {
             if source == Source::Remote {
@@ -366,7 +416,11 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the ID is empty, or the removal cannot be stored.
-    pub async fn deregister_service(&self, id: &ServiceId, author: &Author) -> Result<bool, LocalError> {
+    pub async fn deregister_service(
+        &self,
+        id: &ServiceId,
+        author: &Author,
+    ) -> Result<bool, LocalError> {
         if id.is_empty() {
             return Err(LocalError::MissingServiceId);
         }
@@ -374,10 +428,15 @@ impl LocalAgent {
         let sidecar = sidecar::sidecar_id(id);
         self.authorize(&author.caller, &[], |written, node| {
             // A sidecar is a part of its service.
-            written.change_service(node, if node.registry.services().contains_key(id) { id } else { &sidecar });
+            written.change_service(
+                node,
+                if node.registry.services().contains_key(id) { id } else { &sidecar },
+            );
         })?;
         let was_there = self.remove_service(id).await?;
-        if self.with_registry(|registry| registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)) {
+        if self.with_registry(|registry| {
+            registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)
+        }) {
             self.remove_service(&sidecar).await?;
         }
         Ok(was_there)
@@ -390,7 +449,9 @@ impl LocalAgent {
             self.with_registry(|registry| {
                 let checks = [registry.checks_of(id), registry.checks_of(&sidecar)].concat();
                 let checks = checks.iter().map(|check| check.as_str().to_owned());
-                checks.chain([id.as_str().to_owned(), sidecar.as_str().to_owned()]).collect::<Vec<String>>()
+                checks
+                    .chain([id.as_str().to_owned(), sidecar.as_str().to_owned()])
+                    .collect::<Vec<String>>()
             })
         };
         loop {
@@ -404,9 +465,9 @@ impl LocalAgent {
     }
 
     async fn remove_service(&self, id: &ServiceId) -> Result<bool, LocalError> {
-        let Some(checks) =
-            self.with_registry(|registry| registry.services().contains_key(id).then(|| registry.checks_of(id)))
-        else {
+        let Some(checks) = self.with_registry(|registry| {
+            registry.services().contains_key(id).then(|| registry.checks_of(id))
+        }) else {
             return Ok(false);
         };
         let (gone, gone_checks) = (id.clone(), checks.clone());
@@ -432,7 +493,11 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the definition is rejected or cannot be stored. Nothing has changed then.
-    pub async fn register_check(&self, spec: &StandaloneCheckSpec, author: &Author) -> Result<(), LocalError> {
+    pub async fn register_check(
+        &self,
+        spec: &StandaloneCheckSpec,
+        author: &Author,
+    ) -> Result<(), LocalError> {
         let (node, source) = (&self.settings.node.node, author.source);
         // Report errors of the check itself before errors of its service.
         let id = build_standalone_check(node, spec, None)?.check.check_id;
@@ -443,10 +508,12 @@ impl LocalAgent {
                 return Ok(None);
             }
             let known = registry.services().get(&spec.service_id);
-            let entry = known.ok_or_else(|| LocalError::UnknownServiceOfCheck(spec.service_id.clone()))?;
+            let entry =
+                known.ok_or_else(|| LocalError::UnknownServiceOfCheck(spec.service_id.clone()))?;
             Ok::<_, LocalError>(Some((entry.service.clone(), entry.token.clone())))
         })?;
-        let built = build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
+        let built =
+            build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
         self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
         self.allow_script(&built.spec, source)?;
         let token = match service {
@@ -471,7 +538,11 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the ID is empty, or the removal cannot be stored.
-    pub async fn deregister_check(&self, id: &CheckId, author: &Author) -> Result<bool, LocalError> {
+    pub async fn deregister_check(
+        &self,
+        id: &CheckId,
+        author: &Author,
+    ) -> Result<bool, LocalError> {
         if id.is_empty() {
             return Err(LocalError::MissingCheckId);
         }
@@ -492,26 +563,44 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the status is invalid, the check is not a TTL check, or the result cannot be stored.
-    pub async fn update_ttl(&self, id: &CheckId, status: &str, text: &str, author: &Author) -> Result<(), LocalError> {
+    pub async fn update_ttl(
+        &self,
+        id: &CheckId,
+        status: &str,
+        text: &str,
+        author: &Author,
+    ) -> Result<(), LocalError> {
         let alone = self.mutations.lock([id.as_str()]).await;
         self.authorize(&author.caller, &[], |written, node| written.change_check(node, id))?;
-        let status: Status = status.parse().map_err(|_| LocalError::InvalidUpdateStatus(status.to_owned()))?;
+        let status: Status =
+            status.parse().map_err(|_| LocalError::InvalidUpdateStatus(status.to_owned()))?;
         let limit = self.with_registry(|registry| {
             let spec = registry.checks().get(id).and_then(|entry| entry.spec.as_ref());
             let agents = self.settings.check_output_max_size;
             spec.map_or(agents, |spec| spec.output_max(agents))
         });
         let text = output::truncate(text, limit);
-        let ttl = self.runner.refresh_ttl(id, &text, Instant::now()).ok_or_else(|| LocalError::NotTtl(id.clone()))?;
+        let ttl = self
+            .runner
+            .refresh_ttl(id, &text, Instant::now())
+            .ok_or_else(|| LocalError::NotTtl(id.clone()))?;
         self.set_result(id, status, &text);
         drop(alone);
-        let state = StoredCheckState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
+        let state =
+            StoredCheckState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
         self.on_disk(move |store| store.put_state(&state)).await?;
         Ok(())
     }
 
     /// Starts a check. All checks start here, so no script runs that the settings forbid.
-    pub(super) fn start_check(&self, id: &CheckId, spec: &CheckSpec, token: &Token, source: Source, now: Instant) {
+    pub(super) fn start_check(
+        &self,
+        id: &CheckId,
+        spec: &CheckSpec,
+        token: &Token,
+        source: Source,
+        now: Instant,
+    ) {
         if let Err(error) = self.allow_script(spec, source) {
             tracing::warn!(target: "agent::local", check = %id, %error, "cannot run a check");
             return self.runner.stop(id);
@@ -522,15 +611,26 @@ impl LocalAgent {
             Source::Local => self.agent_token(),
             Source::Remote => self.default_token(),
         };
-        self.runner.start(id, spec, &token, spec.output_max(self.settings.check_output_max_size), now);
+        self.runner.start(
+            id,
+            spec,
+            &token,
+            spec.output_max(self.settings.check_output_max_size),
+            now,
+        );
     }
 
-    /// Returns the action of a check, redirected through a proxy if one exposes the checks of its service.
+    /// Returns the action of a check, redirected through a proxy if one exposes the checks of its
+    /// service.
     pub fn routed(&self, id: &CheckId, action: &Action) -> Option<Action> {
         let (routed, is_changed) = self.with_registry_mut(|registry| {
-            let service =
-                registry.checks().get(id).map(|it| (it.check.service_id.clone(), it.check.service_name.clone()));
-            let exposed = service.and_then(|service| registry.exposed.route(&service, id, &self.settings.expose_ports));
+            let service = registry
+                .checks()
+                .get(id)
+                .map(|it| (it.check.service_id.clone(), it.check.service_name.clone()));
+            let exposed = service.and_then(|service| {
+                registry.exposed.route(&service, id, &self.settings.expose_ports)
+            });
             let port = exposed.map_or(0, |(_, port)| port);
             let routed = exposed.and_then(|(address, port)| rerouted(action, address, port));
             (routed, registry.set_exposed_port(id, port))
@@ -556,7 +656,9 @@ impl LocalAgent {
             Duration::ZERO => OutputDelay::None,
             interval => OutputDelay::After(interval / 2 + interval.mul_f64(rand::random::<f64>())),
         };
-        match self.with_registry_mut(|registry| registry.set_result(id, status, output, delay, Instant::now())) {
+        match self.with_registry_mut(|registry| {
+            registry.set_result(id, status, output, delay, Instant::now())
+        }) {
             Some(Change::Status) => {
                 tracing::info!(target: "agent::agent", check = %id, %status, "Check changed its status");
                 self.notify();
@@ -566,11 +668,14 @@ impl LocalAgent {
         }
     }
 
-    /// Removes services that have been critical for longer than `DeregisterCriticalServiceAfter`. Runs until dropped.
+    /// Removes services that have been critical for longer than `DeregisterCriticalServiceAfter`.
+    /// Runs until dropped.
     pub async fn reap_critical_services(self: Arc<Self>) {
         loop {
             tokio::time::sleep(REAP_INTERVAL).await;
-            for service in self.with_registry(|registry| registry.critical_for_too_long(Instant::now())) {
+            for service in
+                self.with_registry(|registry| registry.critical_for_too_long(Instant::now()))
+            {
                 tracing::info!(target: "agent::agent", %service, "deregistering a service that stayed critical for too long");
                 if let Err(error) = self.deregister_service(&service, &Author::local()).await {
                     tracing::error!(target: "agent::agent", %service, %error, "failed to deregister a critical service");
@@ -579,7 +684,8 @@ impl LocalAgent {
         }
     }
 
-    /// Runs the background tasks of registrations (expiring TTLs, removing critical services) until dropped.
+    /// Runs the background tasks of registrations (expiring TTLs, removing critical services) until
+    /// dropped.
     pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::join!(Arc::clone(&self).reap_critical_services(), self.runner.expire_ttls());
@@ -606,12 +712,19 @@ impl LocalAgent {
         match source {
             _ if !spec.is_script() || settings.script_checks => Ok(()),
             Source::Local if settings.local_script_checks => Ok(()),
-            Source::Remote if settings.local_script_checks => Err(LocalError::RemoteScriptsDisabled),
+            Source::Remote if settings.local_script_checks => {
+                Err(LocalError::RemoteScriptsDisabled)
+            }
             Source::Local | Source::Remote => Err(LocalError::ScriptsDisabled),
         }
     }
 
-    fn has_capacity(&self, registry: &Registry, services: usize, checks: usize) -> Result<(), LocalError> {
+    fn has_capacity(
+        &self,
+        registry: &Registry,
+        services: usize,
+        checks: usize,
+    ) -> Result<(), LocalError> {
         if registry.services().len() + services > SERVICES_MAX {
             return Err(LocalError::Full("16384 services"));
         }
@@ -623,5 +736,10 @@ impl LocalAgent {
 }
 
 fn stored_check(built: &BuiltCheck, token: &Token, source: Source) -> StoredCheck {
-    StoredCheck { check: built.check.clone(), spec: Some(built.spec.clone()), token: token.clone(), source }
+    StoredCheck {
+        check: built.check.clone(),
+        spec: Some(built.spec.clone()),
+        token: token.clone(),
+        source,
+    }
 }

@@ -1,7 +1,7 @@
 //! Alias checks, which mirror the health of a service or node.
 //!
-//! For a service of this agent, the status is evaluated after every local change. For another node, blocking queries
-//! are sent to the servers, at most one per second.
+//! For a service of this agent, the status is evaluated after every local change. For another node,
+//! blocking queries are sent to the servers, at most one per second.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,16 +25,25 @@ pub struct Alias {
 }
 
 impl Alias {
-    /// Returns the worst status of the aliased checks, with those of the service before those of the node.
-    pub fn evaluate<'a>(&self, service_exists: bool, checks: impl Iterator<Item = &'a HealthCheck> + Clone) -> Outcome {
+    /// Returns the worst status of the aliased checks, with those of the service before those of
+    /// the node.
+    pub fn evaluate<'a>(
+        &self,
+        service_exists: bool,
+        checks: impl Iterator<Item = &'a HealthCheck> + Clone,
+    ) -> Outcome {
         if !self.service.is_empty() && !service_exists {
-            let output = format!("Service {} could not be found on node {}", self.service, self.node);
+            let output =
+                format!("Service {} could not be found on node {}", self.service, self.node);
             return Outcome { status: Status::Critical, output };
         }
         let others = checks.filter(|check| check.check_id != self.id);
-        let of_service = others.clone().filter(|check| !self.service.is_empty() && check.service_id == self.service);
+        let of_service = others
+            .clone()
+            .filter(|check| !self.service.is_empty() && check.service_id == self.service);
         let of_node = others.filter(|check| check.service_id.is_empty());
-        let mut outcome = Outcome { status: Status::Passing, output: "No checks found.".to_owned() };
+        let mut outcome =
+            Outcome { status: Status::Passing, output: "No checks found.".to_owned() };
         for check in of_service.chain(of_node) {
             let status = match check.status.as_str() {
                 "critical" => Status::Critical,
@@ -52,7 +61,11 @@ impl Alias {
     }
 
     /// Follows local registrations until the agent stops.
-    pub async fn follow_local(self, local: Weak<LocalAgent>, report: impl Fn(&LocalAgent, &Outcome)) {
+    pub async fn follow_local(
+        self,
+        local: Weak<LocalAgent>,
+        report: impl Fn(&LocalAgent, &Outcome),
+    ) {
         let Some(mut changes) = local.upgrade().map(|local| local.watch()) else { return };
         changes.mark_changed();
         while changes.changed().await.is_ok() {
@@ -105,10 +118,20 @@ impl Alias {
         index: u64,
     ) -> Result<(Outcome, u64), RequestError> {
         let request = |query, min_index, wait: Duration| {
-            let options = ReadOptions { min_index, wait_ms: wait.as_millis() as u64, ..ReadOptions::default() };
-            Request { datacenter: String::new(), token: token.clone(), action: Action::Read(options, query) }
+            let options = ReadOptions {
+                min_index,
+                wait_ms: wait.as_millis() as u64,
+                ..ReadOptions::default()
+            };
+            Request {
+                datacenter: String::new(),
+                token: token.clone(),
+                action: Action::Read(options, query),
+            }
         };
-        let response = send_request(request(Query::NodeChecks { node: node.clone() }, index, ALIAS_RETRY)).await?;
+        let response =
+            send_request(request(Query::NodeChecks { node: node.clone() }, index, ALIAS_RETRY))
+                .await?;
         let (checks, at): (Vec<Arc<HealthCheck>>, u64) = match response {
             Response::Read(meta, Body::Rows(Answer::Checks(checks))) => (checks, meta.index),
             _ => return Err(unexpected()),
@@ -116,7 +139,13 @@ impl Alias {
         let has_checks = checks.iter().any(|check| check.service_id == self.service);
         let exists = self.service.is_empty()
             || has_checks
-            || match send_request(request(Query::NodeServices { node: node.clone() }, 0, Duration::ZERO)).await? {
+            || match send_request(request(
+                Query::NodeServices { node: node.clone() },
+                0,
+                Duration::ZERO,
+            ))
+            .await?
+            {
                 Response::Read(_, Body::Rows(Answer::NodeServices(found))) => {
                     found.is_some_and(|node| node.services.contains_key(self.service.as_str()))
                 }
@@ -127,7 +156,10 @@ impl Alias {
 }
 
 fn unexpected() -> RequestError {
-    RequestError::new(server::request::ErrorKind::Failed, "the server answered something else than checks")
+    RequestError::new(
+        server::request::ErrorKind::Failed,
+        "the server answered something else than checks",
+    )
 }
 
 #[cfg(test)]
@@ -158,13 +190,23 @@ mod tests {
         assert_eq!(of("web", &[]), (Status::Passing, "No checks found.".to_owned()));
         let unknown = check("x", "db", "critical");
         assert_eq!(of("web", std::slice::from_ref(&unknown)).1, "No checks found.");
-        let mut checks = vec![unknown, check("a", "web", "passing"), check("alias", "", "critical")];
+        let mut checks =
+            vec![unknown, check("a", "web", "passing"), check("alias", "", "critical")];
         assert_eq!(of("web", &checks), (Status::Passing, "All checks passing.".to_owned()));
         checks.push(check("b", "web", "warning"));
-        assert_eq!(of("web", &checks), (Status::Warning, r#"Aliased check "b" failing: output of b"#.to_owned()));
+        assert_eq!(
+            of("web", &checks),
+            (Status::Warning, r#"Aliased check "b" failing: output of b"#.to_owned())
+        );
         checks.push(check("n", "", "critical"));
-        assert_eq!(of("web", &checks), (Status::Critical, r#"Aliased check "n" failing: output of n"#.to_owned()));
+        assert_eq!(
+            of("web", &checks),
+            (Status::Critical, r#"Aliased check "n" failing: output of n"#.to_owned())
+        );
         assert_eq!(of("", &checks).0, Status::Critical);
-        assert_eq!(of("gone", &[]), (Status::Critical, "Service gone could not be found on node ".to_owned()));
+        assert_eq!(
+            of("gone", &[]),
+            (Status::Critical, "Service gone could not be found on node ".to_owned())
+        );
     }
 }

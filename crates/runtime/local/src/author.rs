@@ -18,8 +18,8 @@ pub struct Author {
 }
 
 impl Author {
-    /// Returns the author of configuration files and of the agent's own changes. The servers still authorize these with
-    /// the token of each registration.
+    /// Returns the author of configuration files and of the agent's own changes. The servers still
+    /// authorize these with the token of each registration.
     #[must_use]
     pub fn local() -> Self {
         Self { source: Source::Local, caller: Caller::everything(), sidecar: Caller::everything() }
@@ -60,9 +60,13 @@ impl LocalNode<'_> {
         objects::authorize(caller, &written).map_err(LocalError::Unauthorized)
     }
 
-    /// Adds the effects of a check. An alias of a local check shows the output of that check; the servers authorize
-    /// aliases of other nodes.
-    pub(crate) fn put_check(&self, written: &mut WriteSet, BuiltCheck { check, spec }: &BuiltCheck) {
+    /// Adds the effects of a check. An alias of a local check shows the output of that check; the
+    /// servers authorize aliases of other nodes.
+    pub(crate) fn put_check(
+        &self,
+        written: &mut WriteSet,
+        BuiltCheck { check, spec }: &BuiltCheck,
+    ) {
         written.put_check(self, check);
         if !spec.alias_node.is_empty() && !is_same_id(&spec.alias_node, self.node) {
             return;
@@ -86,8 +90,15 @@ impl NodeContents for LocalNode<'_> {
     }
 
     fn service_names(&self, id: &str) -> Vec<ServiceName> {
-        let all = self.registry.services().values().map(|entry| &*entry.service).chain(self.added.iter().copied());
-        all.filter(|service| is_same_id(&service.id, id)).map(|service| service.service.clone()).collect()
+        let all = self
+            .registry
+            .services()
+            .values()
+            .map(|entry| &*entry.service)
+            .chain(self.added.iter().copied());
+        all.filter(|service| is_same_id(&service.id, id))
+            .map(|service| service.service.clone())
+            .collect()
     }
 
     fn check_owners(&self, id: &str) -> Vec<ServiceId> {
@@ -96,7 +107,8 @@ impl NodeContents for LocalNode<'_> {
     }
 }
 
-/// Returns whether two IDs name the same object in the catalog, although the registry distinguishes them by case.
+/// Returns whether two IDs name the same object in the catalog, although the registry distinguishes
+/// them by case.
 fn is_same_id(one: &str, other: &str) -> bool {
     if one.is_ascii() && other.is_ascii() {
         one.eq_ignore_ascii_case(other)

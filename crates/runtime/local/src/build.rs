@@ -1,4 +1,5 @@
-//! Conversion of service and check definitions to catalog records: validation, derived fields and check IDs.
+//! Conversion of service and check definitions to catalog records: validation, derived fields and
+//! check IDs.
 
 use std::net::IpAddr;
 
@@ -62,8 +63,8 @@ pub fn build_service_as(spec: &ServiceSpec, rules: Rules) -> Result<NodeService,
     Ok(service)
 }
 
-/// Returns the checks of a service definition: `Check` first, then `Checks`. Checks without an ID get one derived from
-/// the service.
+/// Returns the checks of a service definition: `Check` first, then `Checks`. Checks without an ID
+/// get one derived from the service.
 ///
 /// # Errors
 /// If a check is invalid or has an invalid initial status.
@@ -72,7 +73,8 @@ pub fn build_service_checks(
     service: &NodeService,
     spec: &ServiceSpec,
 ) -> Result<Vec<BuiltCheck>, LocalError> {
-    let given: Vec<&CheckSpec> = spec.check.iter().chain(&spec.checks).filter(|check| !check.is_empty()).collect();
+    let given: Vec<&CheckSpec> =
+        spec.check.iter().chain(&spec.checks).filter(|check| !check.is_empty()).collect();
     let mut built = Vec::with_capacity(given.len());
     for (at, check) in given.iter().enumerate() {
         check.probe()?;
@@ -84,14 +86,18 @@ pub fn build_service_checks(
             (true, 1) => CheckId::from(format!("service:{}", service.id)),
             (true, _) => CheckId::from(format!("service:{}:{}", service.id, at + 1)),
         };
-        let name =
-            if check.name.is_empty() { format!("Service '{}' check", service.service) } else { check.name.clone() };
+        let name = if check.name.is_empty() {
+            format!("Service '{}' check", service.service)
+        } else {
+            check.name.clone()
+        };
         built.push(build_check(node, id, name, Some(service), check));
     }
     Ok(built)
 }
 
-/// Returns a check that is registered separately. `service` is the service that it refers to, if any.
+/// Returns a check that is registered separately. `service` is the service that it refers to, if
+/// any.
 ///
 /// # Errors
 /// If the check has no name, is invalid or has an invalid initial status.
@@ -108,7 +114,11 @@ pub fn build_standalone_check(
         return Err(LocalError::InvalidCheckStatus);
     }
     check.probe()?;
-    let id = if check.check_id.is_empty() { CheckId::from(check.name.as_str()) } else { check.check_id.clone() };
+    let id = if check.check_id.is_empty() {
+        CheckId::from(check.name.as_str())
+    } else {
+        check.check_id.clone()
+    };
     Ok(build_check(node, id, check.name.clone(), service, check))
 }
 
@@ -119,7 +129,8 @@ fn build_check(
     service: Option<&NodeService>,
     spec: &CheckSpec,
 ) -> BuiltCheck {
-    let status = if spec.status.is_empty() { Status::Critical.into() } else { spec.status.as_str().into() };
+    let status =
+        if spec.status.is_empty() { Status::Critical.into() } else { spec.status.as_str().into() };
     let check = HealthCheck {
         node: node.clone(),
         check_id,
@@ -136,7 +147,8 @@ fn build_check(
 }
 
 fn validate_address(spec: &ServiceSpec) -> Result<(), LocalError> {
-    let given = std::iter::once(&spec.address).chain(spec.tagged_addresses.values().map(|tagged| &tagged.address));
+    let given = std::iter::once(&spec.address)
+        .chain(spec.tagged_addresses.values().map(|tagged| &tagged.address));
     for address in given {
         if address.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
             return Err(LocalError::UnusableServiceAddress);
@@ -158,7 +170,8 @@ fn validate_weights(weights: model::Weights) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Adds the LAN and WAN addresses of the instance if its address is an IP address and they are not specified.
+/// Adds the LAN and WAN addresses of the instance if its address is an IP address and they are not
+/// specified.
 fn add_address_tags(service: &mut NodeService) {
     let Ok(ip) = service.address.parse::<IpAddr>() else { return };
     let tags = if ip.is_ipv4() { ["lan_ipv4", "wan_ipv4"] } else { ["lan_ipv6", "wan_ipv6"] };
@@ -209,8 +222,14 @@ mod tests {
             r#"{"Name":"a","Address":"10.0.0.1","Port":3,"TaggedAddresses":{"lan_ipv4":{"Address":"1.1.1.1"}}}"#,
         )
         .expect("valid");
-        assert_eq!(built.tagged_addresses["lan_ipv4"], ServiceAddress { address: "1.1.1.1".into(), port: 0 });
-        assert_eq!(built.tagged_addresses["wan_ipv4"], ServiceAddress { address: "10.0.0.1".into(), port: 3 });
+        assert_eq!(
+            built.tagged_addresses["lan_ipv4"],
+            ServiceAddress { address: "1.1.1.1".into(), port: 0 }
+        );
+        assert_eq!(
+            built.tagged_addresses["wan_ipv4"],
+            ServiceAddress { address: "10.0.0.1".into(), port: 3 }
+        );
         let named = service(r#"{"Name":"a","Address":"host.example"}"#).expect("valid");
         assert!(named.tagged_addresses.is_empty());
     }
@@ -225,7 +244,9 @@ mod tests {
         };
         assert_eq!(ids(r#"{"Name":"w","Check":{"TTL":"1s"}}"#), ["service:w"]);
         assert_eq!(
-            ids(r#"{"Name":"w","ID":"1","Check":{"TTL":"1s"},"Checks":[{"CheckID":"own","TTL":"1s"},{"TTL":"2s"}]}"#),
+            ids(
+                r#"{"Name":"w","ID":"1","Check":{"TTL":"1s"},"Checks":[{"CheckID":"own","TTL":"1s"},{"TTL":"2s"}]}"#
+            ),
             ["service:1:1", "own", "service:1:3"]
         );
         assert!(ids(r#"{"Name":"w","Check":{}}"#).is_empty());

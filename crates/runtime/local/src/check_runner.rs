@@ -1,7 +1,7 @@
 //! Runner for periodic health checks.
 //!
-//! All TTL checks share one task, which sleeps until the next TTL expires; every other check has its own task. Results
-//! are passed to [`LocalAgent`], which owns the runner.
+//! All TTL checks share one task, which sleeps until the next TTL expires; every other check has
+//! its own task. Results are passed to [`LocalAgent`], which owns the runner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -44,7 +44,11 @@ pub struct Runner {
 enum RunningCheck {
     Ttl(Ttl),
     /// Generation of the task, which distinguishes its results from those of replaced tasks.
-    Task(u64, #[expect(dead_code, reason = "held for its drop, which ends the task")] AbortOnDropHandle<()>),
+    Task(
+        u64,
+        #[expect(dead_code, reason = "held for its drop, which ends the task")]
+        AbortOnDropHandle<()>,
+    ),
 }
 
 impl Runner {
@@ -75,11 +79,20 @@ impl Runner {
     }
 
     /// Starts a check and replaces one with the same ID. Must be called within a Tokio runtime.
-    pub fn start(&self, id: &CheckId, spec: &CheckSpec, token: &Token, output_max: usize, now: Instant) {
+    pub fn start(
+        &self,
+        id: &CheckId,
+        spec: &CheckSpec,
+        token: &Token,
+        output_max: usize,
+        now: Instant,
+    ) {
         let running = match spec.probe() {
             Ok(Probe::Ttl(ttl)) => RunningCheck::Ttl(Ttl::new(ttl, now)),
             Ok(Probe::Repeated(action, timing)) => self.spawn(id, action, timing, output_max),
-            Ok(Probe::Alias { node, service }) => self.spawn_alias(Alias { id: id.clone(), node, service }, token),
+            Ok(Probe::Alias { node, service }) => {
+                self.spawn_alias(Alias { id: id.clone(), node, service }, token)
+            }
             Err(error) => {
                 tracing::warn!(target: "agent::checks", check = %id, %error, "a check cannot be run");
                 return self.stop(id);
@@ -92,12 +105,19 @@ impl Runner {
         }
     }
 
-    fn spawn(&self, id: &CheckId, action: Action, timing: Timing, output_max: usize) -> RunningCheck {
+    fn spawn(
+        &self,
+        id: &CheckId,
+        action: Action,
+        timing: Timing,
+        output_max: usize,
+    ) -> RunningCheck {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed);
         let (local, context, id) = (self.local.clone(), Arc::clone(&self.context), id.clone());
         let flap_half_life = self.flap_half_life;
         let may_be_exposed = matches!(action, Action::Http(_) | Action::Grpc(_));
-        let mut awaited = self.is_restoring.load(Ordering::Relaxed).then(|| self.restored.subscribe());
+        let mut awaited =
+            self.is_restoring.load(Ordering::Relaxed).then(|| self.restored.subscribe());
         let mut undecided = awaited.is_some().then(|| Arc::clone(&self.undecided));
         let mut all = self.undecided.lock().unwrap_or_else(PoisonError::into_inner);
         if undecided.is_some() {
@@ -108,7 +128,9 @@ impl Runner {
         drop(all);
         // Spread the first runs, so that an agent does not run all its checks at once.
         let delay = match awaited {
-            Some(_) => (FIRST_RUN_SPACING * self.restored.receiver_count() as u32).min(timing.interval),
+            Some(_) => {
+                (FIRST_RUN_SPACING * self.restored.receiver_count() as u32).min(timing.interval)
+            }
             None => timing.interval.mul_f64(rand::random()),
         };
         let task = async move {
@@ -116,7 +138,8 @@ impl Runner {
             let mut thresholds = Thresholds::new(timing.thresholds);
             let mut damper = FlapDamper::new(flap_half_life, Instant::now());
             loop {
-                let routed = may_be_exposed.then(|| local.upgrade()?.routed(&id, &action)).flatten();
+                let routed =
+                    may_be_exposed.then(|| local.upgrade()?.routed(&id, &action)).flatten();
                 let action = routed.as_ref().unwrap_or(&action);
                 let outcome = context.run(action, timing.timeout, output_max).await;
                 let Some(local) = local.upgrade() else { return };
@@ -124,7 +147,9 @@ impl Runner {
                     let held = damper.take(status, Instant::now());
                     let output = match held == status {
                         true => outcome.output,
-                        false => format!("Flapping, held at {held} until stable: {}", outcome.output),
+                        false => {
+                            format!("Flapping, held at {held} until stable: {}", outcome.output)
+                        }
                     };
                     if let Some(undecided) = undecided.take() {
                         undecided.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
@@ -146,13 +171,18 @@ impl Runner {
     fn spawn_alias(&self, alias: Alias, token: &Token) -> RunningCheck {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed);
         let (local, id) = (self.local.clone(), alias.id.clone());
-        let report = move |local: &LocalAgent, outcome: &Outcome| local.report(&id, generation, outcome);
-        let own_node = |local: &Arc<LocalAgent>| local.node().node.eq_ignore_ascii_case(&alias.node);
+        let report =
+            move |local: &LocalAgent, outcome: &Outcome| local.report(&id, generation, outcome);
+        let own_node =
+            |local: &Arc<LocalAgent>| local.node().node.eq_ignore_ascii_case(&alias.node);
         let is_own = alias.node.is_empty() || self.local.upgrade().as_ref().is_some_and(own_node);
         let task = match (&self.send_request, is_own) {
-            (Some(send_request), false) => {
-                tokio::spawn(alias.follow_remote(local, Arc::clone(send_request), token.clone(), report))
-            }
+            (Some(send_request), false) => tokio::spawn(alias.follow_remote(
+                local,
+                Arc::clone(send_request),
+                token.clone(),
+                report,
+            )),
             _ => tokio::spawn(alias.follow_local(local, report)),
         };
         RunningCheck::Task(generation, AbortOnDropHandle::new(task))
@@ -163,13 +193,15 @@ impl Runner {
         self.is_restoring.store(is_restoring, Ordering::Relaxed);
     }
 
-    /// Waits briefly until the checks of a previous run have a result, so that the catalog gets their current status.
+    /// Waits briefly until the checks of a previous run have a result, so that the catalog gets
+    /// their current status.
     pub async fn first_results(&self) {
         // A slower check continues with its previous status.
         let _ = tokio::time::timeout(FIRST_RESULTS_WAIT, self.restored.closed()).await;
     }
 
-    /// Lets the checks of a previous run that have no status yet continue with the one in the catalog.
+    /// Lets the checks of a previous run that have no status yet continue with the one in the
+    /// catalog.
     pub fn continue_from(&self, catalog: &[Arc<HealthCheck>]) {
         let Some(local) = self.local.upgrade() else { return };
         // The lock keeps a new result from being overwritten.
@@ -205,7 +237,8 @@ impl Runner {
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         let running = self.lock();
-        let ttls = running.values().filter(|running| matches!(running, RunningCheck::Ttl(_))).count();
+        let ttls =
+            running.values().filter(|running| matches!(running, RunningCheck::Ttl(_))).count();
         (ttls, running.len() - ttls)
     }
 

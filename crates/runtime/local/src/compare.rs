@@ -1,15 +1,16 @@
-//! Pure functions for anti-entropy: the differences between this agent and the catalog, and the writes that resolve
-//! them.
+//! Pure functions for anti-entropy: the differences between this agent and the catalog, and the
+//! writes that resolve them.
 //!
-//! The agent is authoritative for its own node: registrations that it does not know are removed from the catalog,
-//! except for the `consul` service and the check of the gossip status, which are managed by the leader.
+//! The agent is authoritative for its own node: registrations that it does not know are removed
+//! from the catalog, except for the `consul` service and the check of the gossip status, which are
+//! managed by the leader.
 
 use std::fmt;
 use std::sync::Arc;
 
 use model::{
-    CheckId, Deregistration, HealthCheck, Node, NodeService, NodeServices, Registration, SERF_CHECK_ID, ServiceId,
-    TextMap, Token,
+    CheckId, Deregistration, HealthCheck, Node, NodeService, NodeServices, Registration,
+    SERF_CHECK_ID, ServiceId, TextMap, Token,
 };
 use server::request::Write;
 
@@ -50,7 +51,8 @@ pub fn compare(registry: &Registry, node: &Node, catalog: &Dump) -> Differences 
             ..Differences::default()
         };
     };
-    let mut found = Differences { node: !is_same_node(node, &catalog_node.node), ..Differences::default() };
+    let mut found =
+        Differences { node: !is_same_node(node, &catalog_node.node), ..Differences::default() };
     for (id, entry) in registry.services() {
         match catalog_node.services.get(&**id) {
             None => found.services.push(id.clone()),
@@ -71,7 +73,10 @@ pub fn compare(registry: &Registry, node: &Node, catalog: &Dump) -> Differences 
     for theirs in catalog_checks {
         // Removing a service also removes its checks.
         let goes_anyway = found.unknown_services.contains(&theirs.service_id);
-        if &*theirs.check_id != SERF_CHECK_ID && !goes_anyway && !registry.checks().contains_key(&theirs.check_id) {
+        if &*theirs.check_id != SERF_CHECK_ID
+            && !goes_anyway
+            && !registry.checks().contains_key(&theirs.check_id)
+        {
             found.unknown_checks.push(theirs.check_id.clone());
         }
     }
@@ -110,8 +115,8 @@ fn is_same_addresses(ours: &NodeService, theirs: &NodeService) -> bool {
     given(ours) == given(theirs)
 }
 
-/// Compares a check with its catalog record. Ignores the name and tags of the service, which the catalog copies itself,
-/// and output whose update is delayed.
+/// Compares a check with its catalog record. Ignores the name and tags of the service, which the
+/// catalog copies itself, and output whose update is delayed.
 fn is_same_check(entry: &CheckEntry, theirs: &HealthCheck) -> bool {
     let ours = &entry.check;
     ours.name == theirs.name
@@ -164,9 +169,18 @@ pub struct Settled {
 impl fmt::Display for Settled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = self.node.then(|| "node".to_owned());
-        let services =
-            self.services.iter().map(|(id, _)| id).chain(&self.gone_service).map(|id| format!("service {id:?}"));
-        let checks = self.checks.iter().map(|(id, _)| id).chain(&self.gone_check).map(|id| format!("check {id:?}"));
+        let services = self
+            .services
+            .iter()
+            .map(|(id, _)| id)
+            .chain(&self.gone_service)
+            .map(|id| format!("service {id:?}"));
+        let checks = self
+            .checks
+            .iter()
+            .map(|(id, _)| id)
+            .chain(&self.gone_check)
+            .map(|id| format!("check {id:?}"));
         f.write_str(&node.into_iter().chain(services).chain(checks).collect::<Vec<_>>().join(", "))
     }
 }
@@ -197,16 +211,20 @@ impl Registry {
         }
     }
 
-    /// Marks the registrations of a successful write as synchronized, unless they have changed since.
+    /// Marks the registrations of a successful write as synchronized, unless they have changed
+    /// since.
     pub fn settle(&mut self, settled: &Settled) {
         self.node_in_sync |= settled.node;
         for (id, revision) in &settled.services {
-            if let Some(entry) = self.services.get_mut(id).filter(|entry| entry.revision == *revision) {
+            if let Some(entry) =
+                self.services.get_mut(id).filter(|entry| entry.revision == *revision)
+            {
                 entry.in_sync = true;
             }
         }
         for (id, revision) in &settled.checks {
-            if let Some(entry) = self.checks.get_mut(id).filter(|entry| entry.revision == *revision) {
+            if let Some(entry) = self.checks.get_mut(id).filter(|entry| entry.revision == *revision)
+            {
                 entry.in_sync = true;
             }
         }
@@ -244,7 +262,9 @@ impl Registry {
         if !self.node_in_sync {
             let mut batch = Batch::new(Token::default());
             batch.settles.node = true;
-            batch.registrations.push(Registration { skip_node_update: false, ..registration_of(node) });
+            batch
+                .registrations
+                .push(Registration { skip_node_update: false, ..registration_of(node) });
             batches.insert(0, batch);
         }
         pushes.extend(batches.into_iter().filter_map(Batch::finish));
@@ -252,11 +272,13 @@ impl Registry {
     }
 
     fn pending_removals(&self, node: &Node) -> Vec<Push> {
-        let removal = |token: &Token, service_id: ServiceId, check_id: CheckId, settles: Settled| {
-            let (node, datacenter) = (node.node.clone(), node.datacenter.clone());
-            let write = Write::Deregister(Deregistration { node, service_id, check_id, datacenter });
-            Push { token: token.clone(), write, settles }
-        };
+        let removal =
+            |token: &Token, service_id: ServiceId, check_id: CheckId, settles: Settled| {
+                let (node, datacenter) = (node.node.clone(), node.datacenter.clone());
+                let write =
+                    Write::Deregister(Deregistration { node, service_id, check_id, datacenter });
+                Push { token: token.clone(), write, settles }
+            };
         let mut pushes = Vec::new();
         for (id, token) in &self.gone_services {
             let settles = Settled { gone_service: Some(id.clone()), ..Settled::default() };
@@ -312,7 +334,8 @@ impl Batch {
     }
 
     fn has_capacity(&self) -> bool {
-        self.registrations.len() < REGISTRATIONS_PER_WRITE_MAX && self.bytes < REGISTRATION_BYTES_PER_WRITE_MAX
+        self.registrations.len() < REGISTRATIONS_PER_WRITE_MAX
+            && self.bytes < REGISTRATION_BYTES_PER_WRITE_MAX
     }
 
     fn add_service(&mut self, node: &Node, entry: &ServiceEntry, checks: &[&CheckEntry]) {
@@ -332,7 +355,8 @@ impl Batch {
     fn add_check(&mut self, node: &Node, entry: &CheckEntry) {
         self.bytes += weight_of_check(&entry.check);
         self.settles.checks.push((entry.check.check_id.clone(), entry.revision));
-        self.registrations.push(Registration { check: Some((*entry.check).clone()), ..registration_of(node) });
+        self.registrations
+            .push(Registration { check: Some((*entry.check).clone()), ..registration_of(node) });
     }
 
     fn finish(self) -> Option<Push> {
@@ -347,18 +371,30 @@ impl Batch {
 }
 
 impl Push {
-    /// Splits a batch into single registrations, for when the servers reject a part of it. A single write is returned
-    /// unchanged.
+    /// Splits a batch into single registrations, for when the servers reject a part of it. A single
+    /// write is returned unchanged.
     #[must_use]
     pub fn split(self) -> Vec<Self> {
         let Write::RegisterAll(registrations) = self.write else { return vec![self] };
         let (token, settles) = (self.token, self.settles);
         let single = |registration: Registration| {
-            let names_service = |id: &ServiceId| registration.service.as_ref().is_some_and(|service| service.id == *id);
-            let names_check =
-                |id: &CheckId| registration.check.iter().chain(&registration.checks).any(|check| check.check_id == *id);
+            let names_service = |id: &ServiceId| {
+                registration.service.as_ref().is_some_and(|service| service.id == *id)
+            };
+            let names_check = |id: &CheckId| {
+                registration
+                    .check
+                    .iter()
+                    .chain(&registration.checks)
+                    .any(|check| check.check_id == *id)
+            };
             let settles = Settled {
-                services: settles.services.iter().filter(|(id, _)| names_service(id)).cloned().collect(),
+                services: settles
+                    .services
+                    .iter()
+                    .filter(|(id, _)| names_service(id))
+                    .cloned()
+                    .collect(),
                 checks: settles.checks.iter().filter(|(id, _)| names_check(id)).cloned().collect(),
                 ..Settled::default()
             };
@@ -370,7 +406,8 @@ impl Push {
 
 /// Estimates the size of a service in a write, in bytes.
 fn weight_of_service(service: &NodeService) -> usize {
-    let meta: usize = service.meta.iter().flatten().map(|(key, value)| key.len() + value.len()).sum();
+    let meta: usize =
+        service.meta.iter().flatten().map(|(key, value)| key.len() + value.len()).sum();
     let tags: usize = service.tags.iter().map(String::len).sum();
     512 + meta + tags + service.proxy.upstreams.len() * 256
 }
@@ -395,7 +432,13 @@ mod tests {
 
     fn node() -> Node {
         let meta = TextMap::from([("consul-network-segment".to_owned(), String::new())]);
-        Node { id: "an-id".into(), node: "n1".into(), address: "127.0.0.1".into(), meta: Some(meta), ..Node::default() }
+        Node {
+            id: "an-id".into(),
+            node: "n1".into(),
+            address: "127.0.0.1".into(),
+            meta: Some(meta),
+            ..Node::default()
+        }
     }
 
     fn register(registry: &mut Registry, json: &str) {
@@ -430,12 +473,15 @@ mod tests {
     fn catalog_of(registry: &Registry) -> (NodeServices, Vec<Arc<HealthCheck>>) {
         let mut services = BTreeMap::new();
         for entry in registry.services().values() {
-            let stored = NodeService { create_index: 7, modify_index: 9, ..(*entry.service).clone() };
+            let stored =
+                NodeService { create_index: 7, modify_index: 9, ..(*entry.service).clone() };
             services.insert(entry.service.id.to_string(), Arc::new(stored));
         }
-        let consul = NodeService { id: "consul".into(), service: "consul".into(), ..NodeService::default() };
+        let consul =
+            NodeService { id: "consul".into(), service: "consul".into(), ..NodeService::default() };
         services.insert("consul".to_owned(), Arc::new(consul));
-        let mut checks: Vec<Arc<HealthCheck>> = registry.checks().values().map(|entry| entry.check.clone()).collect();
+        let mut checks: Vec<Arc<HealthCheck>> =
+            registry.checks().values().map(|entry| entry.check.clone()).collect();
         let serf = HealthCheck { check_id: SERF_CHECK_ID.into(), ..HealthCheck::default() };
         checks.push(Arc::new(serf));
         (NodeServices { node: Arc::new(node()), services }, checks)
@@ -476,19 +522,33 @@ mod tests {
         let mut registry = registry();
         let (mut theirs, mut checks) = catalog_of(&registry);
         Arc::make_mut(theirs.services.get_mut("web").expect("there")).port = 81;
-        let unknown = NodeService { id: "alien".into(), service: "alien".into(), ..NodeService::default() };
+        let unknown =
+            NodeService { id: "alien".into(), service: "alien".into(), ..NodeService::default() };
         theirs.services.insert("alien".to_owned(), Arc::new(unknown));
         for (id, service) in [("of-alien", "alien"), ("of-node", "")] {
-            let check = HealthCheck { check_id: id.into(), service_id: service.into(), ..HealthCheck::default() };
+            let check = HealthCheck {
+                check_id: id.into(),
+                service_id: service.into(),
+                ..HealthCheck::default()
+            };
             checks.push(Arc::new(check));
         }
         let found = compare(&registry, &node(), &Some((theirs, checks)));
         assert_eq!(found.services, [ServiceId::from("web")]);
-        assert_eq!(found.unknown_services, [ServiceId::from("alien")], "neither consul nor what is ours");
-        assert_eq!(found.unknown_checks, [CheckId::from("of-node")], "neither serfHealth nor the checks of alien");
+        assert_eq!(
+            found.unknown_services,
+            [ServiceId::from("alien")],
+            "neither consul nor what is ours"
+        );
+        assert_eq!(
+            found.unknown_checks,
+            [CheckId::from("of-node")],
+            "neither serfHealth nor the checks of alien"
+        );
         assert!(!found.node && found.checks.is_empty());
         registry.absorb(found);
-        let writes: Vec<Write> = registry.pending(&node()).into_iter().map(|push| push.write).collect();
+        let writes: Vec<Write> =
+            registry.pending(&node()).into_iter().map(|push| push.write).collect();
         assert_eq!(writes.len(), 3);
         assert!(matches!(&writes[0], Write::Deregister(gone) if &*gone.service_id == "alien"));
         assert!(matches!(&writes[1], Write::Deregister(gone) if &*gone.check_id == "of-node"));
@@ -500,7 +560,8 @@ mod tests {
         let mut registry = Registry::default();
         register(&mut registry, r#"{"Name":"web","Tags":["ours"],"EnableTagOverride":true}"#);
         let (mut theirs, checks) = catalog_of(&registry);
-        Arc::make_mut(theirs.services.get_mut("web").expect("there")).tags = vec!["theirs".to_owned()];
+        Arc::make_mut(theirs.services.get_mut("web").expect("there")).tags =
+            vec!["theirs".to_owned()];
         let found = compare(&registry, &node(), &Some((theirs, checks)));
         assert!(found.services.is_empty());
         registry.absorb(found);

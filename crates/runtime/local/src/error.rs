@@ -6,7 +6,8 @@ use server::request::{ErrorKind, RequestError};
 use super::probe::InvalidCheck;
 use super::store::StoreError;
 
-/// Reason for rejecting a registration, update or removal. Nothing was changed. `Display` uses Consul's wording.
+/// Reason for rejecting a registration, update or removal. Nothing was changed. `Display` uses
+/// Consul's wording.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     /// The service has no name.
@@ -92,7 +93,8 @@ pub enum LocalError {
 }
 
 impl LocalError {
-    /// Returns the HTTP status. Most errors are 400, but some are 500 in Consul, and clients may rely on it.
+    /// Returns the HTTP status. Most errors are 400, but some are 500 in Consul, and clients may
+    /// rely on it.
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
@@ -149,7 +151,10 @@ mod tests {
 
     #[test]
     fn texts_are_consuls() {
-        assert_eq!(LocalError::NotTtl("none".into()).to_string(), r#"CheckID "none" does not have associated TTL"#);
+        assert_eq!(
+            LocalError::NotTtl("none".into()).to_string(),
+            r#"CheckID "none" does not have associated TTL"#
+        );
         assert_eq!(
             LocalError::InvalidCheck(InvalidCheck::NoTtl).to_string(),
             "Invalid check: TTL must be > 0 for TTL checks"

@@ -1,4 +1,5 @@
-//! Node ID of this agent: a UUID that is generated once and stored in the file `node-id` of the data directory.
+//! Node ID of this agent: a UUID that is generated once and stored in the file `node-id` of the
+//! data directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,9 @@ pub enum IdentityError {
         content: String,
     },
     /// The configured node ID is not a UUID.
-    #[error("node_id {0:?} is not a UUID; use 36 characters such as 5ca1ab1e-0000-4000-8000-000000000001")]
+    #[error(
+        "node_id {0:?} is not a UUID; use 36 characters such as 5ca1ab1e-0000-4000-8000-000000000001"
+    )]
     ConfiguredNotUuid(String),
     /// The file cannot be read.
     #[error("failed to read {path:?}: {cause}")]
@@ -39,8 +42,8 @@ pub enum IdentityError {
     Unwritable(#[from] StoreError),
 }
 
-/// Repairs the stored node ID. Removing the file is the usual way to get a new ID, so a missing one is only restored if
-/// `is_bound` says that other data depends on it.
+/// Repairs the stored node ID. Removing the file is the usual way to get a new ID, so a missing one
+/// is only restored if `is_bound` says that other data depends on it.
 ///
 /// # Errors
 /// If the file is damaged and cannot be written.
@@ -50,13 +53,19 @@ pub fn verify_node_id(data_dir: &Path, is_bound: bool) -> Result<Option<Finding>
     stored_file::verify(&data_dir.join("node-id"), if_missing, is_valid)
 }
 
-/// Returns the configured node ID, the stored one or a new one. It is stored if there is a data directory.
+/// Returns the configured node ID, the stored one or a new one. It is stored if there is a data
+/// directory.
 ///
 /// # Errors
 /// If the configured or stored ID is not a UUID, or the file cannot be read or written.
-pub fn load_node_id(data_dir: Option<&Path>, configured: Option<&str>) -> Result<NodeId, IdentityError> {
+pub fn load_node_id(
+    data_dir: Option<&Path>,
+    configured: Option<&str>,
+) -> Result<NodeId, IdentityError> {
     let configured = match configured {
-        Some(text) => Some(Uuid::try_parse(text).map_err(|_| IdentityError::ConfiguredNotUuid(text.to_owned()))?),
+        Some(text) => Some(
+            Uuid::try_parse(text).map_err(|_| IdentityError::ConfiguredNotUuid(text.to_owned()))?,
+        ),
         None => None,
     };
     let Some(data_dir) = data_dir else {
@@ -78,8 +87,8 @@ pub fn load_node_id(data_dir: Option<&Path>, configured: Option<&str>) -> Result
     Ok(id)
 }
 
-/// Returns the node ID derived from a name (`node_id_from_name`), which is the same on every host and after a loss of
-/// data.
+/// Returns the node ID derived from a name (`node_id_from_name`), which is the same on every host
+/// and after a loss of data.
 #[must_use]
 pub fn node_id_of_name(datacenter: &str, name: &str) -> NodeId {
     let digest = sha256(format!("{datacenter}/{name}"));
@@ -88,15 +97,19 @@ pub fn node_id_of_name(datacenter: &str, name: &str) -> NodeId {
     node_id(uuid::Builder::from_custom_bytes(bytes).into_uuid())
 }
 
-/// Returns the node ID derived from the machine ID (`disable_host_node_id = false`), unless the data directory contains
-/// another one. The machine ID is hashed, because the IDs of similar machines may differ in a few digits only.
+/// Returns the node ID derived from the machine ID (`disable_host_node_id = false`), unless the
+/// data directory contains another one. The machine ID is hashed, because the IDs of similar
+/// machines may differ in a few digits only.
 #[must_use]
 pub fn node_id_of_host(data_dir: Option<&Path>) -> Option<NodeId> {
     if data_dir.is_some_and(|dir| dir.join("node-id").exists()) {
         return None;
     }
-    let files = ["/sys/class/dmi/id/product_uuid", "/etc/machine-id", "/proc/sys/kernel/random/boot_id"];
-    let id = files.iter().find_map(|file| Uuid::try_parse(std::fs::read_to_string(file).ok()?.trim()).ok())?;
+    let files =
+        ["/sys/class/dmi/id/product_uuid", "/etc/machine-id", "/proc/sys/kernel/random/boot_id"];
+    let id = files
+        .iter()
+        .find_map(|file| Uuid::try_parse(std::fs::read_to_string(file).ok()?.trim()).ok())?;
     Uuid::from_slice(&sha512(id.hyphenated().to_string()).as_ref()[..16]).ok().map(node_id)
 }
 
@@ -113,7 +126,10 @@ fn read_stored(path: &Path) -> Result<Option<Uuid>, IdentityError> {
     let text = String::from_utf8_lossy(&content);
     match Uuid::try_parse(text.trim()) {
         Ok(uuid) => Ok(Some(uuid)),
-        Err(_) => Err(IdentityError::NotUuid { path: path.to_owned(), content: text.chars().take(64).collect() }),
+        Err(_) => Err(IdentityError::NotUuid {
+            path: path.to_owned(),
+            content: text.chars().take(64).collect(),
+        }),
     }
 }
 

@@ -1,7 +1,9 @@
-//! Locks by name, which allow storing registrations of different services concurrently. File systems combine concurrent
-//! syncs, so a thousand registrations need tens of commits instead of thousands.
+//! Locks by name, which allow storing registrations of different services concurrently. File
+//! systems combine concurrent syncs, so a thousand registrations need tens of commits instead of
+//! thousands.
 //!
-//! Names share a fixed number of locks. Multiple locks are always acquired in the same order, which prevents deadlocks.
+//! Names share a fixed number of locks. Multiple locks are always acquired in the same order, which
+//! prevents deadlocks.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -20,7 +22,10 @@ impl KeyedLocks {
     }
 
     /// Locks all given names until the returned guards are dropped.
-    pub(super) async fn lock<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<MutexGuard<'_, ()>> {
+    pub(super) async fn lock<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a str>,
+    ) -> Vec<MutexGuard<'_, ()>> {
         let slots: BTreeSet<usize> = names.into_iter().map(slot_of).collect();
         let mut guards = Vec::with_capacity(slots.len());
         for slot_of in slots {
@@ -55,7 +60,10 @@ mod tests {
     #[tokio::test]
     async fn a_name_is_locked_exclusively_and_others_are_not_blocked() {
         let locks = KeyedLocks::new();
-        let other = (0..).map(|number| number.to_string()).find(|name| slot_of(name) != slot_of("web")).unwrap();
+        let other = (0..)
+            .map(|number| number.to_string())
+            .find(|name| slot_of(name) != slot_of("web"))
+            .unwrap();
         let held = locks.lock(["web", "web"]).await;
         assert!(locks.lock(["web"]).now_or_never().is_none());
         assert!(locks.lock_all().now_or_never().is_none());

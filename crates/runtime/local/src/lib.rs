@@ -1,8 +1,8 @@
 //! Local registrations, stored on disk and synchronized with the catalog (anti-entropy).
 //!
-//! `spec` contains the definitions written by users, `build` converts them to catalog records, `registry` holds them in
-//! memory, `store` on disk, and `compare` and `sync` write them to the catalog. `agent` combines these for the HTTP API
-//! and the checks.
+//! `spec` contains the definitions written by users, `build` converts them to catalog records,
+//! `registry` holds them in memory, `store` on disk, and `compare` and `sync` write them to the
+//! catalog. `agent` combines these for the HTTP API and the checks.
 
 mod agent;
 mod alias_check;

@@ -8,7 +8,8 @@ pub const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub const CHECK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Default timeout of script checks.
 pub const SCRIPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-/// Minimum time in critical state before a service is deregistered; shorter ones are increased to it.
+/// Minimum time in critical state before a service is deregistered; shorter ones are increased to
+/// it.
 pub const CRITICAL_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Interval of the default TCP check of a sidecar.
 pub const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -16,10 +17,11 @@ pub const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent check programs; others are queued.
 pub const CONCURRENT_PROGRAMS_MAX: usize = 64;
-/// Maximum number of concurrent network checks; others are queued. It is higher than the limit for programs, so that
-/// many unresponsive targets do not delay other checks.
+/// Maximum number of concurrent network checks; others are queued. It is higher than the limit for
+/// programs, so that many unresponsive targets do not delay other checks.
 pub const CONCURRENT_PROBES_MAX: usize = 512;
-/// Number of bytes read from the response body of an HTTP check, unless a larger output size is configured.
+/// Number of bytes read from the response body of an HTTP check, unless a larger output size is
+/// configured.
 pub const BODY_BYTES_READ_MAX: usize = 10 << 10;
 /// Time that a UDP check waits for a rejection.
 pub const UDP_SILENCE: Duration = Duration::from_secs(1);
@@ -60,5 +62,6 @@ pub const WEIGHT_MAX: i64 = 65_535;
 /// Time between the first runs of two checks after a restart.
 pub const FIRST_RUN_SPACING: Duration = Duration::from_millis(5);
 
-/// Longest time for which the first synchronization after a restart waits for the results of checks.
+/// Longest time for which the first synchronization after a restart waits for the results of
+/// checks.
 pub const FIRST_RESULTS_WAIT: Duration = Duration::from_secs(1);

@@ -1,7 +1,8 @@
 //! Loading of registrations from disk and from configuration files at startup and on reload.
 //!
-//! Definitions in configuration files override stored registrations with the same ID. Stored checks start as critical,
-//! so that no traffic is sent to services of unknown health, except for TTL checks whose last result has not expired.
+//! Definitions in configuration files override stored registrations with the same ID. Stored checks
+//! start as critical, so that no traffic is sent to services of unknown health, except for TTL
+//! checks whose last result has not expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -46,9 +47,10 @@ pub enum OpenError {
 }
 
 impl LocalAgent {
-    /// Loads the registrations stored in `data_dir` (`None` disables storage) and those of the configuration files, and
-    /// starts their checks. `send_request` sends requests to the servers, for aliases of other nodes. The caller must also spawn
-    /// [`LocalAgent::run`] and [`super::sync::run`].
+    /// Loads the registrations stored in `data_dir` (`None` disables storage) and those of the
+    /// configuration files, and starts their checks. `send_request` sends requests to the servers,
+    /// for aliases of other nodes. The caller must also spawn [`LocalAgent::run`] and
+    /// [`super::sync::run`].
     ///
     /// # Errors
     /// If the data directory cannot be used, or a definition is rejected.
@@ -62,7 +64,9 @@ impl LocalAgent {
         let store = data_dir.map(Store::open).transpose()?;
         let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
         let registry = restore_services(stored.services);
-        let local = Arc::new_cyclic(|this| Self::new(settings, store, registry, send_request, this.clone()));
+        let local = Arc::new_cyclic(|this| {
+            Self::new(settings, store, registry, send_request, this.clone())
+        });
         local.runner.set_restoring(data_dir.is_some());
         local.define(services, checks).await?;
         // Stored checks can belong to the services of configuration files.
@@ -76,14 +80,20 @@ impl LocalAgent {
         Ok(local)
     }
 
-    /// Replaces the registrations of the previous configuration files. Registrations from the API are kept.
+    /// Replaces the registrations of the previous configuration files. Registrations from the API
+    /// are kept.
     ///
     /// # Errors
     /// If a definition is rejected; the preceding ones have been applied.
-    pub async fn reload(&self, services: &[ServiceSpec], checks: &[StandaloneCheckSpec]) -> Result<(), OpenError> {
+    pub async fn reload(
+        &self,
+        services: &[ServiceSpec],
+        checks: &[StandaloneCheckSpec],
+    ) -> Result<(), OpenError> {
         let is_defined_service = |id: &ServiceId| {
             services.iter().any(|spec| {
-                service_id(spec) == *id || (spec.sidecar().is_some() && sidecar_id(&service_id(spec)) == *id)
+                service_id(spec) == *id
+                    || (spec.sidecar().is_some() && sidecar_id(&service_id(spec)) == *id)
             })
         };
         let (old_services, old_checks) = self.with_registry(|registry| {
@@ -91,7 +101,10 @@ impl LocalAgent {
             let services = registry.services().values().filter(|entry| from_file(entry.source));
             let services: Vec<_> = services.map(|entry| entry.service.id.clone()).collect();
             // The maintenance check belongs to the agent and has no definition.
-            let checks = registry.checks().values().filter(|entry| from_file(entry.source) && entry.spec.is_some());
+            let checks = registry
+                .checks()
+                .values()
+                .filter(|entry| from_file(entry.source) && entry.spec.is_some());
             let checks: Vec<_> = checks.map(|entry| entry.check.clone()).collect();
             (services, checks)
         });
@@ -116,7 +129,10 @@ impl LocalAgent {
         let mut ids = BTreeSet::new();
         for spec in services {
             let defined = self.add_service(spec, &Author::local(), false).await;
-            ids.extend(defined.map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?);
+            ids.extend(
+                defined
+                    .map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?,
+            );
         }
         for spec in checks {
             let defined = self.register_check(spec, &Author::local()).await;
@@ -126,8 +142,8 @@ impl LocalAgent {
         Ok(ids)
     }
 
-    /// Adds and starts a stored check, unless a configuration file defines its ID or its service is gone. A script
-    /// check only starts if it is still allowed.
+    /// Adds and starts a stored check, unless a configuration file defines its ID or its service is
+    /// gone. A script check only starts if it is still allowed.
     fn restore_check(&self, stored: StoredCheck) {
         let StoredCheck { mut check, spec, token, source } = stored;
         let (id, now) = (check.check_id.clone(), Instant::now());
@@ -136,7 +152,8 @@ impl LocalAgent {
             if registry.checks().contains_key(&id) {
                 return false;
             }
-            if !check.service_id.is_empty() && !registry.services().contains_key(&check.service_id) {
+            if !check.service_id.is_empty() && !registry.services().contains_key(&check.service_id)
+            {
                 tracing::warn!(
                     target: "agent::local", check = %id, service = %check.service_id,
                     "dropped a check without its service"
@@ -144,7 +161,9 @@ impl LocalAgent {
                 return false;
             }
             match spec.clone() {
-                Some(spec) => registry.put_check(BuiltCheck { check, spec }, token.clone(), source, now),
+                Some(spec) => {
+                    registry.put_check(BuiltCheck { check, spec }, token.clone(), source, now)
+                }
                 None => registry.put_fixed_check(check, token.clone(), now),
             }
             true

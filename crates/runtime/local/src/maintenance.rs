@@ -41,14 +41,19 @@ impl LocalAgent {
         token: Token,
         author: &Author,
     ) -> Result<(), LocalError> {
-        let known = self.with_registry(|registry| registry.services().get(service).map(|entry| entry.service.clone()));
+        let known = self.with_registry(|registry| {
+            registry.services().get(service).map(|entry| entry.service.clone())
+        });
         let known = known.ok_or_else(|| LocalError::UnknownService(service.clone()))?;
         let id = CheckId::from(format!("{SERVICE_MAINTENANCE_PREFIX}{service}"));
         if !enable {
-            self.authorize(&author.caller, &[], |written, node| written.change_service(node, service))?;
+            self.authorize(&author.caller, &[], |written, node| {
+                written.change_service(node, service)
+            })?;
             return self.deregister_check(&id, author).await.map(|_| ());
         }
-        let check = self.maintenance_check(id, "Service Maintenance Mode", Some(&known), "service", reason);
+        let check =
+            self.maintenance_check(id, "Service Maintenance Mode", Some(&known), "service", reason);
         self.add_maintenance(check, token, author).await
     }
 
@@ -81,13 +86,23 @@ impl LocalAgent {
         }
     }
 
-    async fn add_maintenance(&self, check: HealthCheck, token: Token, author: &Author) -> Result<(), LocalError> {
+    async fn add_maintenance(
+        &self,
+        check: HealthCheck,
+        token: Token,
+        author: &Author,
+    ) -> Result<(), LocalError> {
         let _alone = self.alone().await;
         self.authorize(&author.caller, &[], |written, node| written.put_check(node, &check))?;
         if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }
-        let stored = StoredCheck { check: check.clone(), spec: None, token: token.clone(), source: Source::Local };
+        let stored = StoredCheck {
+            check: check.clone(),
+            spec: None,
+            token: token.clone(),
+            source: Source::Local,
+        };
         self.on_disk(move |store| store.put_check(&stored)).await?;
         self.with_registry_mut(|registry| registry.put_fixed_check(check, token, Instant::now()));
         self.notify();

@@ -6,7 +6,9 @@ use std::time::Duration;
 use client::dial::TlsChoice;
 use model::ServiceId;
 
-use super::limits::{CHECK_INTERVAL_MIN, CHECK_TIMEOUT_DEFAULT, CRITICAL_TIMEOUT_MIN, SCRIPT_TIMEOUT_DEFAULT};
+use super::limits::{
+    CHECK_INTERVAL_MIN, CHECK_TIMEOUT_DEFAULT, CRITICAL_TIMEOUT_MIN, SCRIPT_TIMEOUT_DEFAULT,
+};
 use super::spec::{CheckSpec, Nanos};
 
 /// Source of the status of a check.
@@ -205,16 +207,20 @@ impl CheckSpec {
                 let timing = self.timing(&action);
                 Probe::Repeated(action, timing)
             }
-            None if is_alias => {
-                Probe::Alias { node: self.alias_node.clone(), service: ServiceId::new(&self.alias_service) }
-            }
+            None if is_alias => Probe::Alias {
+                node: self.alias_node.clone(),
+                service: ServiceId::new(&self.alias_service),
+            },
             None => Probe::Ttl(self.ttl.duration()),
         })
     }
 
     /// Returns the action. If several are defined, Consul's order of precedence applies.
     fn action(&self) -> Option<Action> {
-        let tls = || TlsChoice { server_name: self.tls_server_name.clone(), skip_verify: self.tls_skip_verify };
+        let tls = || TlsChoice {
+            server_name: self.tls_server_name.clone(),
+            skip_verify: self.tls_skip_verify,
+        };
         Some(if !self.grpc.is_empty() {
             Action::Grpc(GrpcProbe { target: self.grpc.clone(), tls: self.grpc_use_tls.then(tls) })
         } else if !self.http.is_empty() {
@@ -235,7 +241,10 @@ impl CheckSpec {
         } else if !self.udp.is_empty() {
             Action::Udp(self.udp.clone())
         } else if !self.docker_container_id.is_empty() && self.is_script() {
-            Action::Docker { container: self.docker_container_id.clone(), args: self.script_args.clone() }
+            Action::Docker {
+                container: self.docker_container_id.clone(),
+                args: self.script_args.clone(),
+            }
         } else if self.is_script() {
             Action::Script(self.script_args.clone())
         } else if !self.os_service.is_empty() {
@@ -302,9 +311,15 @@ mod tests {
         assert_eq!(reason(r#"{"HTTP":"http://x"}"#), InvalidCheck::NoInterval);
         assert_eq!(reason(r#"{"HTTP":"http://x","TTL":"1s"}"#), InvalidCheck::NoInterval);
         assert_eq!(reason(r#"{"AliasService":"x","TTL":"1s"}"#), InvalidCheck::AliasAndTtl);
-        assert_eq!(reason(r#"{"AliasService":"x","TCP":"a:1","Interval":"1s"}"#), InvalidCheck::AliasAndInterval);
+        assert_eq!(
+            reason(r#"{"AliasService":"x","TCP":"a:1","Interval":"1s"}"#),
+            InvalidCheck::AliasAndInterval
+        );
         assert_eq!(reason(r#"{"TTL":"1s","OutputMaxSize":-1}"#), InvalidCheck::NegativeOutputSize);
-        assert_eq!(reason(r#"{"TTL":"1s","FailuresBeforeWarning":2}"#), InvalidCheck::WarningAfterCritical);
+        assert_eq!(
+            reason(r#"{"TTL":"1s","FailuresBeforeWarning":2}"#),
+            InvalidCheck::WarningAfterCritical
+        );
     }
 
     #[test]
@@ -331,16 +346,23 @@ mod tests {
     fn redirects_are_followed_unless_they_are_disabled() {
         let follows = |more: &str| {
             let json = format!(r#"{{"HTTP":"http://x","Interval":"1s"{more}}}"#);
-            let Ok(Probe::Repeated(Action::Http(http), _)) = check(&json).probe() else { panic!("an HTTP check") };
+            let Ok(Probe::Repeated(Action::Http(http), _)) = check(&json).probe() else {
+                panic!("an HTTP check")
+            };
             http.follow_redirects
         };
-        assert!(follows("") && follows(r#","DisableRedirects":false"#) && follows(r#","DisableRedirects":null"#));
+        assert!(
+            follows("")
+                && follows(r#","DisableRedirects":false"#)
+                && follows(r#","DisableRedirects":null"#)
+        );
         assert!(!follows(r#","DisableRedirects":true"#));
     }
 
     #[test]
     fn short_intervals_and_deregistration_times_are_raised() {
-        let spec = check(r#"{"TCP":"a:1","Interval":"10ms","DeregisterCriticalServiceAfter":"1s"}"#);
+        let spec =
+            check(r#"{"TCP":"a:1","Interval":"10ms","DeregisterCriticalServiceAfter":"1s"}"#);
         let Ok(Probe::Repeated(_, timing)) = spec.probe() else { panic!("a TCP check") };
         assert_eq!(timing.interval, Duration::from_secs(1));
         assert_eq!(timing.timeout, Duration::from_secs(10));
@@ -354,7 +376,8 @@ mod tests {
             (timing.thresholds.failures_before_warning, timing.thresholds.failures_before_critical)
         };
         assert_eq!(counts(r#"{"TCP":"a:1","Interval":"1s","FailuresBeforeCritical":3}"#), (3, 3));
-        let both = r#"{"TCP":"a:1","Interval":"1s","FailuresBeforeCritical":3,"FailuresBeforeWarning":1}"#;
+        let both =
+            r#"{"TCP":"a:1","Interval":"1s","FailuresBeforeCritical":3,"FailuresBeforeWarning":1}"#;
         assert_eq!(counts(both), (1, 3));
         assert_eq!(counts(r#"{"TCP":"a:1","Interval":"1s","FailuresBeforeCritical":-3}"#), (0, 0));
     }

@@ -1,7 +1,8 @@
-//! In-memory registry of this agent's services and checks, with their synchronization state. It uses neither files nor
-//! a clock.
+//! In-memory registry of this agent's services and checks, with their synchronization state. It
+//! uses neither files nor a clock.
 //!
-//! Every entry has a revision, so that the response to an older write does not mark a newer change as synchronized.
+//! Every entry has a revision, so that the response to an older write does not mark a newer change
+//! as synchronized.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,7 +78,8 @@ pub enum OutputDelay {
 pub struct Registry {
     pub(super) services: BTreeMap<ServiceId, ServiceEntry>,
     pub(super) checks: BTreeMap<CheckId, CheckEntry>,
-    /// Services that were removed locally but may still be in the catalog, with the token for removing them.
+    /// Services that were removed locally but may still be in the catalog, with the token for
+    /// removing them.
     pub(super) gone_services: BTreeMap<ServiceId, Token>,
     pub(super) gone_checks: BTreeMap<CheckId, Token>,
     pub(super) node_in_sync: bool,
@@ -123,7 +125,8 @@ impl Registry {
             check.service_tags.clone_from(&service.tags);
         }
         let service = Arc::new(service);
-        let entry = ServiceEntry { service, token, source, is_sidecar: false, in_sync: false, revision };
+        let entry =
+            ServiceEntry { service, token, source, is_sidecar: false, in_sync: false, revision };
         self.services.insert(id, entry);
     }
 
@@ -194,8 +197,8 @@ impl Registry {
         Some(entry)
     }
 
-    /// Sets the result of a check. A changed status is written immediately, changed output after the delay. Returns the
-    /// effect, or `None` if the check does not exist.
+    /// Sets the result of a check. A changed status is written immediately, changed output after
+    /// the delay. Returns the effect, or `None` if the check does not exist.
     pub fn set_result(
         &mut self,
         id: &CheckId,
@@ -231,7 +234,9 @@ impl Registry {
     /// Sets the port on which a proxy exposes a check; 0 for none. Returns whether it has changed.
     pub fn set_exposed_port(&mut self, id: &CheckId, port: u16) -> bool {
         let revision = self.revision + 1;
-        let Some(entry) = self.checks.get_mut(id).filter(|entry| entry.check.exposed_port != i64::from(port)) else {
+        let Some(entry) =
+            self.checks.get_mut(id).filter(|entry| entry.check.exposed_port != i64::from(port))
+        else {
             return false;
         };
         Arc::make_mut(&mut entry.check).exposed_port = port.into();
@@ -263,7 +268,10 @@ impl Registry {
             let (Some(since), Some(spec)) = (entry.critical_since, &entry.spec) else { continue };
             let Some(limit) = spec.deregister_after() else { continue };
             let service = &entry.check.service_id;
-            if !service.is_empty() && now.saturating_duration_since(since) > limit && !services.contains(service) {
+            if !service.is_empty()
+                && now.saturating_duration_since(since) > limit
+                && !services.contains(service)
+            {
                 services.push(service.clone());
             }
         }
@@ -287,7 +295,8 @@ mod tests {
     use super::*;
 
     fn ttl_check(id: &str, status: &str, more: &str) -> BuiltCheck {
-        let spec = serde_json::from_str(&format!(r#"{{"TTL":"1s"{more}}}"#)).expect("a test's own JSON");
+        let spec =
+            serde_json::from_str(&format!(r#"{{"TTL":"1s"{more}}}"#)).expect("a test's own JSON");
         let check = HealthCheck {
             check_id: id.into(),
             status: status.into(),
@@ -310,17 +319,29 @@ mod tests {
         registry.checks.get_mut(&id).expect("just added").in_sync = true;
         let delay = OutputDelay::After(Duration::from_secs(100));
         let minute = Duration::from_secs(60);
-        assert_eq!(registry.set_result(&id, Status::Passing, "a", delay, now), Some(Change::Output));
-        assert_eq!(registry.set_result(&id, Status::Passing, "b", delay, now + minute), Some(Change::Output));
+        assert_eq!(
+            registry.set_result(&id, Status::Passing, "a", delay, now),
+            Some(Change::Output)
+        );
+        assert_eq!(
+            registry.set_result(&id, Status::Passing, "b", delay, now + minute),
+            Some(Change::Output)
+        );
         assert!(registry.checks[&id].in_sync, "the output waits");
         assert_eq!(registry.release_outputs(now + minute), Some(now + Duration::from_secs(100)));
         assert_eq!(registry.release_outputs(now + 2 * minute), None);
         assert!(!registry.checks[&id].in_sync, "the first change counts, not the last");
 
         registry.checks.get_mut(&id).expect("still there").in_sync = true;
-        assert_eq!(registry.set_result(&id, Status::Critical, "b", delay, now), Some(Change::Status));
+        assert_eq!(
+            registry.set_result(&id, Status::Critical, "b", delay, now),
+            Some(Change::Status)
+        );
         assert!(!registry.checks[&id].in_sync);
-        assert_eq!(registry.set_result(&id, Status::Critical, "b", delay, now), Some(Change::Nothing));
+        assert_eq!(
+            registry.set_result(&id, Status::Critical, "b", delay, now),
+            Some(Change::Nothing)
+        );
         assert_eq!(registry.set_result(&"other".into(), Status::Critical, "", delay, now), None);
     }
 
@@ -340,7 +361,10 @@ mod tests {
         let check = ttl_check("c", "critical", r#","DeregisterCriticalServiceAfter":"90s""#);
         let mut registry = registry_with(check, now);
         assert!(registry.critical_for_too_long(now + Duration::from_secs(89)).is_empty());
-        assert_eq!(registry.critical_for_too_long(now + Duration::from_secs(91)), [ServiceId::from("web")]);
+        assert_eq!(
+            registry.critical_for_too_long(now + Duration::from_secs(91)),
+            [ServiceId::from("web")]
+        );
         registry.set_result(&"c".into(), Status::Passing, "", OutputDelay::None, now);
         assert!(registry.critical_for_too_long(now + Duration::from_secs(91)).is_empty());
     }

@@ -26,7 +26,9 @@ pub fn problems(spec: &ServiceSpec) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(sidecar) = spec.sidecar() {
         if !sidecar.id.is_empty() {
-            problems.push("A SidecarService cannot specify an ID as this is managed by the agent".to_owned());
+            problems.push(
+                "A SidecarService cannot specify an ID as this is managed by the agent".to_owned(),
+            );
         }
         if sidecar.sidecar().is_some() {
             problems.push("A SidecarService cannot have a nested SidecarService".to_owned());
@@ -35,8 +37,8 @@ pub fn problems(spec: &ServiceSpec) -> Vec<String> {
     problems
 }
 
-/// Returns the complete definition of a service's sidecar, with defaults derived from the service. If the port is below
-/// 1, it must still be assigned.
+/// Returns the complete definition of a service's sidecar, with defaults derived from the service.
+/// If the port is below 1, it must still be assigned.
 #[must_use]
 pub fn definition(given: &ServiceSpec, service: &NodeService, token: &Token) -> ServiceSpec {
     let mut sidecar = given.clone();
@@ -83,10 +85,12 @@ fn complete_proxy(proxy: &mut ProxySettings, service: &NodeService) {
     }
 }
 
-/// Returns the default checks of a sidecar: a TCP check of its port, and an alias check of its service.
+/// Returns the default checks of a sidecar: a TCP check of its port, and an alias check of its
+/// service.
 #[must_use]
 pub fn default_checks(sidecar: &ServiceSpec, service: &ServiceId) -> Vec<CheckSpec> {
-    let address = sidecar.proxy.as_ref().map_or(LOCAL_ADDRESS, |proxy| &proxy.local_service_address);
+    let address =
+        sidecar.proxy.as_ref().map_or(LOCAL_ADDRESS, |proxy| &proxy.local_service_address);
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let listening = CheckSpec {
         name: "Connect Sidecar Listening".to_owned(),
@@ -102,7 +106,8 @@ pub fn default_checks(sidecar: &ServiceSpec, service: &ServiceId) -> Vec<CheckSp
     vec![listening, aliasing]
 }
 
-/// Assigns a port to a sidecar: the current one if it is within the range, otherwise the first free one.
+/// Assigns a port to a sidecar: the current one if it is within the range, otherwise the first free
+/// one.
 ///
 /// # Errors
 /// If there is no range, or all its ports are in use.
@@ -137,7 +142,9 @@ mod tests {
     #[test]
     fn ports_are_chosen_in_order_and_kept() {
         let registered = [service("a", 20), service("b", 21), service("c", 9)];
-        let choose = |range: &RangeInclusive<u16>, id: &str| choose_port(Some(range), &id.into(), registered.iter());
+        let choose = |range: &RangeInclusive<u16>, id: &str| {
+            choose_port(Some(range), &id.into(), registered.iter())
+        };
         assert_eq!(choose(&(20..=22), "new").expect("22 is free"), 22);
         assert_eq!(choose(&(20..=22), "b").expect("it has one"), 21);
         assert_eq!(choose(&(20..=22), "c").expect("its port is outside"), 22);
@@ -151,7 +158,11 @@ mod tests {
 
     #[test]
     fn missing_settings_are_derived_from_the_service() {
-        let parent = NodeService { tags: vec!["t".into()], address: "10.0.0.1".into(), ..service("web", 80) };
+        let parent = NodeService {
+            tags: vec!["t".into()],
+            address: "10.0.0.1".into(),
+            ..service("web", 80)
+        };
         let given = ServiceSpec {
             port: 5,
             proxy: Some(serde_json::from_str(r#"{"Config": {"a": 1}}"#).unwrap()),
@@ -169,6 +180,9 @@ mod tests {
         );
         assert_eq!(created.proxy, serde_json::from_str(expected).unwrap());
         let checks = default_checks(&created, &parent.id);
-        assert_eq!((checks[0].tcp.as_str(), checks[1].alias_service.as_str()), ("127.0.0.1:5", "web"));
+        assert_eq!(
+            (checks[0].tcp.as_str(), checks[1].alias_service.as_str()),
+            ("127.0.0.1:5", "web")
+        );
     }
 }

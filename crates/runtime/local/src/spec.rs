@@ -1,13 +1,13 @@
-//! Service and check definitions: the bodies of `/v1/agent/service/register` and `/v1/agent/check/register`, and the
-//! definitions in configuration files.
+//! Service and check definitions: the bodies of `/v1/agent/service/register` and
+//! `/v1/agent/check/register`, and the definitions in configuration files.
 //!
 //!  The same format is stored on disk.
 
 use std::collections::BTreeMap;
 
 use model::{
-    CheckId, ConnectSettings, Locality, NodeService, Open, ProxySettings, ServiceAddress, ServiceId, ServiceKind,
-    ServiceName, ServicePort, Status, TextMap, Token, Weights,
+    CheckId, ConnectSettings, Locality, NodeService, Open, ProxySettings, ServiceAddress,
+    ServiceId, ServiceKind, ServiceName, ServicePort, Status, TextMap, Token, Weights,
 };
 pub use model::{Nanos, null_as_default};
 use schemars::JsonSchema;
@@ -103,7 +103,9 @@ impl ServiceSpec {
             connect,
         } = self;
         let mut proxy = proxy.as_deref().cloned().unwrap_or_default();
-        for upstream in proxy.upstreams.iter_mut().filter(|upstream| upstream.destination_type.is_empty()) {
+        for upstream in
+            proxy.upstreams.iter_mut().filter(|upstream| upstream.destination_type.is_empty())
+        {
             "service".clone_into(&mut upstream.destination_type);
         }
         let native = connect.as_ref().is_some_and(|connect| connect.native);
@@ -174,10 +176,18 @@ pub struct CheckSpec {
     #[serde(rename = "TCP", deserialize_with = "null_as_default")]
     pub tcp: String,
     /// Use TLS for TCP checks.
-    #[serde(rename = "TCPUseTLS", deserialize_with = "null_as_default", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(
+        rename = "TCPUseTLS",
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
     pub tcp_use_tls: bool,
     /// `host:port` of a UDP check.
-    #[serde(rename = "UDP", deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        rename = "UDP",
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub udp: String,
     /// Interval between runs.
     pub interval: Nanos,
@@ -200,16 +210,28 @@ pub struct CheckSpec {
     #[serde(rename = "GRPCUseTLS", deserialize_with = "null_as_default")]
     pub grpc_use_tls: bool,
     /// `host:port` of an HTTP/2 check.
-    #[serde(rename = "H2PING", deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        rename = "H2PING",
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub h2ping: String,
     /// Use TLS for HTTP/2 checks; defaults to true.
     #[serde(rename = "H2PingUseTLS", skip_serializing_if = "Option::is_none")]
     pub h2ping_use_tls: Option<bool>,
     /// Name of an operating system service.
-    #[serde(rename = "OSService", deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        rename = "OSService",
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub os_service: String,
     /// Expected server name in the certificate; defaults to the hostname.
-    #[serde(rename = "TLSServerName", deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        rename = "TLSServerName",
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub tls_server_name: String,
     /// Do not verify certificates.
     #[serde(rename = "TLSSkipVerify", deserialize_with = "null_as_default")]
@@ -286,8 +308,9 @@ mod tests {
 
     #[test]
     fn kept_definitions_read_back() {
-        let spec =
-            check(r#"{"CheckID":"c","HTTP":"http://x","Header":{"A":["b"]},"Interval":"2s","Status":"passing"}"#);
+        let spec = check(
+            r#"{"CheckID":"c","HTTP":"http://x","Header":{"A":["b"]},"Interval":"2s","Status":"passing"}"#,
+        );
         let text = serde_json::to_string(&spec).expect("specs serialize");
         assert_eq!(check(&text), spec);
     }

@@ -1,11 +1,13 @@
-//! Storage of local registrations: one JSON file per service, check and TTL state, in Consul's layout (`services/<md5
-//! of the ID>`, `checks/<md5>`, `checks/state/<md5>`), so that the data directory of a Consul agent can be used.
+//! Storage of local registrations: one JSON file per service, check and TTL state, in Consul's
+//! layout (`services/<md5 of the ID>`, `checks/<md5>`, `checks/state/<md5>`), so that the data
+//! directory of a Consul agent can be used.
 //!
-//! The store uses files because they performed better than an embedded database with 20 registrations of 700 bytes:
-//! sled 0.34 took 5-15 ms to open, 1.6-1.9 MB of memory and 8 threads in an idle agent; files took 0.2-0.9 ms, 0.1 MB
-//! and no threads. A file is written to a temporary name, synced and renamed, and its directory is synced, so that a
-//! crash leaves either the old or the new content. Damaged services and checks are repaired from their copies. Other
-//! unreadable files are moved aside and logged; they never prevent the agent from starting.
+//! The store uses files because they performed better than an embedded database with 20
+//! registrations of 700 bytes: sled 0.34 took 5-15 ms to open, 1.6-1.9 MB of memory and 8 threads
+//! in an idle agent; files took 0.2-0.9 ms, 0.1 MB and no threads. A file is written to a temporary
+//! name, synced and renamed, and its directory is synced, so that a crash leaves either the old or
+//! the new content. Damaged services and checks are repaired from their copies. Other unreadable
+//! files are moved aside and logged; they never prevent the agent from starting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -82,7 +84,13 @@ pub struct StoredCheckState {
 impl StoredCheckState {
     /// Creates a result that expires `ttl` after `now`.
     #[must_use]
-    pub fn new(check_id: CheckId, status: String, output: String, ttl: Duration, now: SystemTime) -> Self {
+    pub fn new(
+        check_id: CheckId,
+        status: String,
+        output: String,
+        ttl: Duration,
+        now: SystemTime,
+    ) -> Self {
         Self { check_id, output, status, expires: unix_seconds(now + ttl) }
     }
 
@@ -123,9 +131,14 @@ impl Store {
     /// If a directory cannot be created.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let checks = data_dir.join("checks");
-        let store = Self { services: data_dir.join("services"), states: checks.join("state"), checks };
+        let store =
+            Self { services: data_dir.join("services"), states: checks.join("state"), checks };
         for dir in [&store.services, &store.states] {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(StoreError::new("create", dir))?;
+            fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(dir)
+                .map_err(StoreError::new("create", dir))?;
         }
         Ok(store)
     }
@@ -135,7 +148,8 @@ impl Store {
     /// # Errors
     /// If a directory cannot be listed.
     pub fn load(&self) -> Result<StoredRegistrations, StoreError> {
-        let states: Vec<StoredCheckState> = load_dir(&self.states, |state: &StoredCheckState| &state.check_id)?;
+        let states: Vec<StoredCheckState> =
+            load_dir(&self.states, |state: &StoredCheckState| &state.check_id)?;
         Ok(StoredRegistrations {
             services: load_repaired(&self.services, |stored: &StoredService| &stored.service.id)?,
             checks: load_repaired(&self.checks, |stored: &StoredCheck| &stored.check.check_id)?,
@@ -159,7 +173,8 @@ impl Store {
         stored_file::write(&self.checks.join(file_name(&stored.check.check_id)), &to_json(stored))
     }
 
-    /// Stores the result of a TTL check without syncing the file, because the result expires soon anyway.
+    /// Stores the result of a TTL check without syncing the file, because the result expires soon
+    /// anyway.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -199,7 +214,10 @@ impl Store {
 }
 
 /// Repairs the files of a folder, reads them, and copies those of other programs.
-fn load_repaired<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Result<Vec<T>, StoreError> {
+fn load_repaired<T: DeserializeOwned>(
+    dir: &Path,
+    id: impl Fn(&T) -> &str,
+) -> Result<Vec<T>, StoreError> {
     let verify = |path: &Path| {
         let is_named = |stored: T| path.ends_with(file_name(id(&stored)));
         let is_valid = |content: &[u8]| serde_json::from_slice(content).is_ok_and(is_named);
@@ -218,7 +236,10 @@ fn load_repaired<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Re
     Ok(loaded)
 }
 
-fn load_dir<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Result<Vec<T>, StoreError> {
+fn load_dir<T: DeserializeOwned>(
+    dir: &Path,
+    id: impl Fn(&T) -> &str,
+) -> Result<Vec<T>, StoreError> {
     let mut loaded = Vec::new();
     for entry in fs::read_dir(dir).map_err(StoreError::new("list", dir))? {
         let path = entry.map_err(StoreError::new("list", dir))?.path();
@@ -245,7 +266,9 @@ fn load_dir<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Result<
 fn read_file<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
     let mut content = Vec::new();
-    file.take(STORED_FILE_BYTES_MAX + 1).read_to_end(&mut content).map_err(|error| error.to_string())?;
+    file.take(STORED_FILE_BYTES_MAX + 1)
+        .read_to_end(&mut content)
+        .map_err(|error| error.to_string())?;
     if content.len() as u64 > STORED_FILE_BYTES_MAX {
         return Err(format!("larger than {STORED_FILE_BYTES_MAX} bytes"));
     }
@@ -265,8 +288,12 @@ fn settle_name(path: &Path, expected: &str) {
 fn quarantine(path: &Path, reason: &str) {
     let aside = with_suffix(path, CORRUPT);
     match fs::rename(path, &aside) {
-        Ok(()) => tracing::error!(target: "agent::local", ?path, ?aside, reason, "unreadable registration moved aside"),
-        Err(error) => tracing::error!(target: "agent::local", ?path, reason, %error, "unreadable registration ignored"),
+        Ok(()) => {
+            tracing::error!(target: "agent::local", ?path, ?aside, reason, "unreadable registration moved aside")
+        }
+        Err(error) => {
+            tracing::error!(target: "agent::local", ?path, reason, %error, "unreadable registration ignored")
+        }
     }
 }
 
@@ -275,20 +302,23 @@ fn file_name(id: &str) -> String {
 }
 
 fn to_json<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut json = serde_json::to_value(value).expect("registrations have text keys only, so they always serialize");
+    let mut json = serde_json::to_value(value)
+        .expect("registrations have text keys only, so they always serialize");
     remove_unused(&mut json);
     json.to_string().into_bytes()
 }
 
-/// Removes the newer fields that have no value. Consul drops a registration with a field that its version lacks, and
-/// must be able to take the directory back.
+/// Removes the newer fields that have no value. Consul drops a registration with a field that its
+/// version lacks, and must be able to take the directory back.
 fn remove_unused(json: &mut Json) {
     let Json::Object(fields) = json else {
         return json.as_array_mut().into_iter().flatten().for_each(remove_unused);
     };
     fields.retain(|name, field| {
-        let is_unused =
-            field.is_null() || *field == 0 || *field == "" || field.as_object().is_some_and(|it| it.is_empty());
+        let is_unused = field.is_null()
+            || *field == 0
+            || *field == ""
+            || field.as_object().is_some_and(|it| it.is_empty());
         if !["Config", "Header", "Meta"].contains(&name.as_str()) {
             remove_unused(field);
         }
@@ -301,7 +331,12 @@ mod tests {
     use super::*;
 
     fn service(id: &str) -> StoredService {
-        let service = NodeService { id: id.into(), service: "web".into(), port: 80, ..NodeService::default() };
+        let service = NodeService {
+            id: id.into(),
+            service: "web".into(),
+            port: 80,
+            ..NodeService::default()
+        };
         StoredService { token: Token::new("t"), service, source: Source::Remote, is_sidecar: false }
     }
 
@@ -333,19 +368,27 @@ mod tests {
         let stored = br#"{"Check":{"Node":"b1","CheckID":"own","Name":"mine","Status":"passing","Notes":"n","Output":"","ServiceID":"db1","ServiceName":"db","ServiceTags":null,"Type":"ttl","Definition":{},"CreateIndex":0,"ModifyIndex":0},"ChkType":{"CheckID":"own","Name":"mine","Status":"passing","Notes":"n","ScriptArgs":null,"HTTP":"","Header":null,"Method":"","Body":"","TCP":"","Interval":0,"AliasNode":"","AliasService":"","DockerContainerID":"","Shell":"","GRPC":"","GRPCUseTLS":false,"TLSSkipVerify":false,"Timeout":0,"TTL":3600000000000,"SuccessBeforePassing":0,"FailuresBeforeCritical":0,"ProxyHTTP":"","ProxyGRPC":"","DeregisterCriticalServiceAfter":0,"OutputMaxSize":0},"Token":"","Source":"remote"}"#;
         fs::write(dir.path().join("checks/under-another-name"), stored).expect("written");
         let loaded = store.load().expect("loads");
-        assert_eq!(loaded.checks[0].spec.as_ref().map(|spec| spec.ttl.duration()), Some(Duration::from_secs(3600)));
-        assert!(dir.path().join("checks").join(file_name("own")).exists(), "renamed, so that it can be removed");
+        assert_eq!(
+            loaded.checks[0].spec.as_ref().map(|spec| spec.ttl.duration()),
+            Some(Duration::from_secs(3600))
+        );
+        assert!(
+            dir.path().join("checks").join(file_name("own")).exists(),
+            "renamed, so that it can be removed"
+        );
     }
 
     #[test]
     fn an_interrupted_write_keeps_the_old_content() {
         let (dir, store) = store();
         store.put_service(&service("web")).expect("written");
-        // The two states after a crash: an incomplete temporary file, and a complete one that was not renamed yet.
+        // The two states after a crash: an incomplete temporary file, and a complete one that was
+        // not renamed yet.
         let beside = dir.path().join("services").join(format!("{}{TEMPORARY}", file_name("web")));
-        for left in
-            [&b"{\"Token\":\"\",\"Serv"[..], &to_json(&StoredService { source: Source::Local, ..service("web") })]
-        {
+        for left in [
+            &b"{\"Token\":\"\",\"Serv"[..],
+            &to_json(&StoredService { source: Source::Local, ..service("web") }),
+        ] {
             fs::write(&beside, left).expect("written");
             let loaded = store.load().expect("loads");
             assert_eq!(loaded.services, [service("web")]);
@@ -369,7 +412,13 @@ mod tests {
     #[test]
     fn states_end_with_their_ttl() {
         let now = UNIX_EPOCH + Duration::from_secs(1000);
-        let state = StoredCheckState::new("c".into(), "passing".into(), String::new(), Duration::from_secs(10), now);
+        let state = StoredCheckState::new(
+            "c".into(),
+            "passing".into(),
+            String::new(),
+            Duration::from_secs(10),
+            now,
+        );
         assert!(state.is_valid(now + Duration::from_secs(9)));
         assert!(!state.is_valid(now + Duration::from_secs(10)));
     }

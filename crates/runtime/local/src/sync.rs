@@ -1,5 +1,6 @@
-//! Anti-entropy task: compares the registrations with the catalog at startup and about every minute, writes local
-//! changes immediately, and retries after failures. `compare` determines what to write.
+//! Anti-entropy task: compares the registrations with the catalog at startup and about every
+//! minute, writes local changes immediately, and retries after failures. `compare` determines what
+//! to write.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,20 +10,29 @@ use model::Token;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
+    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
+    Response,
 };
 
 use super::compare::{Dump, Push, Settled};
-use super::limits::{REMOVALS_AT_ONCE, SYNC_INTERVAL, SYNC_RETRY_FIRST, SYNC_RETRY_MAX, SYNC_SCALE_FROM};
+use super::limits::{
+    REMOVALS_AT_ONCE, SYNC_INTERVAL, SYNC_RETRY_FIRST, SYNC_RETRY_MAX, SYNC_SCALE_FROM,
+};
 use super::{LocalAgent, ServerCall};
 
-/// Function that returns the number of members, by which the interval of full comparisons is scaled.
+/// Function that returns the number of members, by which the interval of full comparisons is
+/// scaled.
 pub type ClusterSize = Box<dyn Fn() -> usize + Send + Sync>;
 
 /// Keeps the catalog in sync with the local registrations until the returned future is dropped.
 ///
-/// `call` sends requests to the servers; `cluster_size` returns the number of members in the LAN pool.
-pub fn run(local: Arc<LocalAgent>, call: ServerCall, cluster_size: ClusterSize) -> BoxFuture<'static, ()> {
+/// `call` sends requests to the servers; `cluster_size` returns the number of members in the LAN
+/// pool.
+pub fn run(
+    local: Arc<LocalAgent>,
+    call: ServerCall,
+    cluster_size: ClusterSize,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut changes = local.watch();
         local.mark_synced(0);
@@ -33,8 +43,13 @@ pub fn run(local: Arc<LocalAgent>, call: ServerCall, cluster_size: ClusterSize) 
         loop {
             let change = *changes.borrow_and_update();
             let full = next_full <= Instant::now();
-            let result = if full { sync_full(&local, &call).await } else { sync_changes(&local, &call).await };
-            let output_due = local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
+            let result = if full {
+                sync_full(&local, &call).await
+            } else {
+                sync_changes(&local, &call).await
+            };
+            let output_due =
+                local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
             let mut wake = output_due.map_or(next_full, |due| due.min(next_full));
             // If the servers are unreachable, a local change does not trigger an earlier retry.
             let mut unreachable = false;
@@ -78,12 +93,14 @@ fn log_failure(failures: u32, full: bool, error: &RequestError, wait: Duration) 
 }
 
 async fn sync_full(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestError> {
-    // Only this agent writes the records of its node, so the response is still valid when it arrives.
+    // Only this agent writes the records of its node, so the response is still valid when it
+    // arrives.
     let dump = fetch_dump(local, call).await?;
     let own = local.node();
     let stored_id = dump.as_ref().map(|(stored, _)| &stored.node.id);
     if stored_id.is_some_and(|id| !id.is_empty() && !id.eq_ignore_ascii_case(&own.id)) {
-        // The records are those of another agent with this name. The servers only give the name away if that one has failed.
+        // The records are those of another agent with this name. The servers only give the name
+        // away if that one has failed.
         let action = Action::Write(super::compare::node_registration(&own));
         call(Request { datacenter: String::new(), token: local.agent_token(), action }).await?;
     }
@@ -103,7 +120,10 @@ async fn fetch_dump(local: &LocalAgent, call: &ServerCall) -> Result<Dump, Reque
     let request = Request { datacenter: String::new(), token: local.agent_token(), action };
     match call(request).await? {
         Response::Read(_, Body::Rows(Answer::NodeDump(dump))) => Ok(dump),
-        _ => Err(RequestError::new(ErrorKind::Failed, "the server answered something else than the node's records")),
+        _ => Err(RequestError::new(
+            ErrorKind::Failed,
+            "the server answered something else than the node's records",
+        )),
     }
 }
 
@@ -118,7 +138,9 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
         for (push, result) in together.iter().zip(futures::future::join_all(sent).await) {
             match result {
                 Ok(()) => {}
-                Err(error) if is_refusal(&error) => failure = refuse(local, push, error).or(failure),
+                Err(error) if is_refusal(&error) => {
+                    failure = refuse(local, push, error).or(failure)
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -136,7 +158,9 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
         for single in &singles {
             match send(local, call, single).await {
                 Ok(()) => {}
-                Err(error) if is_refusal(&error) => failure = refuse(local, single, error).or(failure),
+                Err(error) if is_refusal(&error) => {
+                    failure = refuse(local, single, error).or(failure)
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -150,9 +174,16 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
         _ if push.settles.node => local.agent_token(),
         _ => local.default_token(),
     };
-    let write = |token| call(Request { datacenter: String::new(), token, action: Action::Write(push.write.clone()) });
+    let write = |token| {
+        call(Request {
+            datacenter: String::new(),
+            token,
+            action: Action::Write(push.write.clone()),
+        })
+    };
     let mut response = write(token.clone()).await;
-    // The token of a registration may have been deleted since. The agent may remove any record of its node.
+    // The token of a registration may have been deleted since. The agent may remove any record of
+    // its node.
     let is_denied = response.as_ref().is_err_and(|error| error.kind == ErrorKind::Denied);
     if is_denied && is_removal(&push.settles) && token != local.agent_token() {
         response = write(local.agent_token()).await;
@@ -178,11 +209,14 @@ fn is_removal(settles: &Settled) -> bool {
 
 /// Returns whether the servers rejected the request, as opposed to being unreachable.
 fn is_refusal(error: &RequestError) -> bool {
-    matches!(error.kind, ErrorKind::BadRequest | ErrorKind::Denied | ErrorKind::Failed | ErrorKind::NotFound)
+    matches!(
+        error.kind,
+        ErrorKind::BadRequest | ErrorKind::Denied | ErrorKind::Failed | ErrorKind::NotFound
+    )
 }
 
-/// Handles a rejected write. If the token lacks permission, the write is skipped until the next full comparison;
-/// otherwise the error is returned.
+/// Handles a rejected write. If the token lacks permission, the write is skipped until the next
+/// full comparison; otherwise the error is returned.
 fn refuse(local: &LocalAgent, push: &Push, error: RequestError) -> Option<RequestError> {
     if error.kind == ErrorKind::Denied {
         tracing::warn!(
@@ -198,8 +232,8 @@ fn refuse(local: &LocalAgent, push: &Push, error: RequestError) -> Option<Reques
     Some(error)
 }
 
-/// Returns the factor for the synchronization interval, which limits the load of large clusters: 1 up to 128 members, 2
-/// up to 256, 3 up to 512, ...
+/// Returns the factor for the synchronization interval, which limits the load of large clusters: 1
+/// up to 128 members, 2 up to 256, 3 up to 512, ...
 #[must_use]
 pub fn scale(cluster_size: usize) -> u32 {
     if cluster_size <= SYNC_SCALE_FROM {
@@ -226,7 +260,8 @@ mod tests {
 
     #[test]
     fn the_interval_grows_with_the_logarithm_of_the_cluster() {
-        for (size, expected) in [(0, 1), (1, 1), (128, 1), (129, 2), (256, 2), (257, 3), (512, 3), (513, 4), (1024, 4)]
+        for (size, expected) in
+            [(0, 1), (1, 1), (128, 1), (129, 2), (256, 2), (257, 3), (512, 3), (513, 4), (1024, 4)]
         {
             assert_eq!(scale(size), expected, "{size} members");
         }

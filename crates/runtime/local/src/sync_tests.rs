@@ -1,11 +1,14 @@
-//! Anti-entropy tests with an in-memory catalog: registrations, removals and retries after failures.
+//! Anti-entropy tests with an in-memory catalog: registrations, removals and retries after
+//! failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::{Node, NodeServices, Registration, Token};
-use server::request::{Action, Answer, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Write};
+use server::request::{
+    Action, Answer, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Write,
+};
 
 use super::{LocalAgent, LocalSettings, ServiceSpec, StandaloneCheckSpec, sync};
 use crate::author::anyone;
@@ -38,7 +41,9 @@ impl Catalog {
                 self.writes += 1;
                 self.write(write).map(|()| Response::Written(true))
             }
-            Action::Cluster(_) => Err(RequestError::new(ErrorKind::BadRequest, "not asked by anti-entropy")),
+            Action::Cluster(_) => {
+                Err(RequestError::new(ErrorKind::BadRequest, "not asked by anti-entropy"))
+            }
         }
     }
 
@@ -96,7 +101,10 @@ fn service(json: &str) -> ServiceSpec {
 }
 
 /// Starts an agent that synchronizes with the catalog until the runtime stops.
-async fn agent(catalog: &Arc<Mutex<Catalog>>, data_dir: Option<&std::path::Path>) -> Arc<LocalAgent> {
+async fn agent(
+    catalog: &Arc<Mutex<Catalog>>,
+    data_dir: Option<&std::path::Path>,
+) -> Arc<LocalAgent> {
     let local = LocalAgent::open(settings(), data_dir, &[], &[], None).await.expect("opens");
     let catalog = Arc::clone(catalog);
     let call: super::ServerCall = Arc::new(move |request| {
@@ -125,10 +133,13 @@ async fn registrations_and_removals_reach_the_catalog() {
     let local = agent(&catalog, None).await;
     let web = service(r#"{"Name":"web","Check":{"TTL":"1m"}}"#);
     local.register_service(&web, &anyone(), false).await.expect("registered");
-    until(&catalog, |c| c.services.contains("web") && c.checks.get("service:web").is_some_and(|s| s == "critical"))
-        .await;
+    until(&catalog, |c| {
+        c.services.contains("web") && c.checks.get("service:web").is_some_and(|s| s == "critical")
+    })
+    .await;
     local.update_ttl(&"service:web".into(), "passing", "fine", &anyone()).await.expect("updated");
-    until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "passing")).await;
+    until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "passing"))
+        .await;
     assert!(local.deregister_service(&"web".into(), &anyone()).await.expect("removed"));
     until(&catalog, |c| !c.services.contains("web") && !c.checks.contains_key("service:web")).await;
     assert!(!local.deregister_service(&"web".into(), &anyone()).await.expect("nothing to remove"));
@@ -138,7 +149,10 @@ async fn registrations_and_removals_reach_the_catalog() {
 async fn registrations_are_synchronized_when_servers_return() {
     let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
     let local = agent(&catalog, None).await;
-    local.register_service(&service(r#"{"Name":"web"}"#), &anyone(), false).await.expect("registered");
+    local
+        .register_service(&service(r#"{"Name":"web"}"#), &anyone(), false)
+        .await
+        .expect("registered");
     catalog.lock().expect("not poisoned").unreachable = false;
     local.sync_now();
     until(&catalog, |c| c.services.contains("web")).await;
@@ -146,8 +160,11 @@ async fn registrations_are_synchronized_when_servers_return() {
 
 #[tokio::test]
 async fn a_rejected_service_does_not_block_the_others() {
-    let catalog =
-        Arc::new(Mutex::new(Catalog { refused: Some("b".to_owned()), unreachable: true, ..Catalog::default() }));
+    let catalog = Arc::new(Mutex::new(Catalog {
+        refused: Some("b".to_owned()),
+        unreachable: true,
+        ..Catalog::default()
+    }));
     let local = agent(&catalog, None).await;
     for name in ["a", "b", "c"] {
         let spec = service(&format!(r#"{{"Name":"{name}"}}"#));
@@ -177,8 +194,10 @@ async fn an_expired_ttl_becomes_critical_in_the_catalog() {
     let local = agent(&catalog, None).await;
     let spec = service(r#"{"Name":"web","Check":{"TTL":"50ms","Status":"passing"}}"#);
     local.register_service(&spec, &anyone(), false).await.expect("registered");
-    until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "critical")).await;
-    let output = local.with_registry(|registry| registry.checks()["service:web"].check.output.clone());
+    until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "critical"))
+        .await;
+    let output =
+        local.with_registry(|registry| registry.checks()["service:web"].check.output.clone());
     assert_eq!(output, "TTL expired");
 }
 
@@ -188,32 +207,54 @@ async fn a_restarted_agent_restores_its_registrations() {
     let catalog = Arc::default();
     {
         let local = agent(&catalog, Some(dir.path())).await;
-        let spec = service(r#"{"Name":"web","Check":{"TTL":"1m"},"Checks":[{"CheckID":"other","TTL":"1m"}]}"#);
+        let spec = service(
+            r#"{"Name":"web","Check":{"TTL":"1m"},"Checks":[{"CheckID":"other","TTL":"1m"}]}"#,
+        );
         local.register_service(&spec, &anyone(), false).await.expect("registered");
-        local.update_ttl(&"service:web:1".into(), "warning", "hot", &anyone()).await.expect("updated");
-        local.set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone()).await.expect("set");
+        local
+            .update_ttl(&"service:web:1".into(), "warning", "hot", &anyone())
+            .await
+            .expect("updated");
+        local
+            .set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone())
+            .await
+            .expect("set");
     }
-    let local = LocalAgent::open(settings(), Some(dir.path()), &[], &[], None).await.expect("opens");
+    let local =
+        LocalAgent::open(settings(), Some(dir.path()), &[], &[], None).await.expect("opens");
     let states = local.with_registry(|registry| {
         let checks = registry.checks().values().map(|entry| &entry.check);
-        checks.map(|check| format!("{} {} {}", check.check_id, check.status, check.output)).collect::<Vec<_>>()
+        checks
+            .map(|check| format!("{} {} {}", check.check_id, check.status, check.output))
+            .collect::<Vec<_>>()
     });
-    assert_eq!(states, ["_service_maintenance:web critical ", "other critical ", "service:web:1 warning hot"]);
-    local.update_ttl(&"other".into(), "passing", "", &anyone()).await.expect("a restored TTL check still is one");
+    assert_eq!(
+        states,
+        ["_service_maintenance:web critical ", "other critical ", "service:web:1 warning hot"]
+    );
+    local
+        .update_ttl(&"other".into(), "passing", "", &anyone())
+        .await
+        .expect("a restored TTL check still is one");
 }
 
 #[tokio::test]
 async fn a_reload_replaces_definitions_and_keeps_registrations() {
     let file = |name: &str| vec![service(&format!(r#"{{"Name":"{name}"}}"#))];
     let local = LocalAgent::open(settings(), None, &file("one"), &[], None).await.expect("opens");
-    local.register_service(&service(r#"{"Name":"api"}"#), &anyone(), false).await.expect("registered");
+    local
+        .register_service(&service(r#"{"Name":"api"}"#), &anyone(), false)
+        .await
+        .expect("registered");
     let check = StandaloneCheckSpec {
         check: serde_json::from_str(r#"{"Name":"alive","TTL":"1m"}"#).expect("a test's own JSON"),
         ..StandaloneCheckSpec::default()
     };
     local.reload(&file("two"), &[check]).await.expect("reloads");
     let names = |local: &LocalAgent| {
-        local.with_registry(|registry| registry.services().keys().map(ToString::to_string).collect::<Vec<_>>())
+        local.with_registry(|registry| {
+            registry.services().keys().map(ToString::to_string).collect::<Vec<_>>()
+        })
     };
     assert_eq!(names(&local), ["api", "two"]);
     local.reload(&[], &[]).await.expect("reloads");
@@ -254,7 +295,10 @@ async fn changes_during_a_partition_are_synchronized_afterwards() {
     let local = agent(&catalog, None).await;
     let spec = service(r#"{"Name":"web","Check":{"TTL":"1h"}}"#);
     local.register_service(&spec, &anyone(), false).await.expect("registered");
-    local.register_service(&service(r#"{"Name":"gone"}"#), &anyone(), false).await.expect("registered");
+    local
+        .register_service(&service(r#"{"Name":"gone"}"#), &anyone(), false)
+        .await
+        .expect("registered");
     until(&catalog, |c| c.services.len() == 2).await;
     catalog.lock().expect("not poisoned").unreachable = true;
     for status in ["passing", "critical", "warning"] {
@@ -263,12 +307,18 @@ async fn changes_during_a_partition_are_synchronized_afterwards() {
     local.deregister_service(&"gone".into(), &anyone()).await.expect("removed");
     catalog.lock().expect("not poisoned").unreachable = false;
     local.sync_now();
-    let is_current = |c: &Catalog| c.checks.get("service:web").is_some_and(|status| status == "warning");
+    let is_current =
+        |c: &Catalog| c.checks.get("service:web").is_some_and(|status| status == "warning");
     until(&catalog, |c| is_current(c) && !c.services.contains("gone")).await;
 }
 
-/// Checks that the catalog matches the condition when `wait_for_sync` returns, or later if that wait timed out.
-async fn assert_synced(local: &LocalAgent, catalog: &Mutex<Catalog>, wanted: impl Fn(&Catalog) -> bool) {
+/// Checks that the catalog matches the condition when `wait_for_sync` returns, or later if that
+/// wait timed out.
+async fn assert_synced(
+    local: &LocalAgent,
+    catalog: &Mutex<Catalog>,
+    wanted: impl Fn(&Catalog) -> bool,
+) {
     let started = std::time::Instant::now();
     local.wait_for_sync().await;
     if started.elapsed() >= crate::limits::CATALOG_WAIT_MAX {
@@ -293,7 +343,8 @@ async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
             assert_synced(&local, &catalog, |c| !c.services.contains(&name)).await;
         }
     };
-    // Wait until the synchronization task is running, as it is in a real agent before it serves requests.
+    // Wait until the synchronization task is running, as it is in a real agent before it serves
+    // requests.
     until(&catalog, |catalog| catalog.writes > 0).await;
     futures::future::join_all(names.into_iter().map(register)).await;
 }
@@ -302,8 +353,13 @@ async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
 async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
     let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
     let local = agent(&catalog, None).await;
-    local.register_service(&service(r#"{"Name":"web"}"#), &anyone(), false).await.expect("registered");
-    tokio::time::timeout(Duration::from_secs(30), local.wait_for_sync()).await.expect("it gives up by itself");
+    local
+        .register_service(&service(r#"{"Name":"web"}"#), &anyone(), false)
+        .await
+        .expect("registered");
+    tokio::time::timeout(Duration::from_secs(30), local.wait_for_sync())
+        .await
+        .expect("it gives up by itself");
     assert!(catalog.lock().expect("not poisoned").services.is_empty());
 }
 
@@ -311,7 +367,8 @@ async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
 async fn checks_of_a_configured_service_survive_reloads_and_restarts() {
     let dir = tempfile::tempdir().expect("a directory");
     let check = |name: &str, service: &str| StandaloneCheckSpec {
-        check: serde_json::from_value(serde_json::json!({"Name": name, "TTL": "1h"})).expect("a test's own JSON"),
+        check: serde_json::from_value(serde_json::json!({"Name": name, "TTL": "1h"}))
+            .expect("a test's own JSON"),
         service_id: service.into(),
         ..StandaloneCheckSpec::default()
     };
@@ -319,14 +376,24 @@ async fn checks_of_a_configured_service_survive_reloads_and_restarts() {
     let checks = [check("node", ""), check("file", "web")];
     let open = || LocalAgent::open(settings(), Some(dir.path()), &services, &checks, None);
     let states = |local: &LocalAgent| -> Vec<String> {
-        local.with_registry(|it| it.checks().iter().map(|(id, entry)| format!("{id} {}", entry.check.status)).collect())
+        local.with_registry(|it| {
+            it.checks().iter().map(|(id, entry)| format!("{id} {}", entry.check.status)).collect()
+        })
     };
-    let wanted =
-        ["_service_maintenance:web critical", "api passing", "file passing", "node passing", "service:web passing"];
+    let wanted = [
+        "_service_maintenance:web critical",
+        "api passing",
+        "file passing",
+        "node passing",
+        "service:web passing",
+    ];
 
     let mut local = open().await.expect("opens");
     local.register_check(&check("api", "web"), &anyone()).await.expect("valid");
-    local.set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone()).await.expect("set");
+    local
+        .set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone())
+        .await
+        .expect("set");
     for id in ["api", "file", "node", "service:web"] {
         local.update_ttl(&id.into(), "passing", "", &anyone()).await.expect("a TTL check");
     }

@@ -48,8 +48,10 @@ fn is_empty(value: &Value) -> bool {
 mod tests {
     #[test]
     fn empty_values_of_users_are_kept() {
-        let body =
-            serde_json::json!({"PeerName": "", "Service": {"Meta": {"a": ""}, "Tags": [""], "Proxy": {"Mode": ""}}});
-        assert_eq!(super::catalog_body(&body).unwrap(), r#"{"Service":{"Meta":{"a":""},"Tags":[""]}}"#);
+        let body = serde_json::json!({"PeerName": "", "Service": {"Meta": {"a": ""}, "Tags": [""], "Proxy": {"Mode": ""}}});
+        assert_eq!(
+            super::catalog_body(&body).unwrap(),
+            r#"{"Service":{"Meta":{"a":""},"Tags":[""]}}"#
+        );
     }
 }

@@ -19,7 +19,8 @@ const DISPENSABLE: &[&str] = &[
 /// Returns the kinds of data in a snapshot of Consul that would be lost, with their numbers.
 #[must_use]
 pub fn left_out(inventory: &Inventory) -> Vec<String> {
-    let lost = inventory.rows.iter().filter(|(name, row)| row.is_left_out && !DISPENSABLE.contains(name));
+    let lost =
+        inventory.rows.iter().filter(|(name, row)| row.is_left_out && !DISPENSABLE.contains(name));
     lost.map(|(name, row)| format!("{name} ({})", row.count)).collect()
 }
 
@@ -48,19 +49,31 @@ impl Protection {
             has_acls: config.acl.enabled,
             denies_by_default,
             has_key_list_policy: config.acl.enabled && config.acl.key_list_policy,
-            denies_connections: config.default_intention_allow.map_or(denies_by_default, |allows| !allows),
+            denies_connections: config
+                .default_intention_allow
+                .map_or(denies_by_default, |allows| !allows),
         }
     }
 
-    /// Returns the first setting that must change before these servers can hold the data of `source`.
+    /// Returns the first setting that must change before these servers can hold the data of
+    /// `source`.
     #[must_use]
     pub fn lacks(&self, source: &Self) -> Option<String> {
         let settings = [
             (self.datacenter != source.datacenter, format!("datacenter = {:?}", source.datacenter)),
             (self.has_acls != source.has_acls, format!("acl.enabled = {}", source.has_acls)),
-            (source.denies_by_default && !self.denies_by_default, "acl.default_policy = \"deny\"".to_owned()),
-            (source.has_key_list_policy && !self.has_key_list_policy, "acl.enable_key_list_policy = true".to_owned()),
-            (source.denies_connections && !self.denies_connections, "default_intention_policy = \"deny\"".to_owned()),
+            (
+                source.denies_by_default && !self.denies_by_default,
+                "acl.default_policy = \"deny\"".to_owned(),
+            ),
+            (
+                source.has_key_list_policy && !self.has_key_list_policy,
+                "acl.enable_key_list_policy = true".to_owned(),
+            ),
+            (
+                source.denies_connections && !self.denies_connections,
+                "default_intention_policy = \"deny\"".to_owned(),
+            ),
         ];
         settings.into_iter().find(|(differs, _)| *differs).map(|(_, setting)| setting)
     }
@@ -110,9 +123,15 @@ impl AgentSelf {
     }
 
     pub(crate) fn protection(&self) -> Protection {
-        let DebugConfig { has_acls, default_policy, resolver, has_key_list_policy, intention_policy } =
-            &self.debug_config;
-        let policy = resolver.as_ref().map(|it| it.default_policy.as_str()).or(default_policy.as_deref());
+        let DebugConfig {
+            has_acls,
+            default_policy,
+            resolver,
+            has_key_list_policy,
+            intention_policy,
+        } = &self.debug_config;
+        let policy =
+            resolver.as_ref().map(|it| it.default_policy.as_str()).or(default_policy.as_deref());
         let denies_by_default = *has_acls && policy != Some("allow");
         Protection {
             datacenter: self.config.datacenter.clone(),
@@ -142,11 +161,18 @@ mod tests {
     fn servers_with_weaker_settings_do_not_get_the_data() {
         let open = protection(r#"{"ACLsEnabled":false,"ACLDefaultPolicy":"deny"}"#);
         let allowing = protection(r#"{"ACLsEnabled":true,"ACLDefaultPolicy":"allow"}"#);
-        let denying = protection(r#"{"ACLsEnabled":true,"ACLResolverSettings":{"ACLDefaultPolicy":"deny"}}"#);
+        let denying =
+            protection(r#"{"ACLsEnabled":true,"ACLResolverSettings":{"ACLDefaultPolicy":"deny"}}"#);
         assert_eq!(open.lacks(&allowing).as_deref(), Some("acl.enabled = true"));
         assert_eq!(allowing.lacks(&denying).as_deref(), Some("acl.default_policy = \"deny\""));
-        assert!(allowing.lacks(&protection(r#"{"ACLsEnabled":true}"#)).is_some(), "an unknown policy denies");
-        assert!(open.lacks(&protection(r#"{"ACLsEnabled":false,"DefaultIntentionPolicy":"deny"}"#)).is_some());
+        assert!(
+            allowing.lacks(&protection(r#"{"ACLsEnabled":true}"#)).is_some(),
+            "an unknown policy denies"
+        );
+        assert!(
+            open.lacks(&protection(r#"{"ACLsEnabled":false,"DefaultIntentionPolicy":"deny"}"#))
+                .is_some()
+        );
         assert_eq!((denying.lacks(&allowing), open.lacks(&open)), (None, None));
     }
 }

@@ -1,7 +1,8 @@
 //! Connection to a running Consul whose state moves to Concord.
 //!
-//! Start with [`Source`], which fetches the state and forwards requests. `facts` describes an agent of Consul, and
-//! [`plan`] lists what would prevent a migration. The crate `server-runtime` keeps the copy and makes the switch.
+//! Start with [`Source`], which fetches the state and forwards requests. `facts` describes an agent
+//! of Consul, and [`plan`] lists what would prevent a migration. The crate `server-runtime` keeps
+//! the copy and makes the switch.
 
 mod catalog;
 mod facts;

@@ -5,13 +5,15 @@ use std::time::Duration;
 /// Shortest pause between two comparisons with Consul.
 pub const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// Pause after a comparison, in multiples of its duration. Consul spends at most a fifth of its time on snapshots.
+/// Pause after a comparison, in multiples of its duration. Consul spends at most a fifth of its
+/// time on snapshots.
 pub const PAUSE_FACTOR: u32 = 4;
 
 /// Longest pause between two comparisons.
 pub const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Timeout for a request to Consul, besides the wait time of a blocking query. It is below that of RPC.
+/// Timeout for a request to Consul, besides the wait time of a blocking query. It is below that of
+/// RPC.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Timeout for the download of a snapshot.
@@ -20,14 +22,16 @@ pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum size of a compressed snapshot, in bytes.
 pub const SNAPSHOT_BYTES_MAX: usize = 4 << 30;
 
-/// Blocking queries that wait in Consul at the same time. Together with [`POLLS_MAX`] and [`REQUESTS_MAX`], this is
-/// below the 200 connections that Consul accepts from one address by default.
+/// Blocking queries that wait in Consul at the same time. Together with [`POLLS_MAX`] and
+/// [`REQUESTS_MAX`], this is below the 200 connections that Consul accepts from one address by
+/// default.
 pub const WATCHES_MAX: usize = 100;
 
 /// Concurrent requests for the further blocking queries, which poll.
 pub const POLLS_MAX: usize = 20;
 
-/// Shortest interval between two requests for a blocking query that polls. Up to the same time is added at random.
+/// Shortest interval between two requests for a blocking query that polls. Up to the same time is
+/// added at random.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Concurrent requests that do not block.
@@ -45,5 +49,6 @@ pub const TOKEN_WAIT: Duration = Duration::from_secs(10);
 /// Interval at which the server of Consul that gets the requests is checked.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which a server that does not respond to that check is given up, with its pending requests.
+/// Time after which a server that does not respond to that check is given up, with its pending
+/// requests.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

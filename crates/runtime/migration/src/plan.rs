@@ -18,7 +18,8 @@ pub struct Plan {
     pub warnings: Vec<String>,
 }
 
-/// Checks the Consul cluster of an agent, and the configuration that agents of Concord will have, if it is given.
+/// Checks the Consul cluster of an agent, and the configuration that agents of Concord will have,
+/// if it is given.
 ///
 /// # Errors
 /// Returns an error if the agent is unreachable or refuses the token.
@@ -28,7 +29,8 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
     let (version, datacenter) = (&source.config.version, &source.config.datacenter);
     plan.summary.push(format!("Consul {version}, datacenter {datacenter}"));
     plan.check_members(&agent.members(false).await?);
-    let others: Vec<String> = agent.datacenters().await?.into_iter().filter(|name| name != datacenter).collect();
+    let others: Vec<String> =
+        agent.datacenters().await?.into_iter().filter(|name| name != datacenter).collect();
     if !others.is_empty() {
         plan.blockers.push(format!(
             "the datacenter is federated with {}, and datacenters of Consul and Concord cannot reach each other",
@@ -40,30 +42,43 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
         Err(error) => plan.blockers.push(error.to_string()),
     }
     let Some(config) = config else {
-        plan.warnings.push("no configuration was checked: add the files or directories of an agent".to_owned());
+        plan.warnings.push(
+            "no configuration was checked: add the files or directories of an agent".to_owned(),
+        );
         return Ok(plan);
     };
     if let Some(setting) = Protection::of(config).lacks(&source.protection()) {
         plan.blockers.push(format!("the configuration must have {setting}, like Consul"));
     }
     if !source.config.server {
-        plan.warnings.push("the gossip key was not checked: only a server of Consul lists its keys".to_owned());
+        plan.warnings.push(
+            "the gossip key was not checked: only a server of Consul lists its keys".to_owned(),
+        );
         return Ok(plan);
     }
     // Consul returns an error if gossip is not encrypted.
     let pools = agent.keyring(0, true).await.unwrap_or_default();
-    let keys: Vec<&String> = pools.iter().filter(|pool| !pool.wan).flat_map(|pool| pool.keys.keys()).collect();
+    let keys: Vec<&String> =
+        pools.iter().filter(|pool| !pool.wan).flat_map(|pool| pool.keys.keys()).collect();
     plan.check_keys(&keys, config.gossip_encryption.key.as_deref().map(model::encode_base64));
     Ok(plan)
 }
 
 impl Plan {
     fn check_members(&mut self, members: &[AgentMember]) {
-        let with = |status: MemberStatus| members.iter().filter(move |member| member.status == status.number());
-        let is_server = |member: &&AgentMember| member.tags.get("role").is_some_and(|role| role == "consul");
+        let with = |status: MemberStatus| {
+            members.iter().filter(move |member| member.status == status.number())
+        };
+        let is_server =
+            |member: &&AgentMember| member.tags.get("role").is_some_and(|role| role == "consul");
         let (servers, clients): (Vec<_>, Vec<_>) = with(MemberStatus::Alive).partition(is_server);
-        self.summary.push(format!("{} servers and {} client agents are running", servers.len(), clients.len()));
-        let failed: Vec<&str> = with(MemberStatus::Failed).map(|member| member.name.as_str()).collect();
+        self.summary.push(format!(
+            "{} servers and {} client agents are running",
+            servers.len(),
+            clients.len()
+        ));
+        let failed: Vec<&str> =
+            with(MemberStatus::Failed).map(|member| member.name.as_str()).collect();
         if !failed.is_empty() {
             self.warnings.push(format!(
                 "these agents are down, and must be moved or removed before the switch: {}",
@@ -74,13 +89,16 @@ impl Plan {
 
     fn check_state(&mut self, opened: &archive::Opened) {
         let copied = opened.inventory.rows.values().filter(|row| !row.is_left_out);
-        let (count, bytes) = copied.fold((0, 0), |(count, bytes), row| (count + row.count, bytes + row.bytes));
-        self.summary.push(format!("{count} records with {bytes} bytes at index {}", opened.state.index()));
+        let (count, bytes) =
+            copied.fold((0, 0), |(count, bytes), row| (count + row.count, bytes + row.bytes));
+        self.summary
+            .push(format!("{count} records with {bytes} bytes at index {}", opened.state.index()));
         let lost = left_out(&opened.inventory).into_iter();
         self.blockers.extend(lost.map(|kind| format!("this data cannot be copied: {kind}")));
     }
 
-    /// Compares the keys of the gossip pool with the configured one, which is all that a new server has.
+    /// Compares the keys of the gossip pool with the configured one, which is all that a new server
+    /// has.
     fn check_keys(&mut self, installed: &[&String], configured: Option<String>) {
         let problem = match configured {
             None if installed.is_empty() => return,
@@ -90,7 +108,9 @@ impl Plan {
             Some(key) if installed.contains(&&key) => {
                 "a rotation of the gossip key is incomplete: remove the unused keys"
             }
-            Some(_) => "the gossip key was rotated: set encrypt to the key that `consul keyring -list` shows",
+            Some(_) => {
+                "the gossip key was rotated: set encrypt to the key that `consul keyring -list` shows"
+            }
         };
         self.blockers.push(problem.to_owned());
     }

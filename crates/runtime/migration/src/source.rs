@@ -1,4 +1,5 @@
-//! Requests to the HTTP API of Consul's servers. They go to one server, and to the next one if it fails.
+//! Requests to the HTTP API of Consul's servers. They go to one server, and to the next one if it
+//! fails.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -93,14 +94,28 @@ impl Source {
     /// # Errors
     /// Returns an error if an address or a TLS file is invalid.
     pub fn of(config: &config::Config) -> Result<Option<Self>, AddressError> {
-        let Some(config::MigrationSource { addresses, token, ca_file, cert_file, key_file, tls_server_name }) =
-            config.migration.clone()
+        let Some(config::MigrationSource {
+            addresses,
+            token,
+            ca_file,
+            cert_file,
+            key_file,
+            tls_server_name,
+        }) = config.migration.clone()
         else {
             return Ok(None);
         };
-        let tls = TlsSettings { ca_file, cert_file, key_file, server_name: tls_server_name, ..TlsSettings::default() };
+        let tls = TlsSettings {
+            ca_file,
+            cert_file,
+            key_file,
+            server_name: tls_server_name,
+            ..TlsSettings::default()
+        };
         let connect = |address: &String| {
-            Client::with_tls(address, &tls)?.with_timeout(limits::REQUEST_TIMEOUT).with_header(LOOP_HEADER, "1")
+            Client::with_tls(address, &tls)?
+                .with_timeout(limits::REQUEST_TIMEOUT)
+                .with_header(LOOP_HEADER, "1")
         };
         Ok(Some(Self {
             servers: addresses.iter().map(connect).collect::<Result<_, _>>()?,
@@ -114,16 +129,23 @@ impl Source {
         }))
     }
 
-    /// Checks the selected server regularly. Pending requests are given up if it has stalled, or if it has a new leader,
-    /// because they may be waiting for the old one. Never returns.
+    /// Checks the selected server regularly. Pending requests are given up if it has stalled, or if
+    /// it has a new leader, because they may be waiting for the old one. Never returns.
     pub async fn watch_server(&self) {
         let mut leader = None;
         loop {
             let number = self.failovers.load(Ordering::Relaxed);
-            let server = self.servers[number % self.servers.len()].clone().with_timeout(limits::PROBE_TIMEOUT);
+            let server = self.servers[number % self.servers.len()]
+                .clone()
+                .with_timeout(limits::PROBE_TIMEOUT);
             let has_stalled = match server.leader().await {
-                Ok(current) => !current.is_empty() && leader.replace(current.clone()).is_some_and(|old| old != current),
-                Err(Error::TimedOut { .. }) => self.failovers.fetch_max(number + 1, Ordering::Relaxed) == number,
+                Ok(current) => {
+                    !current.is_empty()
+                        && leader.replace(current.clone()).is_some_and(|old| old != current)
+                }
+                Err(Error::TimedOut { .. }) => {
+                    self.failovers.fetch_max(number + 1, Ordering::Relaxed) == number
+                }
                 Err(_) => false,
             };
             if has_stalled {
@@ -186,7 +208,9 @@ impl Source {
             let server = self.authorized(server)?;
             let mut last = 0;
             // The response for a missing key has the index of all keys.
-            for path in ["/v1/kv/concord-migration/no-such-key?consistent", "/v1/session/list?consistent"] {
+            for path in
+                ["/v1/kv/concord-migration/no-such-key?consistent", "/v1/session/list?consistent"]
+            {
                 let reply = server.send(Method::Get, path, Bytes::new()).await?;
                 last = last.max(index_of(&if reply.status == 404 { reply } else { reply.ok()? }));
             }
@@ -218,14 +242,22 @@ impl Source {
                 let _permit = self.polls.acquire().await;
                 self.send(token, request, None).await?
             };
-            if remaining.is_zero() || !matches!(reply.status, 200 | 404) || index_of(&reply) > request.min_index {
+            if remaining.is_zero()
+                || !matches!(reply.status, 200 | 404)
+                || index_of(&reply) > request.min_index
+            {
                 return Ok(reply);
             }
             sleep(limits::POLL_INTERVAL.mul_f64(1.0 + rand::random::<f64>()).min(remaining)).await;
         }
     }
 
-    async fn send(&self, token: &Token, request: &Forwarded, wait: Option<Duration>) -> Result<Reply, ForwardError> {
+    async fn send(
+        &self,
+        token: &Token,
+        request: &Forwarded,
+        wait: Option<Duration>,
+    ) -> Result<Reply, ForwardError> {
         let method = match request.method.as_str() {
             "GET" => Method::Get,
             "PUT" => Method::Put,
@@ -235,7 +267,8 @@ impl Source {
         };
         let target = &target(request, wait).ok_or(ForwardError::Invalid)?;
         // Without a token, Consul would use the default token of its server.
-        let token = &if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
+        let token =
+            &if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
         let wait = wait.unwrap_or_default();
         let attempt = |server: Client| async move {
             let server = server.with_token(token).map_err(|_| ForwardError::Invalid)?;
@@ -245,7 +278,10 @@ impl Source {
                 _ => ForwardError::Lost(error),
             })
         };
-        self.with_failover(attempt, |error| request.is_read() || matches!(error, ForwardError::Unreachable(_))).await
+        self.with_failover(attempt, |error| {
+            request.is_read() || matches!(error, ForwardError::Unreachable(_))
+        })
+        .await
     }
 }
 
@@ -257,12 +293,17 @@ fn target(request: &Forwarded, wait: Option<Duration>) -> Option<String> {
         .bytes()
         .map(|it| if is_plain(it) { char::from(it).into() } else { format!("%{it:02X}") })
         .collect();
-    let given = request.query.iter().filter(|(name, _)| !["token", "index", "wait"].contains(&name.as_str()));
-    let mut pairs: Vec<String> = given.map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
+    let given = request
+        .query
+        .iter()
+        .filter(|(name, _)| !["token", "index", "wait"].contains(&name.as_str()));
+    let mut pairs: Vec<String> =
+        given.map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
     if let Some(wait) = wait {
         pairs.push(format!("index={}&wait={}ms", request.min_index, wait.as_millis().max(1)));
     }
-    is_forwarded(&path).then(|| if pairs.is_empty() { path } else { format!("{path}?{}", pairs.join("&")) })
+    is_forwarded(&path)
+        .then(|| if pairs.is_empty() { path } else { format!("{path}?{}", pairs.join("&")) })
 }
 
 fn index_of(reply: &Reply) -> u64 {
@@ -272,13 +313,16 @@ fn index_of(reply: &Reply) -> u64 {
 /// Returns the description of an agent of Consul.
 pub(crate) async fn describe(agent: &Client) -> Result<AgentSelf, SourceError> {
     let reply = agent.send(Method::Get, "/v1/agent/self", Bytes::new()).await?.ok()?;
-    let agent: AgentSelf = serde_json::from_slice(&reply.body).map_err(|_| SourceError::NoServer("another program"))?;
+    let agent: AgentSelf = serde_json::from_slice(&reply.body)
+        .map_err(|_| SourceError::NoServer("another program"))?;
     if agent.is_concord() { Err(SourceError::NoServer("an agent of Concord")) } else { Ok(agent) }
 }
 
 /// Returns the archive of a new snapshot.
 pub(crate) async fn download(agent: Client) -> Result<Bytes, SourceError> {
-    let agent = agent.with_timeout(limits::SNAPSHOT_TIMEOUT).with_response_limit(Some(limits::SNAPSHOT_BYTES_MAX));
+    let agent = agent
+        .with_timeout(limits::SNAPSHOT_TIMEOUT)
+        .with_response_limit(Some(limits::SNAPSHOT_BYTES_MAX));
     Ok(agent.send(Method::Get, "/v1/snapshot", Bytes::new()).await?.ok()?.body)
 }
 
@@ -302,7 +346,10 @@ mod tests {
             ..Forwarded::default()
         };
         let waiting = target(&request("/v1/kv/a?token=x y"), Some(Duration::from_secs(1)));
-        assert_eq!(waiting.as_deref(), Some("/v1/kv/a%3Ftoken=x%20y?filter=a%26b&index=7&wait=1000ms"));
+        assert_eq!(
+            waiting.as_deref(),
+            Some("/v1/kv/a%3Ftoken=x%20y?filter=a%26b&index=7&wait=1000ms")
+        );
         assert_eq!(target(&request("/v1/agent/leave"), None), None);
     }
 }

@@ -6,7 +6,9 @@ use std::io;
 ///
 /// # Errors
 /// Returns an error if the work panicked.
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
     if fault_injection::is_simulated() {
         wait_for_simulated_disk().await;
         return Ok(work());

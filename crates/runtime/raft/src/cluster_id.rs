@@ -1,8 +1,9 @@
 //! Identity of a Raft cluster, which keeps its servers from following the leader of another one.
 //!
-//! Raft identifies a log entry by its term and index, which is only sound within one cluster. A server of another cluster
-//! would append to a log with different content. The ID is chosen at the bootstrap and stored with each member of the
-//! configuration, so it is durable with the first log entry, and snapshots contain it.
+//! Raft identifies a log entry by its term and index, which is only sound within one cluster. A
+//! server of another cluster would append to a log with different content. The ID is chosen at the
+//! bootstrap and stored with each member of the configuration, so it is durable with the first log
+//! entry, and snapshots contain it.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use uuid::Uuid;
 
 use crate::types::{Membership, PeerId};
 
-/// Start of a request that has an ID. No request without one starts like this: it is neither MessagePack nor the length of
-/// an envelope.
+/// Start of a request that has an ID. No request without one starts like this: it is neither
+/// MessagePack nor the length of an envelope.
 const MARKER: [u8; 4] = [0xc1; 4];
 
 /// Identity of a cluster. Clusters that were bootstrapped before version 0.1 have the default.
@@ -33,16 +34,22 @@ impl ClusterId {
         membership.nodes().map(|(_, peer)| peer.cluster).next()
     }
 
-    /// Returns the ID of the cluster that these servers continue without others. Each of them computes the same one.
+    /// Returns the ID of the cluster that these servers continue without others. Each of them
+    /// computes the same one.
     pub(crate) fn continued_by(self, servers: impl Iterator<Item = PeerId>) -> Self {
-        let bytes: Vec<u8> = [self.0].into_iter().chain(servers.map(|id| id.0)).flat_map(Uuid::into_bytes).collect();
+        let bytes: Vec<u8> =
+            [self.0].into_iter().chain(servers.map(|id| id.0)).flat_map(Uuid::into_bytes).collect();
         let hash = ring::digest::digest(&ring::digest::SHA256, &bytes);
         Self(Uuid::from_u128(hash.as_ref().get_u128()))
     }
 
     /// Returns a request with this ID in front of it.
     pub(crate) fn attach(self, request: Bytes) -> Bytes {
-        if self == Self::default() { request } else { [&MARKER, &self.0.as_bytes()[..], &request].concat().into() }
+        if self == Self::default() {
+            request
+        } else {
+            [&MARKER, &self.0.as_bytes()[..], &request].concat().into()
+        }
     }
 
     /// Removes the ID from a request and returns it.
@@ -66,7 +73,8 @@ pub(crate) struct OtherCluster {
     other: Uuid,
 }
 
-/// Cluster of this server. It is unknown while the server has no log, and never changes afterwards. Clones share it.
+/// Cluster of this server. It is unknown while the server has no log, and never changes afterwards.
+/// Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct OwnCluster(Arc<SetOnce<ClusterId>>);
 
@@ -80,7 +88,10 @@ impl OwnCluster {
 
     /// Checks that this server belongs to no other cluster.
     pub fn check(&self, id: ClusterId) -> Result<(), OtherCluster> {
-        self.0.get().filter(|own| **own != id).map_or(Ok(()), |own| Err(OtherCluster { own: own.0, other: id.0 }))
+        self.0
+            .get()
+            .filter(|own| **own != id)
+            .map_or(Ok(()), |own| Err(OtherCluster { own: own.0, other: id.0 }))
     }
 
     /// Returns the ID if it is known.
@@ -88,7 +99,8 @@ impl OwnCluster {
         self.0.get().copied()
     }
 
-    /// Returns the ID as soon as it is known. Raft sends requests while the server is still starting.
+    /// Returns the ID as soon as it is known. Raft sends requests while the server is still
+    /// starting.
     pub async fn wait(&self) -> ClusterId {
         *self.0.wait().await
     }
@@ -110,7 +122,11 @@ mod tests {
     #[test]
     fn a_server_stays_in_its_first_cluster() {
         let (own, first) = (OwnCluster::default(), ClusterId::random());
-        assert!(own.check(ClusterId::random()).is_ok() && own.join(first).is_ok() && own.join(first).is_ok());
+        assert!(
+            own.check(ClusterId::random()).is_ok()
+                && own.join(first).is_ok()
+                && own.join(first).is_ok()
+        );
         assert!(own.join(ClusterId::random()).is_err() && own.check(ClusterId::default()).is_err());
     }
 }

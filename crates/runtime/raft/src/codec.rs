@@ -1,9 +1,9 @@
-//! Encoding of log entries, which is the same in log files and on the network. Commands are copied without encoding
-//! them again.
+//! Encoding of log entries, which is the same in log files and on the network. Commands are copied
+//! without encoding them again.
 //!
-//! An entry consists of the term (u64), the index (u64), the kind (u8: 0 blank, 1 command, 2 membership) and the
-//! payload. An append request consists of a MessagePack envelope and the entries, each with its length. All numbers are
-//! little-endian.
+//! An entry consists of the term (u64), the index (u64), the kind (u8: 0 blank, 1 command, 2
+//! membership) and the payload. An append request consists of a MessagePack envelope and the
+//! entries, each with its length. All numbers are little-endian.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
@@ -116,13 +116,14 @@ pub fn put_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
 /// See [`CodecError`].
 pub fn get_append(mut bytes: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, CodecError> {
     let envelope = take(&mut bytes)?;
-    let envelope: Envelope = message::decode(&envelope).map_err(|error| CodecError::Message(error.to_string()))?;
+    let envelope: Envelope =
+        message::decode(&envelope).map_err(|error| CodecError::Message(error.to_string()))?;
     if bytes.len() < 4 {
         return Err(CodecError::Short);
     }
     let count = bytes.get_u32_le() as usize;
-    // Each entry needs at least a length and a header, so an invalid count cannot reserve more memory than the request
-    // has.
+    // Each entry needs at least a length and a header, so an invalid count cannot reserve more
+    // memory than the request has.
     let mut entries = Vec::with_capacity(count.min(bytes.len() / (4 + ENTRY_HEADER_BYTES)));
     for _ in 0..count {
         entries.push(get_entry(take(&mut bytes)?)?);
@@ -159,7 +160,10 @@ mod tests {
             prev_log_id: Some(log_id(2, 9)),
             entries: vec![
                 Entry { log_id: log_id(3, 10), payload: EntryPayload::Blank },
-                Entry { log_id: log_id(3, 11), payload: EntryPayload::Normal(Command(Bytes::from_static(b"x"))) },
+                Entry {
+                    log_id: log_id(3, 11),
+                    payload: EntryPayload::Normal(Command(Bytes::from_static(b"x"))),
+                },
                 Entry { log_id: log_id(3, 12), payload: EntryPayload::Membership(membership) },
             ],
             leader_commit: None,

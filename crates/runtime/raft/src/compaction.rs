@@ -1,7 +1,7 @@
 //! Compaction of the log: snapshots, and the removal of the entries that they contain.
 //!
-//! openraft's own policy cannot be changed while it runs, but a reload must be able to keep more entries for a follower
-//! that does not catch up.
+//! openraft's own policy cannot be changed while it runs, but a reload must be able to keep more
+//! entries for a follower that does not catch up.
 
 use std::time::Duration;
 
@@ -56,11 +56,15 @@ pub(crate) fn start(
     sender
 }
 
-async fn run(raft: openraft::Raft<TypeConfig, StateMachine>, mut settings: watch::Receiver<Compaction>) -> Option<()> {
+async fn run(
+    raft: openraft::Raft<TypeConfig, StateMachine>,
+    mut settings: watch::Receiver<Compaction>,
+) -> Option<()> {
     loop {
-        // The random interval prevents servers that were started together from writing their snapshots at the same
-        // time.
-        let pause = settings.borrow().interval.max(INTERVAL_MIN).mul_f64(rand::random_range(1.0..2.0));
+        // The random interval prevents servers that were started together from writing their
+        // snapshots at the same time.
+        let pause =
+            settings.borrow().interval.max(INTERVAL_MIN).mul_f64(rand::random_range(1.0..2.0));
         if let Ok(changed) = timeout(pause, settings.changed()).await {
             changed.ok()?;
         }
@@ -71,7 +75,9 @@ async fn run(raft: openraft::Raft<TypeConfig, StateMachine>, mut settings: watch
             metrics.running_state.as_ref().ok()?;
             (metrics.snapshot.index(), metrics.last_applied.index(), metrics.purged.next_index())
         };
-        if let Some(last) = covered.and_then(|index| index.checked_sub(trailing_logs)).filter(|last| *last >= first) {
+        if let Some(last) =
+            covered.and_then(|index| index.checked_sub(trailing_logs)).filter(|last| *last >= first)
+        {
             raft.trigger().purge_log(last).await.ok()?;
         }
         if applied.unwrap_or(0).saturating_sub(covered.unwrap_or(0)) >= threshold.max(1) {

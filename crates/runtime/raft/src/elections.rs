@@ -1,8 +1,8 @@
 //! Election timer. It replaces that of openraft, whose timeouts are constant.
 //!
-//! On a quiet machine, a follower starts an election after 0.9 to 1.2 s without a leader. A server that has recently
-//! stalled itself, or has seen a slow leader return, waits longer. This only affects when an election starts, and never
-//! the leader lease, so it has no effect on safety.
+//! On a quiet machine, a follower starts an election after 0.9 to 1.2 s without a leader. A server
+//! that has recently stalled itself, or has seen a slow leader return, waits longer. This only
+//! affects when an election starts, and never the leader lease, so it has no effect on safety.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
 use super::types::{TypeConfig, Vote};
 
-/// Maximum time that is added to the election timeout. The sum is well below the time for which requests wait for a
-/// leader.
+/// Maximum time that is added to the election timeout. The sum is well below the time for which
+/// requests wait for a leader.
 const EXTRA_MAX: Duration = Duration::from_secs(3);
 
 /// Time in which the added time halves without new delays.
@@ -60,7 +60,15 @@ struct ElectionTimer {
 impl ElectionTimer {
     fn new(timeouts: Timeouts, now: Instant) -> Self {
         let extra = (Duration::ZERO, now);
-        Self { timeouts, extra, vote: None, contact: None, heard: None, deadline: now, postponements: 0 }
+        Self {
+            timeouts,
+            extra,
+            vote: None,
+            contact: None,
+            heard: None,
+            deadline: now,
+            postponements: 0,
+        }
     }
 
     fn extra(&self, now: Instant) -> Duration {
@@ -103,7 +111,8 @@ impl ElectionTimer {
             return false;
         }
         if has_stalled && self.postponements < POSTPONEMENTS_MAX {
-            // Messages of the leader may be waiting to be read, or the leader may have stalled as well.
+            // Messages of the leader may be waiting to be read, or the leader may have stalled as
+            // well.
             self.postponements += 1;
             self.deadline = self.deadline.max(now + election + election.mul_f64(random));
         }
@@ -137,7 +146,8 @@ pub(super) async fn run(
             let (is_leader, is_candidate) =
                 (metrics.state == ServerState::Leader, metrics.state == ServerState::Candidate);
             let late = now.duration_since(wake);
-            let seen = Observation { now, late, vote: metrics.vote, contact, is_leader, is_candidate };
+            let seen =
+                Observation { now, late, vote: metrics.vote, contact, is_leader, is_candidate };
             (seen, metrics.membership_config.voter_ids().eq([metrics.id]))
         };
         let is_rejoining = rejoin.is_active();
@@ -176,8 +186,14 @@ mod tests {
     impl Follower {
         fn new() -> Self {
             let (now, vote) = (Instant::now(), Vote::new_committed(1, PeerId::from(1)));
-            let seen =
-                Observation { now, late: Duration::ZERO, vote, contact: None, is_leader: false, is_candidate: false };
+            let seen = Observation {
+                now,
+                late: Duration::ZERO,
+                vote,
+                contact: None,
+                is_leader: false,
+                is_candidate: false,
+            };
             let mut follower = Self { timer: ElectionTimer::new(Timeouts::new(1), now), seen };
             follower.hear_leader(10);
             follower

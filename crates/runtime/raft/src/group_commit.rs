@@ -1,7 +1,9 @@
-//! Group commit: decides when the next batch of the log is synced. A disk needs the same time for one entry as for a
-//! hundred, so the writer waits for clients that were just answered and will probably write again.
+//! Group commit: decides when the next batch of the log is synced. A disk needs the same time for
+//! one entry as for a hundred, so the writer waits for clients that were just answered and will
+//! probably write again.
 //!
-//! Without it, the writers would split into two halves that take turns, and each write would wait for two syncs.
+//! Without it, the writers would split into two halves that take turns, and each write would wait
+//! for two syncs.
 
 use std::time::{Duration, Instant};
 
@@ -60,8 +62,8 @@ impl GroupCommit {
         self.skips_left = self.next_skips;
     }
 
-    /// Updates the statistics after a batch: the number of written entries, of entries that arrived meanwhile, and the
-    /// duration.
+    /// Updates the statistics after a batch: the number of written entries, of entries that arrived
+    /// meanwhile, and the duration.
     pub fn learn(&mut self, written: usize, pending: usize, took: Duration) {
         self.expected = written + pending;
         self.sync = (self.sync * 3 + took) / 4;
@@ -85,7 +87,10 @@ mod tests {
         let mut group_commit = busy();
         assert_eq!(group_commit.limit(64), Duration::ZERO, "all are there");
         let limit = group_commit.limit(34);
-        assert!(limit > Duration::from_millis(1) && limit < Duration::from_millis(2), "half a sync: {limit:?}");
+        assert!(
+            limit > Duration::from_millis(1) && limit < Duration::from_millis(2),
+            "half a sync: {limit:?}"
+        );
         group_commit.learn(30, 34, Duration::from_secs(1));
         assert_eq!(group_commit.limit(34), WAIT_MAX);
     }

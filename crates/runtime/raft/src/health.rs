@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use model::version::CONSUL_API_VERSION;
 use model::{
-    AutopilotConfig, AutopilotHealth, AutopilotState, MemberStatus, ServerHealth, ServerId, ServerState,
-    format_duration,
+    AutopilotConfig, AutopilotHealth, AutopilotState, MemberStatus, ServerHealth, ServerId,
+    ServerState, format_duration,
 };
 use openraft::{Instant as _, LogIdOptionExt};
 use rpc::directory::KnownServer;
@@ -50,12 +50,16 @@ impl RaftNode {
             let is_own = member.id == own;
             let known = servers.iter().find(|server| server.id == member.id);
             let peer = uuid::Uuid::parse_str(&member.id).ok().map(super::types::PeerId);
-            let replicated = peer.and_then(|id| metrics.replication.as_ref()?.get(&id).copied().flatten());
-            let contacted = peer.and_then(|id| metrics.heartbeat.as_ref()?.get(&id).copied().flatten());
-            let contact = if is_own { Some(Duration::ZERO) } else { contacted.map(|at| at.elapsed()) };
+            let replicated =
+                peer.and_then(|id| metrics.replication.as_ref()?.get(&id).copied().flatten());
+            let contacted =
+                peer.and_then(|id| metrics.heartbeat.as_ref()?.get(&id).copied().flatten());
+            let contact =
+                if is_own { Some(Duration::ZERO) } else { contacted.map(|at| at.elapsed()) };
             let held = if is_own { metrics.last_applied } else { replicated };
             let index = if is_own { last } else { held.index().unwrap_or(0) };
-            let is_alive = is_own || known.is_some_and(|server| server.status == MemberStatus::Alive);
+            let is_alive =
+                is_own || known.is_some_and(|server| server.status == MemberStatus::Alive);
             let is_healthy = is_alive
                 && contact.is_some_and(|contact| contact <= contact_max)
                 && last.saturating_sub(index) <= config.max_trailing_logs;
@@ -69,7 +73,8 @@ impl RaftNode {
                 name: member.node.as_str().into(),
                 address: member.address.clone(),
                 serf_status: serf_status(is_own, known).to_owned(),
-                version: known.map_or_else(|| CONSUL_API_VERSION.to_owned(), |server| server.version.clone()),
+                version: known
+                    .map_or_else(|| CONSUL_API_VERSION.to_owned(), |server| server.version.clone()),
                 leader: member.leader,
                 last_contact: contact.map(rounded).map(format_duration).unwrap_or_default(),
                 last_term: held.map_or(0, |id| id.leader_id.term),
@@ -86,7 +91,8 @@ impl RaftNode {
     /// Returns the health of all servers.
     #[must_use]
     pub fn autopilot_health(&self, config: &AutopilotConfig) -> AutopilotHealth {
-        let servers: Vec<ServerHealth> = self.check_health(config).into_iter().map(|(health, _)| health).collect();
+        let servers: Vec<ServerHealth> =
+            self.check_health(config).into_iter().map(|(health, _)| health).collect();
         AutopilotHealth {
             healthy: !servers.is_empty() && servers.iter().all(|server| server.healthy),
             failure_tolerance: tolerance(&servers),
@@ -94,25 +100,32 @@ impl RaftNode {
         }
     }
 
-    /// Returns the complete autopilot state. `zones` contains the redundancy zones of the servers, and `metas` the
-    /// metadata of their nodes.
+    /// Returns the complete autopilot state. `zones` contains the redundancy zones of the servers,
+    /// and `metas` the metadata of their nodes.
     #[must_use]
     pub fn autopilot_state(
         &self,
         config: &AutopilotConfig,
         metas: &BTreeMap<ServerId, BTreeMap<String, String>>,
     ) -> AutopilotState {
-        let evaluated: Vec<ServerHealth> = self.check_health(config).into_iter().map(|(health, _)| health).collect();
+        let evaluated: Vec<ServerHealth> =
+            self.check_health(config).into_iter().map(|(health, _)| health).collect();
         let known = self.directory.servers();
-        let is_replica = |id: &ServerId| known.iter().any(|server| server.id == *id && server.is_non_voter);
+        let is_replica =
+            |id: &ServerId| known.iter().any(|server| server.id == *id && server.is_non_voter);
         let voters = evaluated.iter().filter(|server| server.voter);
-        let standbys =
-            evaluated.iter().filter(|server| !server.voter && server.healthy && !is_replica(&server.id)).count();
+        let standbys = evaluated
+            .iter()
+            .filter(|server| !server.voter && server.healthy && !is_replica(&server.id))
+            .count();
         let failure_tolerance = tolerance(&evaluated);
         let state = |server: &ServerHealth| {
             let replica = is_replica(&server.id);
             let meta = metas.get(&server.id);
-            let zone = meta.and_then(|meta| meta.get(&config.redundancy_zone_tag)).cloned().unwrap_or_default();
+            let zone = meta
+                .and_then(|meta| meta.get(&config.redundancy_zone_tag))
+                .cloned()
+                .unwrap_or_default();
             let (status, kind) = match (server.leader, server.voter) {
                 (true, _) => ("leader", "voter"),
                 (false, true) => ("voter", "voter"),
@@ -143,9 +156,17 @@ impl RaftNode {
             failure_tolerance,
             optimistic_failure_tolerance: failure_tolerance + standbys as u64,
             servers: evaluated.iter().map(|server| (server.id.clone(), state(server))).collect(),
-            leader: evaluated.iter().find(|server| server.leader).map(|server| server.id.clone()).unwrap_or_default(),
+            leader: evaluated
+                .iter()
+                .find(|server| server.leader)
+                .map(|server| server.id.clone())
+                .unwrap_or_default(),
             voters: voters.map(|server| server.id.clone()).collect(),
-            read_replicas: evaluated.iter().map(|server| server.id.clone()).filter(is_replica).collect(),
+            read_replicas: evaluated
+                .iter()
+                .map(|server| server.id.clone())
+                .filter(is_replica)
+                .collect(),
         }
     }
 }

@@ -9,7 +9,8 @@ use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest,
 };
 use rpc::message::{self, Method};
 use serde::Serialize;
@@ -48,7 +49,8 @@ impl LastContact {
     }
 }
 
-/// Number of log entries that a server which started empty must apply before its state is that of the cluster.
+/// Number of log entries that a server which started empty must apply before its state is that of
+/// the cluster.
 #[derive(Debug)]
 pub(super) struct CatchUp(AtomicU64);
 
@@ -76,7 +78,8 @@ const OTHER_CLUSTER_PAUSE: Duration = Duration::from_secs(30);
 const DISK_FULL: &str = "the disk of this server is full";
 
 /// Response of a server that must not vote.
-const REJOINING: &str = "this server does not vote until it has fetched the state that it lost through damaged files";
+const REJOINING: &str =
+    "this server does not vote until it has fetched the state that it lost through damaged files";
 
 /// Handler for Raft requests from other servers. Clones share it.
 #[derive(Clone)]
@@ -105,7 +108,8 @@ impl Inbound {
         survey: Arc<Survey>,
         cluster: OwnCluster,
     ) -> Self {
-        let catch_up = Arc::new(CatchUp(AtomicU64::new(if cluster.get().is_some() { 0 } else { u64::MAX })));
+        let catch_up =
+            Arc::new(CatchUp(AtomicU64::new(if cluster.get().is_some() { 0 } else { u64::MAX })));
         Self {
             raft,
             snapshots,
@@ -121,8 +125,8 @@ impl Inbound {
         }
     }
 
-    /// Returns a receiver for the vote of a leader that Raft cannot accept until the disk has room. Requests can be
-    /// forwarded to that leader anyway.
+    /// Returns a receiver for the vote of a leader that Raft cannot accept until the disk has room.
+    /// Requests can be forwarded to that leader anyway.
     pub(super) fn unstored_vote(&self) -> watch::Receiver<Option<Vote>> {
         self.unstored.subscribe()
     }
@@ -137,7 +141,9 @@ impl Inbound {
             return refuse(&error);
         }
         match method {
-            Method::Vote | Method::PreVote | Method::TransferLeader | Method::SnapshotPiece if self.log.is_full() => {
+            Method::Vote | Method::PreVote | Method::TransferLeader | Method::SnapshotPiece
+                if self.log.is_full() =>
+            {
                 refuse(&DISK_FULL)
             }
             Method::Append => self.append(payload).await,
@@ -176,7 +182,8 @@ impl Inbound {
         }
     }
 
-    /// Checks the cluster of a request. A server without one joins that of the first leader that sends it data.
+    /// Checks the cluster of a request. A server without one joins that of the first leader that
+    /// sends it data.
     fn check_cluster(&self, method: Method, sender: ClusterId) -> Result<(), OtherCluster> {
         match method {
             Method::Append | Method::SnapshotPiece => self.cluster.join(sender),
@@ -196,19 +203,23 @@ impl Inbound {
             let is_new_leader = request.vote > self.raft.server_metrics().borrow_watched().vote;
             if is_new_leader {
                 let vote = Some(request.vote);
-                self.unstored.send_if_modified(|known| vote > *known && std::mem::replace(known, vote) != vote);
+                self.unstored.send_if_modified(|known| {
+                    vote > *known && std::mem::replace(known, vote) != vote
+                });
             }
             if is_new_leader || !is_heartbeat {
                 return refuse(&DISK_FULL);
             }
         }
-        // The previous entry of a heartbeat is one that this server has acknowledged, so it is durable as well.
+        // The previous entry of a heartbeat is one that this server has acknowledged, so it is
+        // durable as well.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let completes = self.rejoin.is_completed_by(&request.vote, last, request.leader_commit);
         let committed = request.leader_commit;
         let response = self.raft.append_entries(request).await;
         (if is_heartbeat { &metrics::HEARTBEAT } else { &metrics::APPENDED }).since(started);
-        if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+        if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
+        {
             self.last_contact.note();
         }
         if let (Some(committed), Ok(AppendEntriesResponse::Success)) = (committed, &response) {
@@ -222,14 +233,20 @@ impl Inbound {
         reply(response)
     }
 
-    /// Decodes a request for a vote, and refuses it if the candidate may lack entries that this server has forgotten.
+    /// Decodes a request for a vote, and refuses it if the candidate may lack entries that this
+    /// server has forgotten.
     fn read_vote(&self, payload: &[u8]) -> Result<VoteRequest<TypeConfig>, Bytes> {
         let request: VoteRequest<TypeConfig> = read(payload)?;
-        if self.rejoin.may_vote_for(request.last_log_id) { Ok(request) } else { Err(refuse(&REJOINING)) }
+        if self.rejoin.may_vote_for(request.last_log_id) {
+            Ok(request)
+        } else {
+            Err(refuse(&REJOINING))
+        }
     }
 
-    /// Starts an election when the leader transfers its leadership. A server that was removed in the meantime does not
-    /// do so: as leader, it could not change the configuration, and openraft panics if it tries.
+    /// Starts an election when the leader transfers its leadership. A server that was removed in
+    /// the meantime does not do so: as leader, it could not change the configuration, and openraft
+    /// panics if it tries.
     async fn take_over(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
@@ -237,7 +254,9 @@ impl Inbound {
         let id = *self.raft.node_id();
         let is_voter = self
             .raft
-            .with_raft_state(move |state| state.membership_state.effective().voter_ids().any(|voter| voter == id))
+            .with_raft_state(move |state| {
+                state.membership_state.effective().voter_ids().any(|voter| voter == id)
+            })
             .await?;
         if !is_voter {
             tracing::info!(target: "agent::server", "leadership transfer ignored: this server is no longer a voter");
@@ -246,13 +265,22 @@ impl Inbound {
         self.raft.handle_transfer_leader(request).await
     }
 
-    /// Stores a chunk of a snapshot. The response to the last chunk is the result of the installation.
-    async fn snapshot_piece(&self, piece: SnapshotPiece) -> Result<Option<SnapshotResponse<TypeConfig>>, String> {
+    /// Stores a chunk of a snapshot. The response to the last chunk is the result of the
+    /// installation.
+    async fn snapshot_piece(
+        &self,
+        piece: SnapshotPiece,
+    ) -> Result<Option<SnapshotResponse<TypeConfig>>, String> {
         let mut receiving = self.receiving.lock().await;
         if piece.offset == 0 {
-            *receiving = Some((piece.transfer, self.snapshots.receive().map_err(|error| error.to_string())?));
+            *receiving = Some((
+                piece.transfer,
+                self.snapshots.receive().map_err(|error| error.to_string())?,
+            ));
         }
-        let Some((_, target)) = receiving.as_mut().filter(|(transfer, _)| *transfer == piece.transfer) else {
+        let Some((_, target)) =
+            receiving.as_mut().filter(|(transfer, _)| *transfer == piece.transfer)
+        else {
             return Err("another snapshot transfer has started".to_owned());
         };
         if target.length() != piece.offset {
@@ -273,9 +301,15 @@ impl Inbound {
             let meta = data.verify()?;
             Ok::<_, std::io::Error>(Snapshot { meta, snapshot: data })
         });
-        let snapshot = finished.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        let response =
-            self.raft.install_full_snapshot(piece.vote, snapshot).await.map_err(|error| error.to_string())?;
+        let snapshot = finished
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())?;
+        let response = self
+            .raft
+            .install_full_snapshot(piece.vote, snapshot)
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(Some(response))
     }
 }

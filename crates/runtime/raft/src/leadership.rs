@@ -19,8 +19,9 @@ pub struct LeaderState {
 
 /// Receiver of the [`LeaderState`].
 ///
-/// It returns values, and never the read lock of its channel. A thread that holds this lock and takes it again, for
-/// example in two fields of one struct expression, deadlocks if the leader changes in between.
+/// It returns values, and never the read lock of its channel. A thread that holds this lock and
+/// takes it again, for example in two fields of one struct expression, deadlocks if the leader
+/// changes in between.
 #[derive(Clone, Debug)]
 pub struct Leadership(watch::Receiver<LeaderState>);
 

@@ -1,4 +1,5 @@
-//! Leader lease. While it is valid, a default read neither sends a message to the Raft task nor switches tasks.
+//! Leader lease. While it is valid, a default read neither sends a message to the Raft task nor
+//! switches tasks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,13 +9,14 @@ use server::request::Consistency;
 
 use super::types::TypeConfig;
 
-/// Leader lease. While it is valid, this server can answer reads because no other server can be elected.
+/// Leader lease. While it is valid, this server can answer reads because no other server can be
+/// elected.
 #[derive(Debug)]
 pub struct Lease {
     /// Duration of the lease after the last contact with a majority.
     time: Duration,
-    /// Term whose leadership was transferred, even if the transfer failed. The next leader does not wait for the lease
-    /// to expire.
+    /// Term whose leadership was transferred, even if the transfer failed. The next leader does not
+    /// wait for the lease to expire.
     given_up: AtomicU64,
 }
 
@@ -25,25 +27,29 @@ impl Lease {
         Self { time, given_up: AtomicU64::new(u64::MAX) }
     }
 
-    /// Ends the lease for a term. This must happen before the leader asks another server to take over.
+    /// Ends the lease for a term. This must happen before the leader asks another server to take
+    /// over.
     pub fn give_up(&self, term: u64) {
         self.given_up.store(term, Ordering::SeqCst);
     }
 
-    /// Returns whether this leader can answer reads without contacting the other servers: its lease is valid, and it
-    /// has applied all acknowledged writes, including those of earlier leaders, which precede the first entry of its
-    /// term.
+    /// Returns whether this leader can answer reads without contacting the other servers: its lease
+    /// is valid, and it has applied all acknowledged writes, including those of earlier leaders,
+    /// which precede the first entry of its term.
     ///
-    /// A consistent read must not depend on clocks, so the lease only applies to it if this server is the only voter.
-    /// Other servers cannot be elected until this server has committed a configuration that contains them, and this
-    /// method sees such a configuration before it is proposed.
+    /// A consistent read must not depend on clocks, so the lease only applies to it if this server
+    /// is the only voter. Other servers cannot be elected until this server has committed a
+    /// configuration that contains them, and this method sees such a configuration before it is
+    /// proposed.
     #[must_use]
     pub fn holds(&self, metrics: &RaftMetrics<TypeConfig>, consistency: Consistency) -> bool {
         let term = metrics.current_term;
-        let is_alone =
-            || matches!(metrics.membership_config.get_joint_config().as_slice(), [voters] if voters.len() == 1);
-        let has_quorum =
-            || metrics.last_quorum_acked.is_some_and(|last_contact| last_contact.into_inner().elapsed() < self.time);
+        let is_alone = || matches!(metrics.membership_config.get_joint_config().as_slice(), [voters] if voters.len() == 1);
+        let has_quorum = || {
+            metrics
+                .last_quorum_acked
+                .is_some_and(|last_contact| last_contact.into_inner().elapsed() < self.time)
+        };
         metrics.state == ServerState::Leader
             && metrics.running_state.is_ok()
             && metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term)
@@ -67,10 +73,15 @@ mod tests {
     const TIME: Duration = Duration::from_secs(60);
 
     /// Returns the metrics of a leader of term 3 that has applied an entry of `applied_term`.
-    fn leader(voters: u64, applied_term: u64, last_contact: Option<Instant>) -> RaftMetrics<TypeConfig> {
+    fn leader(
+        voters: u64,
+        applied_term: u64,
+        last_contact: Option<Instant>,
+    ) -> RaftMetrics<TypeConfig> {
         let ids: BTreeSet<PeerId> = (1..=voters).map(PeerId::from).collect();
         let nodes = ids.iter().map(|id| (*id, Peer::default()));
-        let membership = Membership::new(vec![ids.clone()], nodes.collect::<std::collections::BTreeMap<_, _>>());
+        let membership =
+            Membership::new(vec![ids.clone()], nodes.collect::<std::collections::BTreeMap<_, _>>());
         let mut metrics = RaftMetrics::new_initial(PeerId(Uuid::nil()));
         metrics.state = ServerState::Leader;
         metrics.current_term = 3;
@@ -86,8 +97,14 @@ mod tests {
         let (lease, now) = (Lease::new(TIME), Instant::now());
         assert!(lease.holds(&leader(3, 3, Some(now)), Consistency::Default));
         assert!(!lease.holds(&leader(3, 3, None), Consistency::Default), "nobody was heard yet");
-        assert!(!lease.holds(&leader(3, 3, Some(now - TIME)), Consistency::Default), "too long ago");
-        assert!(lease.holds(&leader(1, 3, None), Consistency::Default), "a server alone has nobody to hear");
+        assert!(
+            !lease.holds(&leader(3, 3, Some(now - TIME)), Consistency::Default),
+            "too long ago"
+        );
+        assert!(
+            lease.holds(&leader(1, 3, None), Consistency::Default),
+            "a server alone has nobody to hear"
+        );
     }
 
     #[test]

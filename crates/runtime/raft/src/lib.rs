@@ -1,11 +1,12 @@
-//! Raft consensus, based on openraft: log store, network, state machine and membership. openraft types are not part of
-//! the public interface.
+//! Raft consensus, based on openraft: log store, network, state machine and membership. openraft
+//! types are not part of the public interface.
 //!
-//! Performance, measured with `bench --bin raft_propose`: 256-byte values, from the request to the response, all logs
-//! on one disk, two processors with a load of 7 from other processes. Median of three runs, with the best run in
-//! parentheses, in writes per second, and median latency. One server: 2.5 k (3.0 k), 0.17 ms with 1 writer; 19 k (55
-//! k), 1.8 ms with 64 writers; 45 k (84 k), 3.9 ms with 256 writers. Three servers: 2.1 k (2.5 k), 0.34 ms with 1
-//! writer; 27 k (47 k), 1.6 ms with 64 writers; 26 k (40 k), 6.8 ms with 256 writers.
+//! Performance, measured with `bench --bin raft_propose`: 256-byte values, from the request to the
+//! response, all logs on one disk, two processors with a load of 7 from other processes. Median of
+//! three runs, with the best run in parentheses, in writes per second, and median latency. One
+//! server: 2.5 k (3.0 k), 0.17 ms with 1 writer; 19 k (55 k), 1.8 ms with 64 writers; 45 k (84 k),
+//! 3.9 ms with 256 writers. Three servers: 2.1 k (2.5 k), 0.34 ms with 1 writer; 27 k (47 k), 1.6
+//! ms with 64 writers; 26 k (40 k), 6.8 ms with 256 writers.
 
 mod blocking;
 mod cluster_id;

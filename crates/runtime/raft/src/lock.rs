@@ -5,7 +5,8 @@ use std::path::Path;
 
 use nix::fcntl::{Flock, FlockArg};
 
-/// Exclusive lock on a data directory. The operating system releases it when the process exits for any reason.
+/// Exclusive lock on a data directory. The operating system releases it when the process exits for
+/// any reason.
 #[derive(Debug)]
 pub struct DataDirLock(#[expect(dead_code, reason = "held for its lock")] Flock<File>);
 
@@ -16,15 +17,19 @@ impl DataDirLock {
     /// Returns an error if another process holds the lock or the lock file cannot be created.
     pub fn take(data_dir: &Path) -> std::io::Result<Self> {
         let path = data_dir.join("raft.lock");
-        let naming = |error: std::io::Error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let naming = |error: std::io::Error| {
+            std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+        };
         std::fs::create_dir_all(data_dir).map_err(naming)?;
-        let file = crate::private::options().create(true).truncate(false).open(&path).map_err(naming)?;
+        let file =
+            crate::private::options().create(true).truncate(false).open(&path).map_err(naming)?;
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => Ok(Self(lock)),
             Err((_, nix::errno::Errno::EWOULDBLOCK)) => {
                 let dir = data_dir.display();
-                let text =
-                    format!("data directory {dir} is in use by another process: stop it or set another -data-dir");
+                let text = format!(
+                    "data directory {dir} is in use by another process: stop it or set another -data-dir"
+                );
                 Err(std::io::Error::new(std::io::ErrorKind::ResourceBusy, text))
             }
             Err((_, error)) => Err(naming(error.into())),

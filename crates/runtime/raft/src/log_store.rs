@@ -1,9 +1,9 @@
 //! Log store for openraft: recent entries in memory, all entries in files.
 //!
-//! New entries are added to memory and passed to a single writer thread, which uses group commit (see `wal`). openraft
-//! is notified when they are durable. The most recent entries stay in memory up to a size limit, so that replication
-//! does not read files. Older entries are read from the files by position. Without a data directory (`-dev`), all
-//! entries stay in memory.
+//! New entries are added to memory and passed to a single writer thread, which uses group commit
+//! (see `wal`). openraft is notified when they are durable. The most recent entries stay in memory
+//! up to a size limit, so that replication does not read files. Older entries are read from the
+//! files by position. Without a data directory (`-dev`), all entries stay in memory.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -32,7 +32,8 @@ use super::wal::writer::Writer;
 /// Maximum size of the entries in memory, in bytes.
 const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Maximum size of the entries in one append request, in bytes. A request always contains at least one entry.
+/// Maximum size of the entries in one append request, in bytes. A request always contains at least
+/// one entry.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// Maximum number of queued jobs for the writer thread. openraft waits while the queue is full.
@@ -170,8 +171,8 @@ impl LogStore {
         Self { memory: Arc::new(Mutex::new(memory)), disk: None }
     }
 
-    /// Continues a log and starts the writer thread. On a full disk, the log can be read at once, and is written when
-    /// there is room.
+    /// Continues a log and starts the writer thread. On a full disk, the log can be read at once,
+    /// and is written when there is room.
     ///
     /// # Errors
     /// Returns an error if its files cannot be written for another reason.
@@ -191,9 +192,12 @@ impl LogStore {
         };
         let memory = Arc::new(Mutex::new(memory));
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS);
-        let starting = StartingWriter { writer, log, space: space.clone(), queue, memory: memory.clone() };
+        let starting =
+            StartingWriter { writer, log, space: space.clone(), queue, memory: memory.clone() };
         if fault_injection::is_simulated() {
-            tokio::spawn(async move { starting.run_in_simulation().await.inspect_err(report_stop) });
+            tokio::spawn(
+                async move { starting.run_in_simulation().await.inspect_err(report_stop) },
+            );
         } else {
             std::thread::Builder::new()
                 .name("raft-log".to_owned())
@@ -262,14 +266,17 @@ impl LogStore {
         let Some(disk) = self.disk.clone() else { return Ok(warm) };
         let first = cold.first().map_or(0, |(index, _)| *index);
         let read = blocking::run_blocking(move || {
-            cold.iter().map(|(_, position)| read_entry(&disk.dir, *position)).collect::<Result<Vec<Entry>, _>>()
+            cold.iter()
+                .map(|(_, position)| read_entry(&disk.dir, *position))
+                .collect::<Result<Vec<Entry>, _>>()
         });
         match read.await? {
             Ok(mut entries) => {
                 entries.append(&mut warm);
                 Ok(entries)
             }
-            // The segment was purged while it was being read. Purged entries do not have to be found.
+            // The segment was purged while it was being read. Purged entries do not have to be
+            // found.
             Err(_) if lock(&self.memory).marks.first() > first => {
                 let from = lock(&self.memory).marks.first();
                 let (_, end) = bounds(&range);
@@ -280,7 +287,11 @@ impl LogStore {
     }
 
     /// Splits a range into entries in files and entries in memory, up to the size limit.
-    fn plan(&self, range: &impl RangeBounds<u64>, bytes_max: usize) -> (Vec<(u64, Position)>, Vec<Entry>) {
+    fn plan(
+        &self,
+        range: &impl RangeBounds<u64>,
+        bytes_max: usize,
+    ) -> (Vec<(u64, Position)>, Vec<Entry>) {
         let memory = lock(&self.memory);
         let (start, end) = bounds(range);
         let start = start.max(memory.positions_first);
@@ -292,7 +303,11 @@ impl LogStore {
                 break;
             }
             if index < tail_first {
-                let Some(position) = memory.positions.get((index - memory.positions_first) as usize) else { break };
+                let Some(position) =
+                    memory.positions.get((index - memory.positions_first) as usize)
+                else {
+                    break;
+                };
                 bytes += position.length as usize;
                 cold.push((index, *position));
             } else {
@@ -327,7 +342,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(bounds(&range).0..bounds(&range).1, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
         self.read(start..end, READ_BYTES_MAX).await
     }
 
@@ -367,7 +386,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(lock(&self.memory).marks.committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<TypeConfig>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -446,7 +469,13 @@ struct StartingWriter {
 
 impl StartingWriter {
     fn with_writer(self, writer: Writer) -> LogWriter {
-        LogWriter { writer, queue: self.queue, memory: self.memory, positions: Vec::new(), waiters: Vec::new() }
+        LogWriter {
+            writer,
+            queue: self.queue,
+            memory: self.memory,
+            positions: Vec::new(),
+            waiters: Vec::new(),
+        }
     }
 
     fn run(mut self) -> Result<(), WalError> {
@@ -459,7 +488,8 @@ impl StartingWriter {
         Ok(())
     }
 
-    /// Runs as a task of a simulated server. It cannot block its thread, so it waits for room before each batch.
+    /// Runs as a task of a simulated server. It cannot block its thread, so it waits for room
+    /// before each batch.
     async fn run_in_simulation(mut self) -> Result<(), WalError> {
         let (space, dir) = (self.space.clone(), self.log.dir.clone());
         let mut log_writer = loop {
@@ -484,8 +514,8 @@ impl StartingWriter {
     }
 }
 
-/// Log writer. It stops when the log is closed, when all handles are dropped, and at the first error, because the
-/// content of the disk is unknown after a failed sync.
+/// Log writer. It stops when the log is closed, when all handles are dropped, and at the first
+/// error, because the content of the disk is unknown after a failed sync.
 struct LogWriter {
     writer: Writer,
     queue: mpsc::Receiver<Job>,

@@ -1,15 +1,17 @@
-//! Rules for bootstrapping a cluster and changing its members. They are pure functions of gossip data and the Raft
-//! configuration, and `membership_manager` applies their decisions.
+//! Rules for bootstrapping a cluster and changing its members. They are pure functions of gossip
+//! data and the Raft configuration, and `membership_manager` applies their decisions.
 //!
-//! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. The server with the
-//! smallest ID coordinates and offers the same list of N servers to all of them. Each server accepts one offer at a
-//! time, so two coordinators with different views cannot both succeed if their lists overlap.
+//! Bootstrap: with `-bootstrap-expect N`, N servers that know each other form a cluster once. The
+//! server with the smallest ID coordinates and offers the same list of N servers to all of them.
+//! Each server accepts one offer at a time, so two coordinators with different views cannot both
+//! succeed if their lists overlap.
 //!
-//! Afterwards, new servers are added as learners immediately, and become voters once they are stable and have caught
-//! up. Servers that leave are removed. A failed server is kept, because on Kubernetes it returns with the same ID at
-//! another address, without a membership change. It is only removed after [`Rules::dead_after`], and only if the
-//! cluster then tolerates more failures than before: for example, if two of five servers have failed, or if a fourth
-//! server has replaced one of three. Consul removes failed servers in all cases. With three servers, this gains
+//! Afterwards, new servers are added as learners immediately, and become voters once they are
+//! stable and have caught up. Servers that leave are removed. A failed server is kept, because on
+//! Kubernetes it returns with the same ID at another address, without a membership change. It is
+//! only removed after [`Rules::dead_after`], and only if the cluster then tolerates more failures
+//! than before: for example, if two of five servers have failed, or if a fourth server has replaced
+//! one of three. Consul removes failed servers in all cases. With three servers, this gains
 //! nothing, and the returning server has no vote for a while.
 
 use std::collections::BTreeMap;
@@ -26,20 +28,23 @@ use crate::node::RaftNode;
 /// Rules for promoting and removing members.
 #[derive(Clone, Debug)]
 pub struct Rules {
-    /// Time for which a learner must be alive before it becomes a voter (autopilot's `server_stabilization_time`).
+    /// Time for which a learner must be alive before it becomes a voter (autopilot's
+    /// `server_stabilization_time`).
     pub stable_after: Duration,
-    /// Maximum number of missing entries of a learner that becomes a voter (autopilot's `max_trailing_logs`).
+    /// Maximum number of missing entries of a learner that becomes a voter (autopilot's
+    /// `max_trailing_logs`).
     pub trailing_max: u64,
     /// True if failed servers are removed (autopilot's `cleanup_dead_servers`).
     pub removes_dead: bool,
     /// Minimum time before a failed server is removed. Most likely its pod is being restarted.
     pub dead_after: Duration,
-    /// Time after which a failed server is removed even without a replacement. Gossip forgets it at the same time.
+    /// Time after which a failed server is removed even without a replacement. Gossip forgets it at
+    /// the same time.
     pub forgotten_after: Duration,
     /// Minimum number of voters (autopilot's `min_quorum`); 0 disables it.
     pub voters_min: usize,
-    /// Redundancy zones of servers (autopilot's `redundancy_zone_tag`). One server of each zone votes, and the others
-    /// are on standby.
+    /// Redundancy zones of servers (autopilot's `redundancy_zone_tag`). One server of each zone
+    /// votes, and the others are on standby.
     pub zones: BTreeMap<ServerId, String>,
 }
 
@@ -105,40 +110,55 @@ pub fn next_step(
     servers: &[KnownServer],
     now: Instant,
 ) -> Option<Step> {
-    let servers: BTreeMap<&ServerId, &KnownServer> = servers.iter().map(|server| (&server.id, server)).collect();
-    let is_alive = |id: &ServerId| id == own || servers.get(id).is_some_and(|it| it.status == MemberStatus::Alive);
+    let servers: BTreeMap<&ServerId, &KnownServer> =
+        servers.iter().map(|server| (&server.id, server)).collect();
+    let is_alive = |id: &ServerId| {
+        id == own || servers.get(id).is_some_and(|it| it.status == MemberStatus::Alive)
+    };
     let voters = members.iter().filter(|member| member.is_voter).count();
     let alive = members.iter().filter(|member| member.is_voter && is_alive(&member.id)).count();
     if alive < quorum(voters) {
-        // There is no majority, or it is about to be lost. The only option is to wait for the other servers.
+        // There is no majority, or it is about to be lost. The only option is to wait for the other
+        // servers.
         return None;
     }
     let of_member = |member: &Member| servers.get(&member.id).copied();
     let update = members.iter().find(|member| {
         of_member(member).is_some_and(|server| {
-            server.status == MemberStatus::Alive && (server.address != member.address || *server.name != *member.name)
+            server.status == MemberStatus::Alive
+                && (server.address != member.address || *server.name != *member.name)
         })
     });
     let left = || {
         members.iter().find(|member| {
-            member.id != *own && of_member(member).is_some_and(|server| server.status == MemberStatus::Left)
+            member.id != *own
+                && of_member(member).is_some_and(|server| server.status == MemberStatus::Left)
         })
     };
     let dead = || dead_member(rules, own, members, &servers, now);
     let has_voter = |zone: &String, but: &ServerId| {
         members.iter().any(|member| {
-            member.is_voter && member.id != *but && is_alive(&member.id) && rules.zones.get(&member.id) == Some(zone)
+            member.is_voter
+                && member.id != *but
+                && is_alive(&member.id)
+                && rules.zones.get(&member.id) == Some(zone)
         })
     };
     let is_replica = |id: &ServerId| servers.get(id).is_some_and(|server| server.is_non_voter);
     let must_not_vote = |member: &Member| {
-        is_replica(&member.id) || rules.zones.get(&member.id).is_some_and(|zone| has_voter(zone, &member.id))
+        is_replica(&member.id)
+            || rules.zones.get(&member.id).is_some_and(|zone| has_voter(zone, &member.id))
     };
-    // The leader keeps its vote. No voter is demoted if the cluster would then tolerate fewer failures.
+    // The leader keeps its vote. No voter is demoted if the cluster would then tolerate fewer
+    // failures.
     let demote = || {
         let is_spare = voters > rules.voters_min.max(1) && alive > quorum(voters - 1);
         members.iter().rev().find(|member| {
-            is_spare && member.is_voter && member.id != *own && is_alive(&member.id) && must_not_vote(member)
+            is_spare
+                && member.is_voter
+                && member.id != *own
+                && is_alive(&member.id)
+                && must_not_vote(member)
         })
     };
     let promote = || {
@@ -147,14 +167,16 @@ pub fn next_step(
                 && !must_not_vote(member)
                 && member.lag.is_some_and(|lag| lag <= rules.trailing_max)
                 && of_member(member).is_some_and(|server| {
-                    server.status == MemberStatus::Alive && now.duration_since(server.since) >= rules.stable_after
+                    server.status == MemberStatus::Alive
+                        && now.duration_since(server.since) >= rules.stable_after
                 })
         })
     };
     let new = || {
-        servers
-            .values()
-            .find(|server| server.status == MemberStatus::Alive && members.iter().all(|member| member.id != server.id))
+        servers.values().find(|server| {
+            server.status == MemberStatus::Alive
+                && members.iter().all(|member| member.id != server.id)
+        })
     };
     None.or_else(|| update.map(|member| Step::Update(member.id.clone())))
         .or_else(|| left().map(|member| Step::Remove(member.id.clone())))
@@ -176,11 +198,15 @@ fn dead_member(
     }
     let failed_for = |member: &Member| {
         let time = match servers.get(&member.id) {
-            Some(server) => (server.status == MemberStatus::Failed).then(|| now.duration_since(server.since))?,
-            // Gossip knows one member per name, so it never reports the failure of a server that another one replaced.
-            // Such a server is not restarting either.
+            Some(server) => {
+                (server.status == MemberStatus::Failed).then(|| now.duration_since(server.since))?
+            }
+            // Gossip knows one member per name, so it never reports the failure of a server that
+            // another one replaced. Such a server is not restarting either.
             None => {
-                let is_successor = |it: &&&KnownServer| it.status == MemberStatus::Alive && *it.name == *member.name;
+                let is_successor = |it: &&&KnownServer| {
+                    it.status == MemberStatus::Alive && *it.name == *member.name
+                };
                 now.duration_since(servers.values().find(is_successor)?.since).max(rules.dead_after)
             }
         };
@@ -197,14 +223,18 @@ fn dead_member(
         .iter()
         .filter(|member| {
             member.is_voter
-                && (member.id == *own || servers.get(&member.id).is_some_and(|it| it.status == MemberStatus::Alive))
+                && (member.id == *own
+                    || servers.get(&member.id).is_some_and(|it| it.status == MemberStatus::Alive))
         })
         .count();
     let helps = tolerance(voters - dead_voters, alive) > tolerance(voters, alive);
-    // The living voters must be a majority of the remaining ones, and at most a minority is removed.
+    // The living voters must be a majority of the remaining ones, and at most a minority is
+    // removed.
     let is_safe = dead_voters <= voters.saturating_sub(1) / 2 && voters > rules.voters_min.max(1);
     dead.into_iter()
-        .filter(|(member, time)| !member.is_voter || (is_safe && (helps || *time >= rules.forgotten_after)))
+        .filter(|(member, time)| {
+            !member.is_voter || (is_safe && (helps || *time >= rules.forgotten_after))
+        })
         .map(|(member, _)| member.id.clone())
         .next()
 }
@@ -220,20 +250,23 @@ pub enum BootstrapAction {
     Offer(Vec<ServerId>),
 }
 
-/// Returns the bootstrap action of this server. `expect` is its own setting: 1 for `-bootstrap`, 0 for none.
+/// Returns the bootstrap action of this server. `expect` is its own setting: 1 for `-bootstrap`, 0
+/// for none.
 #[must_use]
 pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) -> BootstrapAction {
     if expect == 0 {
         return BootstrapAction::Wait;
     }
-    let alive: Vec<&KnownServer> = servers.iter().filter(|server| server.status == MemberStatus::Alive).collect();
+    let alive: Vec<&KnownServer> =
+        servers.iter().filter(|server| server.status == MemberStatus::Alive).collect();
     if let Some(other) = alive.iter().find(|server| server.expect != 0 && server.expect != expect) {
         return BootstrapAction::Warn(format!(
             "server {} expects {} servers and this one {expect}: set the same -bootstrap-expect on all",
             other.name, other.expect
         ));
     }
-    let mut ids: Vec<&ServerId> = alive.iter().filter(|it| it.expect == expect).map(|server| &server.id).collect();
+    let mut ids: Vec<&ServerId> =
+        alive.iter().filter(|it| it.expect == expect).map(|server| &server.id).collect();
     if !ids.contains(&own) {
         // Gossip does not contain this server yet.
         if expect > 1 {
@@ -299,7 +332,13 @@ mod tests {
     }
 
     fn voter(id: &str) -> Member {
-        Member { id: id.into(), name: id.to_owned(), address: address(id), is_voter: true, lag: Some(0) }
+        Member {
+            id: id.into(),
+            name: id.to_owned(),
+            address: address(id),
+            is_voter: true,
+            lag: Some(0),
+        }
     }
 
     fn learner(id: &str, lag: Option<u64>) -> Member {
@@ -349,7 +388,8 @@ mod tests {
         let now = Instant::now() + 10 * DAY;
         let mut servers: Vec<_> = ["a", "b", "c", "d"].map(|id| known(id, Alive, DAY, now)).into();
         servers[3].is_non_voter = true;
-        let step = |members: &[Member]| next_step(&Rules::default(), &"a".into(), members, &servers, now);
+        let step =
+            |members: &[Member]| next_step(&Rules::default(), &"a".into(), members, &servers, now);
         assert_eq!(step(&[voter("a"), voter("b"), voter("c"), learner("d", Some(0))]), None);
         let voting = [voter("a"), voter("b"), voter("c"), voter("d")];
         assert_eq!(step(&voting), Some(Step::Demote("d".into())));
@@ -359,10 +399,14 @@ mod tests {
     fn one_server_of_each_zone_votes_and_another_takes_over() {
         let now = Instant::now() + 10 * DAY;
         let zones = [("a", "1"), ("b", "2"), ("c", "3"), ("d", "1"), ("e", "2"), ("f", "3")];
-        let zones = zones.iter().map(|(id, zone)| (ServerId::from(*id), (*zone).to_owned())).collect();
+        let zones =
+            zones.iter().map(|(id, zone)| (ServerId::from(*id), (*zone).to_owned())).collect();
         let rules = Rules { zones, ..Rules::default() };
-        let mut servers: Vec<_> = ["a", "b", "c", "d", "e", "f"].map(|id| known(id, Alive, DAY, now)).into();
-        let step = |members: &[Member], servers: &[KnownServer]| next_step(&rules, &"a".into(), members, servers, now);
+        let mut servers: Vec<_> =
+            ["a", "b", "c", "d", "e", "f"].map(|id| known(id, Alive, DAY, now)).into();
+        let step = |members: &[Member], servers: &[KnownServer]| {
+            next_step(&rules, &"a".into(), members, servers, now)
+        };
         let six = ["a", "b", "c", "d", "e", "f"].map(voter);
         assert_eq!(step(&six, &servers), Some(Step::Demote("f".into())));
         let standby = |id| learner(id, Some(0));
@@ -388,13 +432,17 @@ mod tests {
     #[test]
     fn servers_that_left_are_removed_at_once() {
         let members = [voter("a"), voter("b"), voter("c")];
-        assert_eq!(step(&members, &[("a", Alive, 9), ("b", Left, 0), ("c", Alive, 9)]), Some(Step::Remove("b".into())));
+        assert_eq!(
+            step(&members, &[("a", Alive, 9), ("b", Left, 0), ("c", Alive, 9)]),
+            Some(Step::Remove("b".into()))
+        );
     }
 
     #[test]
     fn one_failed_server_of_three_is_kept() {
         let members = [voter("a"), voter("b"), voter("c")];
-        let after = |seconds| step(&members, &[("a", Alive, 9), ("b", Failed, seconds), ("c", Alive, 9)]);
+        let after =
+            |seconds| step(&members, &[("a", Alive, 9), ("b", Failed, seconds), ("c", Alive, 9)]);
         assert_eq!(after(60), None);
         assert_eq!(after(3 * 86_400), Some(Step::Remove("b".into())));
     }
@@ -404,7 +452,10 @@ mod tests {
         let members = [voter("a"), voter("b"), voter("c"), voter("d"), voter("e")];
         let after = |seconds| {
             let failed = [("d", Failed, seconds), ("e", Failed, seconds)];
-            step(&members, &[&[("a", Alive, 9), ("b", Alive, 9), ("c", Alive, 9)][..], &failed[..]].concat())
+            step(
+                &members,
+                &[&[("a", Alive, 9), ("b", Alive, 9), ("c", Alive, 9)][..], &failed[..]].concat(),
+            )
         };
         assert_eq!(after(19), None);
         assert_eq!(after(20), Some(Step::Remove("d".into())));
@@ -420,7 +471,10 @@ mod tests {
     #[test]
     fn nothing_changes_without_a_majority() {
         let members = [voter("a"), voter("b"), voter("c")];
-        assert_eq!(step(&members, &[("a", Alive, 9), ("b", Failed, 999_999), ("c", Left, 9)]), None);
+        assert_eq!(
+            step(&members, &[("a", Alive, 9), ("b", Failed, 999_999), ("c", Left, 9)]),
+            None
+        );
         let two = [voter("a"), voter("b")];
         assert_eq!(step(&two, &[("a", Alive, 9), ("b", Failed, 999_999)]), None);
     }
@@ -436,12 +490,19 @@ mod tests {
     #[test]
     fn the_server_with_the_smallest_id_bootstraps() {
         let now = Instant::now() + DAY;
-        let alive = |ids: &[&str]| -> Vec<_> { ids.iter().map(|id| known(id, Alive, DAY, now)).collect() };
+        let alive =
+            |ids: &[&str]| -> Vec<_> { ids.iter().map(|id| known(id, Alive, DAY, now)).collect() };
         assert_eq!(bootstrap_action(&"a".into(), 3, &alive(&["a", "b"])), BootstrapAction::Wait);
         let offer = BootstrapAction::Offer(vec!["a".into(), "b".into(), "c".into()]);
         assert_eq!(bootstrap_action(&"a".into(), 3, &alive(&["c", "b", "a", "d"])), offer);
-        assert_eq!(bootstrap_action(&"b".into(), 3, &alive(&["a", "b", "c"])), BootstrapAction::Wait);
-        assert_eq!(bootstrap_action(&"a".into(), 0, &alive(&["a", "b", "c"])), BootstrapAction::Wait);
+        assert_eq!(
+            bootstrap_action(&"b".into(), 3, &alive(&["a", "b", "c"])),
+            BootstrapAction::Wait
+        );
+        assert_eq!(
+            bootstrap_action(&"a".into(), 0, &alive(&["a", "b", "c"])),
+            BootstrapAction::Wait
+        );
         assert_eq!(bootstrap_action(&"a".into(), 1, &[]), BootstrapAction::Offer(vec!["a".into()]));
         let mut mixed = alive(&["a", "b", "c"]);
         mixed[2].expect = 5;

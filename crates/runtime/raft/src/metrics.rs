@@ -45,7 +45,8 @@ pub(super) fn set_extra_election_timeout(extra: Duration) {
     EXTRA_ELECTION_TIMEOUT.store(extra.as_millis() as u64, Ordering::Relaxed);
 }
 
-/// Returns the time that is added to the election timeout because of recent stalls, in milliseconds.
+/// Returns the time that is added to the election timeout because of recent stalls, in
+/// milliseconds.
 #[must_use]
 pub fn extra_election_timeout_ms() -> u64 {
     EXTRA_ELECTION_TIMEOUT.load(Ordering::Relaxed)
@@ -75,10 +76,15 @@ pub(super) fn stored(entries: usize, started: Instant) {
     }
 }
 
-/// Records the response of a follower. Consul 1.8 has the follower's ID in the metric name, later versions in a label.
+/// Records the response of a follower. Consul 1.8 has the follower's ID in the metric name, later
+/// versions in a label.
 pub(super) fn replicated(peer: PeerId, entries: usize, started: Instant) {
     let (took, peer) = (started.elapsed(), peer.to_string());
-    let name = if entries == 0 { "raft.replication.heartbeat" } else { "raft.replication.appendEntries.rpc" };
+    let name = if entries == 0 {
+        "raft.replication.heartbeat"
+    } else {
+        "raft.replication.appendEntries.rpc"
+    };
     telemetry::measure(name, &[("peer_id", &peer)], took);
     telemetry::measure(&format!("{name}.{peer}"), &[], took);
     if entries > 0 {

@@ -1,5 +1,5 @@
-//! Raft requests to other servers. Servers are addressed by ID, at their current address, and each type of request uses
-//! its own connection.
+//! Raft requests to other servers. Servers are addressed by ID, at their current address, and each
+//! type of request uses its own connection.
 
 use std::collections::VecDeque;
 use std::future::{Future, ready};
@@ -15,8 +15,8 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use rpc::connection::CallError;
 use rpc::directory::Directory;
@@ -33,11 +33,12 @@ use super::state_machine::Snapshot;
 use super::types::{LogId, Peer, PeerId, TypeConfig, Vote};
 use super::{blocking, metrics};
 
-/// Maximum number of concurrent append requests to one server. More than one only helps if there is network latency.
+/// Maximum number of concurrent append requests to one server. More than one only helps if there is
+/// network latency.
 const APPENDS_IN_FLIGHT: usize = 8;
 
-/// Timeout for a follower to store a batch. It is long, because disks can be slow: heartbeats detect failed followers,
-/// and connections to old addresses are closed immediately.
+/// Timeout for a follower to store a batch. It is long, because disks can be slow: heartbeats
+/// detect failed followers, and connections to old addresses are closed immediately.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Size of a snapshot chunk, in bytes, and the timeout for sending one.
@@ -118,13 +119,17 @@ impl Client {
         limit: Duration,
     ) -> RpcResult<T> {
         let payload = self.network.cluster.wait().await.attach(payload);
-        let address = self.network.directory.address(&self.target.to_server_id()).unwrap_or(self.configured);
+        let address =
+            self.network.directory.address(&self.target.to_server_id()).unwrap_or(self.configured);
         let target = Target { address, server: Some(self.target.0), connection_kind };
-        let response =
-            self.network.pool.call(target, method as u8, payload, limit).await.map_err(|error| match error {
-                CallError::NotSent(_) | CallError::Refused => RPCError::Unreachable(Unreachable::new(&error)),
+        let response = self.network.pool.call(target, method as u8, payload, limit).await.map_err(
+            |error| match error {
+                CallError::NotSent(_) | CallError::Refused => {
+                    RPCError::Unreachable(Unreachable::new(&error))
+                }
                 CallError::Lost(_) => RPCError::Network(NetworkError::new(&error)),
-            })?;
+            },
+        )?;
         match message::decode::<Result<T, String>>(&response) {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(cause)) => Err(RPCError::Unreachable(Unreachable::from_string(cause))),
@@ -132,9 +137,14 @@ impl Client {
         }
     }
 
-    async fn append(&self, request: AppendEntriesRequest<TypeConfig>, limit: Duration) -> RpcResult<AppendResponse> {
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        limit: Duration,
+    ) -> RpcResult<AppendResponse> {
         let started = Instant::now();
-        let response = self.call_on(self.connection_kind, Method::Append, put_append(&request), limit).await;
+        let response =
+            self.call_on(self.connection_kind, Method::Append, put_append(&request), limit).await;
         if response.is_ok() {
             metrics::replicated(self.target, request.entries.len(), started);
         }
@@ -144,11 +154,12 @@ impl Client {
 
 type AppendResponse = AppendEntriesResponse<TypeConfig>;
 
-/// Sends append requests without waiting for earlier responses, and returns the results in order. The stream ends with its
-/// input, or after the first response that is not a full success.
+/// Sends append requests without waiting for earlier responses, and returns the results in order.
+/// The stream ends with its input, or after the first response that is not a full success.
 ///
-/// A success is withheld while a later request with the same last entry is in flight. openraft would take it for the response
-/// to that request too, and renew the leader lease from the later time. After a pause, a deposed leader would answer reads.
+/// A success is withheld while a later request with the same last entry is in flight. openraft
+/// would take it for the response to that request too, and renew the leader lease from the later
+/// time. After a pause, a deposed leader would answer reads.
 fn pipeline<F: Future<Output = RpcResult<AppendResponse>>>(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>>,
     send: impl Fn(AppendEntriesRequest<TypeConfig>) -> F,
@@ -162,22 +173,25 @@ fn pipeline<F: Future<Output = RpcResult<AppendResponse>>>(
         sent.lock().unwrap_or_else(PoisonError::into_inner).push_back(last);
         send(request).map(move |response| (prev, last, response))
     });
-    let results = responses.buffered(APPENDS_IN_FLIGHT).scan(false, move |ended, (prev, last, response)| {
-        if *ended {
-            return ready(None);
-        }
-        let is_partial = matches!(&response, Ok(AppendResponse::PartialSuccess(upto)) if *upto != last);
-        let result = response.map(|response| match (response, prev) {
-            // A conflict cannot occur at the start of the log, because there is no previous entry.
-            (AppendResponse::Conflict, None) => Ok(None),
-            (response, prev) => response.into_stream_result(prev, last),
+    let results =
+        responses.buffered(APPENDS_IN_FLIGHT).scan(false, move |ended, (prev, last, response)| {
+            if *ended {
+                return ready(None);
+            }
+            let is_partial =
+                matches!(&response, Ok(AppendResponse::PartialSuccess(upto)) if *upto != last);
+            let result = response.map(|response| match (response, prev) {
+                // A conflict cannot occur at the start of the log, because there is no previous
+                // entry.
+                (AppendResponse::Conflict, None) => Ok(None),
+                (response, prev) => response.into_stream_result(prev, last),
+            });
+            *ended = is_partial || !matches!(result, Ok(Ok(_)));
+            let mut in_flight = in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+            in_flight.pop_front();
+            let is_withheld = !*ended && in_flight.front() == Some(&last);
+            ready(Some((!is_withheld).then_some(result)))
         });
-        *ended = is_partial || !matches!(result, Ok(Ok(_)));
-        let mut in_flight = in_flight.lock().unwrap_or_else(PoisonError::into_inner);
-        in_flight.pop_front();
-        let is_withheld = !*ended && in_flight.front() == Some(&last);
-        ready(Some((!is_withheld).then_some(result)))
-    });
     results.filter_map(ready)
 }
 
@@ -214,7 +228,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.call_on(ConnectionKind::Heartbeats, Method::Vote, message::encode(&request), option.hard_ttl()).await
+        self.call_on(
+            ConnectionKind::Heartbeats,
+            Method::Vote,
+            message::encode(&request),
+            option.hard_ttl(),
+        )
+        .await
     }
 
     async fn pre_vote(
@@ -222,7 +242,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.call_on(ConnectionKind::Heartbeats, Method::PreVote, message::encode(&request), option.hard_ttl()).await
+        self.call_on(
+            ConnectionKind::Heartbeats,
+            Method::PreVote,
+            message::encode(&request),
+            option.hard_ttl(),
+        )
+        .await
     }
 
     async fn transfer_leader(
@@ -230,8 +256,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        self.call_on(ConnectionKind::Heartbeats, Method::TransferLeader, message::encode(&request), option.hard_ttl())
-            .await
+        self.call_on(
+            ConnectionKind::Heartbeats,
+            Method::TransferLeader,
+            message::encode(&request),
+            option.hard_ttl(),
+        )
+        .await
     }
 
     async fn full_snapshot(
@@ -254,7 +285,8 @@ impl Client {
         vote: Vote,
         data: SnapshotData,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let unreadable = |error: std::io::Error| StreamingError::Unreachable(Unreachable::new(&error));
+        let unreadable =
+            |error: std::io::Error| StreamingError::Unreachable(Unreachable::new(&error));
         let length = data.length().map_err(unreadable)?;
         let transfer = rand::random();
         let mut offset = 0;
@@ -266,8 +298,9 @@ impl Client {
             let is_last = next >= length || bytes.is_empty();
             let piece = message::encode(&SnapshotPiece { vote, transfer, offset, is_last, bytes });
             let limit = if is_last { INSTALL_TIMEOUT } else { PIECE_TIMEOUT };
-            let response: Option<SnapshotResponse<TypeConfig>> =
-                self.call_on(ConnectionKind::Snapshots, Method::SnapshotPiece, piece, limit).await?;
+            let response: Option<SnapshotResponse<TypeConfig>> = self
+                .call_on(ConnectionKind::Snapshots, Method::SnapshotPiece, piece, limit)
+                .await?;
             if let Some(response) = response {
                 return Ok(response);
             }

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{NodeName, ServerId};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError};
+use openraft::errors::{
+    ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError,
+};
 use openraft::{ChangeMembers, LogIdOptionExt as _, Raft, RaftMetrics, ReadPolicy, ServerState};
 use rpc::directory::Directory;
 use rpc::limits;
@@ -43,8 +45,8 @@ use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 /// Timeout for membership changes.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timeout for a requested leadership transfer, in multiples of the time for an election. It is below the time for
-/// which writes wait for a leader.
+/// Timeout for a requested leadership transfer, in multiples of the time for an election. It is
+/// below the time for which writes wait for a leader.
 const TRANSFER_ELECTIONS: u32 = 4;
 
 /// Interval at which a pending write checks whether the disk is full.
@@ -70,7 +72,8 @@ pub enum StartError {
 /// Reason why this server could not execute a request.
 #[derive(Clone, Debug)]
 pub enum ProposeError {
-    /// This server is not the leader, or cannot confirm that it is. Nothing was changed. Retry, or ask the leader.
+    /// This server is not the leader, or cannot confirm that it is. Nothing was changed. Retry, or
+    /// ask the leader.
     NotLeader,
     /// The request was executed and failed.
     Failed(RequestError),
@@ -121,7 +124,8 @@ pub struct RaftNode {
 }
 
 impl RaftNode {
-    /// Opens the log and the snapshot, restores the state, and joins the cluster if the server belongs to one.
+    /// Opens the log and the snapshot, restores the state, and joins the cluster if the server
+    /// belongs to one.
     ///
     /// # Errors
     /// Returns an error if the data directory is in use, inaccessible or damaged.
@@ -132,9 +136,17 @@ impl RaftNode {
         pool: ConnectionPool,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let lock = settings.data_dir.as_deref().map(DataDirLock::take).transpose().map_err(StartError::DataDir)?;
+            let lock = settings
+                .data_dir
+                .as_deref()
+                .map(DataDirLock::take)
+                .transpose()
+                .map_err(StartError::DataDir)?;
             let (Storage { log, snapshots }, rejoin) = open_storage(&settings).await?;
-            let config = settings.to_config().validate().map_err(|error| StartError::Raft(error.to_string()))?;
+            let config = settings
+                .to_config()
+                .validate()
+                .map_err(|error| StartError::Raft(error.to_string()))?;
             let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
             let reader = store.reader();
             let survey = Survey::new(settings.level, pool.clone());
@@ -145,15 +157,29 @@ impl RaftNode {
             let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine)
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))?;
-            let stored = raft.with_raft_state(|state| ClusterId::of(state.membership_state.effective().membership()));
+            let stored = raft.with_raft_state(|state| {
+                ClusterId::of(state.membership_state.effective().membership())
+            });
             if let Some(id) = stored.await.map_err(|error| StartError::Raft(error.to_string()))? {
                 cluster.join(id).map_err(|error| StartError::Raft(error.to_string()))?;
             }
-            let inbound =
-                Inbound::new(raft.clone(), snapshots.clone(), rejoin.clone(), log.clone(), survey.clone(), cluster);
+            let inbound = Inbound::new(
+                raft.clone(),
+                snapshots.clone(),
+                rejoin.clone(),
+                log.clone(),
+                survey.clone(),
+                cluster,
+            );
             let last_contact = inbound.last_contact.clone();
             let (timeouts, contact) = (Timeouts::new(settings.multiplier), last_contact.clone());
-            tokio::spawn(super::elections::run(raft.clone(), timeouts, contact, rejoin.clone(), log.clone()));
+            tokio::spawn(super::elections::run(
+                raft.clone(),
+                timeouts,
+                contact,
+                rejoin.clone(),
+                log.clone(),
+            ));
             let (sender, leadership) = Leadership::channel();
             let removals = Removals::default();
             tokio::spawn(follow_leadership(
@@ -226,20 +252,22 @@ impl RaftNode {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Returns whether Raft is running. It stops if the log cannot be written, and the process should then exit.
+    /// Returns whether Raft is running. It stops if the log cannot be written, and the process
+    /// should then exit.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
-    /// Returns whether this server has set damaged files aside and is still fetching the state from the leader.
+    /// Returns whether this server has set damaged files aside and is still fetching the state from
+    /// the leader.
     #[must_use]
     pub fn is_rejoining(&self) -> bool {
         self.rejoin.is_active()
     }
 
-    /// Returns whether this server started without data and has not received that of a cluster yet. It must not answer
-    /// from its state, where everything would seem to be deleted.
+    /// Returns whether this server started without data and has not received that of a cluster yet.
+    /// It must not answer from its state, where everything would seem to be deleted.
     #[must_use]
     pub fn lacks_state(&self) -> bool {
         let applied = || self.raft.metrics().borrow_watched().last_applied.next_index();
@@ -263,7 +291,10 @@ impl RaftNode {
     }
 
     fn disk_is_full(&self) -> String {
-        format!("the disk of the server {} is full; free space in its data directory", self.settings.name)
+        format!(
+            "the disk of the server {} is full; free space in its data directory",
+            self.settings.name
+        )
     }
 
     /// Waits until Raft has stopped, and returns the reason.
@@ -280,7 +311,8 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether this server belongs to a cluster, which is the case if it has log entries or has voted.
+    /// Returns whether this server belongs to a cluster, which is the case if it has log entries or
+    /// has voted.
     ///
     /// # Errors
     /// Returns an error if Raft has stopped.
@@ -288,8 +320,8 @@ impl RaftNode {
         Ok(self.raft.is_initialized().await.map_err(|error| failed(&error))? || self.is_rejoining())
     }
 
-    /// Bootstraps a cluster with these servers. Only one of them may do this, because it chooses the ID of the
-    /// cluster. If this server already belongs to a cluster, nothing happens.
+    /// Bootstraps a cluster with these servers. Only one of them may do this, because it chooses
+    /// the ID of the cluster. If this server already belongs to a cluster, nothing happens.
     ///
     /// # Errors
     /// Returns an error if this server is not in the list or Raft has stopped.
@@ -298,7 +330,8 @@ impl RaftNode {
         if self.is_rejoining() || self.inbound.cluster.join(cluster).is_err() {
             return Ok(());
         }
-        let members: BTreeMap<PeerId, Peer> = servers.iter().map(|server| server.entry(cluster)).collect();
+        let members: BTreeMap<PeerId, Peer> =
+            servers.iter().map(|server| server.entry(cluster)).collect();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(failed(&error)),
@@ -313,12 +346,20 @@ impl RaftNode {
         self.propose_within(command, limits::CALL_TIMEOUT).await
     }
 
-    pub(super) async fn propose_within(&self, command: Bytes, limit: Duration) -> Result<Outcome, ProposeError> {
+    pub(super) async fn propose_within(
+        &self,
+        command: Bytes,
+        limit: Duration,
+    ) -> Result<Outcome, ProposeError> {
         self.append(self.for_all_servers(command).await?, limit).await
     }
 
     /// Proposes a command regardless of the feature level of the cluster.
-    pub(super) async fn append(&self, command: Bytes, limit: Duration) -> Result<Outcome, ProposeError> {
+    pub(super) async fn append(
+        &self,
+        command: Bytes,
+        limit: Duration,
+    ) -> Result<Outcome, ProposeError> {
         let mut span = Span::part("raft.propose", Kind::Internal);
         let is_alone = || self.raft.voter_ids().count() < 2;
         if self.is_disk_full() {
@@ -334,7 +375,10 @@ impl RaftNode {
         let written = loop {
             match timeout_at(give_up.min(Instant::now() + FULL_DISK_INTERVAL), &mut write).await {
                 Err(_) if self.is_disk_full() => {
-                    let text = format!("{}. This write may be applied when there is room", self.disk_is_full());
+                    let text = format!(
+                        "{}. This write may be applied when there is room",
+                        self.disk_is_full()
+                    );
                     return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
                 }
                 Err(_) if Instant::now() < give_up => {}
@@ -356,21 +400,23 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether the state of this server is fresh enough without waiting: always for stale reads, and during the
-    /// leader lease for default reads.
+    /// Returns whether the state of this server is fresh enough without waiting: always for stale
+    /// reads, and during the leader lease for default reads.
     #[must_use]
     pub fn is_ready_to_read(&self, consistency: Consistency) -> bool {
         if fault_injection::has(fault_injection::InjectedBug::StaleRead) {
             return true;
         }
-        consistency == Consistency::Stale || self.lease.holds(&self.raft.metrics().borrow_watched(), consistency)
+        consistency == Consistency::Stale
+            || self.lease.holds(&self.raft.metrics().borrow_watched(), consistency)
     }
 
-    /// Waits until the state of this server is fresh enough, by the leader lease or by contacting a majority
-    /// (ReadIndex). Stale reads do not wait.
+    /// Waits until the state of this server is fresh enough, by the leader lease or by contacting a
+    /// majority (ReadIndex). Stale reads do not wait.
     ///
     /// # Errors
-    /// Returns [`ProposeError::NotLeader`] if another server must be asked, or this one again shortly.
+    /// Returns [`ProposeError::NotLeader`] if another server must be asked, or this one again
+    /// shortly.
     pub async fn ready_to_read(&self, consistency: Consistency) -> Result<(), ProposeError> {
         if self.is_ready_to_read(consistency) {
             return Ok(());
@@ -386,28 +432,33 @@ impl RaftNode {
         match timeout(limits::HOLD_TIMEOUT, Box::pin(self.raft.ensure_linearizable(policy))).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(
-                LinearizableReadError::ForwardToLeader(_) | LinearizableReadError::QuorumNotEnough(_),
+                LinearizableReadError::ForwardToLeader(_)
+                | LinearizableReadError::QuorumNotEnough(_),
             )))
             | Err(_) => Err(ProposeError::NotLeader),
             Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::Failed(failed(&error))),
         }
     }
 
-    /// Returns the milliseconds since the last contact with the leader; 0 if this server is the leader, `None` if there
-    /// was no contact.
+    /// Returns the milliseconds since the last contact with the leader; 0 if this server is the
+    /// leader, `None` if there was no contact.
     #[must_use]
     pub fn last_contact_ms(&self) -> Option<u64> {
         if self.leadership.is_local() { Some(0) } else { self.last_contact.millis() }
     }
 
-    /// Executes a membership change after the current one, if any. A new leader often has to complete a change of its
-    /// predecessor first.
+    /// Executes a membership change after the current one, if any. A new leader often has to
+    /// complete a change of its predecessor first.
     async fn change(&self, change: ChangeMembers<PeerId, Peer>) -> Result<(), ProposeError> {
         self.change_retaining(change, false).await
     }
 
     /// Like [`Self::change`]. With `retain`, removed voters stay in the cluster as learners.
-    async fn change_retaining(&self, change: ChangeMembers<PeerId, Peer>, retain: bool) -> Result<(), ProposeError> {
+    async fn change_retaining(
+        &self,
+        change: ChangeMembers<PeerId, Peer>,
+        retain: bool,
+    ) -> Result<(), ProposeError> {
         let give_up = Instant::now() + CHANGE_TIMEOUT;
         let mut tries = 0;
         loop {
@@ -418,7 +469,9 @@ impl RaftNode {
             }
             match timeout_at(give_up, self.raft.change_membership(change.clone(), retain)).await {
                 Ok(Ok(_)) => return Ok(()),
-                Ok(Err(error)) if is_in_progress(&error) && Instant::now() < give_up => pause(tries).await,
+                Ok(Err(error)) if is_in_progress(&error) && Instant::now() < give_up => {
+                    pause(tries).await
+                }
                 Ok(Err(error)) => return Err(to_propose_error(error)),
                 Err(_) => {
                     let text = "timed out waiting for the Raft configuration change";
@@ -429,13 +482,19 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether this server is no voter once the current change of the configuration is complete. It can still
-    /// be the leader, if it took over while it was being removed. It must not start a change then: the first step would
-    /// commit its own removal, and openraft panics if a removed leader takes the second one.
+    /// Returns whether this server is no voter once the current change of the configuration is
+    /// complete. It can still be the leader, if it took over while it was being removed. It must
+    /// not start a change then: the first step would commit its own removal, and openraft panics if
+    /// a removed leader takes the second one.
     async fn is_outside(&self) -> Result<bool, ProposeError> {
         let id = PeerId(self.settings.id);
         let state = self.raft.with_raft_state(move |state| {
-            !state.membership_state.effective().get_joint_config().last().is_some_and(|voters| voters.contains(&id))
+            !state
+                .membership_state
+                .effective()
+                .get_joint_config()
+                .last()
+                .is_some_and(|voters| voters.contains(&id))
         });
         state.await.map_err(|error| ProposeError::Failed(failed(&error)))
     }
@@ -498,23 +557,28 @@ impl RaftNode {
         self.change(ChangeMembers::SetNodes(BTreeMap::from([self.entry_of(server)]))).await
     }
 
-    /// Removes a server from the configuration, voter or not. A leader that should remove itself transfers its
-    /// leadership instead.
+    /// Removes a server from the configuration, voter or not. A leader that should remove itself
+    /// transfers its leadership instead.
     ///
     /// # Errors
-    /// See [`ProposeError`]. After a leadership transfer, returns [`ProposeError::NotLeader`], and the next leader must
-    /// be asked.
+    /// See [`ProposeError`]. After a leadership transfer, returns [`ProposeError::NotLeader`], and
+    /// the next leader must be asked.
     pub async fn remove(&self, id: Uuid) -> Result<(), ProposeError> {
         let ids = BTreeSet::from([PeerId(id)]);
         let is_voter = self.raft.voter_ids().any(|voter| voter == PeerId(id));
         if id == self.settings.id && is_voter && self.raft.voter_ids().count() > 1 {
-            // The next leader removes this server, because a leader outside of the configuration cannot change it any
-            // further.
+            // The next leader removes this server, because a leader outside of the configuration
+            // cannot change it any further.
             self.transfer_leader(None).await?;
             return Err(ProposeError::NotLeader);
         }
-        let change = if is_voter { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
-        // Recorded before the removal. Otherwise, the membership manager could add the server again in between.
+        let change = if is_voter {
+            ChangeMembers::RemoveVoters(ids)
+        } else {
+            ChangeMembers::RemoveNodes(ids)
+        };
+        // Recorded before the removal. Otherwise, the membership manager could add the server again
+        // in between.
         self.removals().insert(id, Instant::now());
         let done = self.change(change).await;
         if done.is_err() {
@@ -523,23 +587,24 @@ impl RaftNode {
         done
     }
 
-    /// Returns the servers that left the configuration, with the time of the removal. Followers record them as well, so
-    /// that a new leader does not add a removed server again.
+    /// Returns the servers that left the configuration, with the time of the removal. Followers
+    /// record them as well, so that a new leader does not add a removed server again.
     pub fn removals(&self) -> MutexGuard<'_, BTreeMap<Uuid, Instant>> {
         self.removals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Transfers leadership to the given voter, or to the one with the most complete log, and waits until it is the
-    /// leader.
+    /// Transfers leadership to the given voter, or to the one with the most complete log, and waits
+    /// until it is the leader.
     ///
     /// # Errors
-    /// Returns [`ProposeError::NotLeader`], or an error if there is no other voter or if it did not take over in time.
+    /// Returns [`ProposeError::NotLeader`], or an error if there is no other voter or if it did not
+    /// take over in time.
     pub async fn transfer_leader(&self, to: Option<Uuid>) -> Result<(), ProposeError> {
         self.transfer_within(to, self.settings.election_time() * TRANSFER_ELECTIONS).await
     }
 
-    /// Repeats the request for a transfer until another server leads or the time is over. A stalled server can miss the
-    /// request, and one that lacks entries rejects it.
+    /// Repeats the request for a transfer until another server leads or the time is over. A stalled
+    /// server can miss the request, and one that lacks entries rejects it.
     async fn transfer_within(&self, to: Option<Uuid>, limit: Duration) -> Result<(), ProposeError> {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
@@ -547,7 +612,8 @@ impl RaftNode {
         }
         let replication = metrics.replication.unwrap_or_default();
         // During a change of the configuration, only the voters that remain can take over.
-        let remaining = metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default();
+        let remaining =
+            metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default();
         let others = remaining.into_iter().filter(|id| id.0 != self.settings.id);
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
         targets.sort_by_key(|id| replication.get(id).copied().flatten());
@@ -557,16 +623,25 @@ impl RaftNode {
             let metrics = self.metrics();
             if metrics.state == ServerState::Leader {
                 self.lease.give_up(metrics.current_term);
-                self.raft.trigger().transfer_leader(*target).await.map_err(|it| ProposeError::Failed(failed(&it)))?;
+                self.raft
+                    .trigger()
+                    .transfer_leader(*target)
+                    .await
+                    .map_err(|it| ProposeError::Failed(failed(&it)))?;
             }
             let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
-            match timeout_at(give_up.min(Instant::now() + self.settings.election_time() / 2), taken).await {
+            match timeout_at(give_up.min(Instant::now() + self.settings.election_time() / 2), taken)
+                .await
+            {
                 Ok(Ok(())) => {
                     let leader = leadership.current().leader.map(|(id, _)| id);
-                    return match leader.filter(|leader| to.is_some() && *leader != target.to_server_id()) {
+                    return match leader
+                        .filter(|leader| to.is_some() && *leader != target.to_server_id())
+                    {
                         Some(other) => {
-                            let text =
-                                format!("server {target} did not take over leadership; {other} is the leader now");
+                            let text = format!(
+                                "server {target} did not take over leadership; {other} is the leader now"
+                            );
                             Err(ProposeError::Failed(failed(&text)))
                         }
                         None => Ok(()),
@@ -574,7 +649,8 @@ impl RaftNode {
                 }
                 Err(_) if Instant::now() < give_up => {}
                 Ok(Err(_)) | Err(_) => {
-                    let text = format!("timed out waiting for server {target} to take over leadership");
+                    let text =
+                        format!("timed out waiting for server {target} to take over leadership");
                     return Err(ProposeError::Failed(failed(&text)));
                 }
             }
@@ -582,7 +658,8 @@ impl RaftNode {
         Err(ProposeError::Failed(failed(&"cannot find peer to transfer leadership to")))
     }
 
-    /// Transfers leadership before this server stops, if it is the leader and another voter is available.
+    /// Transfers leadership before this server stops, if it is the leader and another voter is
+    /// available.
     pub async fn handover(&self) {
         if self.metrics().membership_config.voter_ids().count() < 2 {
             return;
@@ -590,7 +667,9 @@ impl RaftNode {
         match self.transfer_within(None, self.settings.election_time()).await {
             Ok(()) => tracing::info!("transferred leadership"),
             Err(ProposeError::NotLeader) => {}
-            Err(ProposeError::Failed(error)) => tracing::warn!(%error, "failed to transfer leadership"),
+            Err(ProposeError::Failed(error)) => {
+                tracing::warn!(%error, "failed to transfer leadership")
+            }
         }
     }
 
@@ -644,7 +723,9 @@ async fn follow_leadership(
         let removed = known.difference(&ids).map(|id| (id.0, Instant::now()));
         removals.lock().unwrap_or_else(PoisonError::into_inner).extend(removed);
         known = ids;
-        directory.update_from_configuration(members.nodes().map(|(id, peer)| (id.to_server_id(), peer.address)));
+        directory.update_from_configuration(
+            members.nodes().map(|(id, peer)| (id.to_server_id(), peer.address)),
+        );
         let newer = unstored.borrow_and_update().filter(|vote| *vote > now.vote);
         let current_leader = newer.map(|vote| vote.leader_id.voted_for).or(now.current_leader);
         let leader = current_leader.and_then(|id| {
@@ -657,7 +738,8 @@ async fn follow_leadership(
         if is_local {
             catch_up.lower_to(0);
         }
-        let state = LeaderState { leader, is_local, term: newer.unwrap_or(now.vote).leader_id.term };
+        let state =
+            LeaderState { leader, is_local, term: newer.unwrap_or(now.vote).leader_id.term };
         leadership.send_if_modified(|old| {
             let is_new = *old != state;
             *old = state;
@@ -680,23 +762,28 @@ fn failed(error: &dyn std::fmt::Display) -> RequestError {
 
 /// Returns whether a membership change was rejected because another one is in progress.
 fn is_in_progress(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> bool {
-    matches!(error, RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))))
+    matches!(
+        error,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_)
+        ))
+    )
 }
 
 fn to_propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
     match error {
-        // Rejected before anything was written: another server is or will soon be the leader, or the lease of a new
-        // leader has not started yet.
+        // Rejected before anything was written: another server is or will soon be the leader, or
+        // the lease of a new leader has not started yet.
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ProposeError::NotLeader,
-        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
-            ProposeError::Failed(RequestError::new(ErrorKind::Unknown, "leadership lost while committing log"))
-        }
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ProposeError::Failed(
+            RequestError::new(ErrorKind::Unknown, "leadership lost while committing log"),
+        ),
         error => ProposeError::Failed(failed(&error)),
     }
 }
 
-/// Waits before the next attempt. The first delays are short, because a new leader is available a few milliseconds
-/// after its election.
+/// Waits before the next attempt. The first delays are short, because a new leader is available a
+/// few milliseconds after its election.
 pub async fn pause(tries: u32) {
     let pause = Duration::from_millis(1 << tries.min(5));
     sleep(pause.min(limits::HOLD_RETRY)).await;

@@ -1,4 +1,5 @@
-//! Files and folders that only the agent's user can access, because the log and snapshots contain tokens and keys.
+//! Files and folders that only the agent's user can access, because the log and snapshots contain
+//! tokens and keys.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -43,7 +44,8 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Restricts a file, or a folder with its content, to the agent's user. A path that does not exist is ignored.
+/// Restricts a file, or a folder with its content, to the agent's user. A path that does not exist
+/// is ignored.
 pub(crate) fn restrict(path: &Path) -> io::Result<()> {
     let metadata = match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -56,7 +58,9 @@ pub(crate) fn restrict(path: &Path) -> io::Result<()> {
     if !metadata.is_dir() {
         return Ok(());
     }
-    // Continue after an error: a mounted folder can contain entries of another user, such as `lost+found`.
-    let results: Vec<io::Result<()>> = fs::read_dir(path)?.map(|entry| restrict(&entry?.path())).collect();
+    // Continue after an error: a mounted folder can contain entries of another user, such as
+    // `lost+found`.
+    let results: Vec<io::Result<()>> =
+        fs::read_dir(path)?.map(|entry| restrict(&entry?.path())).collect();
     results.into_iter().collect()
 }

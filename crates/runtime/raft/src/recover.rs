@@ -1,8 +1,9 @@
 //! Offline recovery of a cluster that lost its majority, by replacing the Raft configuration.
 //!
-//! As in Consul, all log entries are considered committed. The state is built from the snapshot and the log, written as
-//! a snapshot with the new configuration, and the old log is purged. The recovery must be executed with the same list
-//! on all remaining servers. Writes that were only stored on lost servers are lost.
+//! As in Consul, all log entries are considered committed. The state is built from the snapshot and
+//! the log, written as a snapshot with the new configuration, and the old log is purged. The
+//! recovery must be executed with the same list on all remaining servers. Writes that were only
+//! stored on lost servers are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -72,22 +73,29 @@ pub struct Recovery {
     pub after: Vec<RecoveryPeer>,
     /// Term and index of the last log entry. The new state includes all entries up to it.
     pub last: (u64, u64),
-    /// Number of entries that are considered committed although this server does not know that they are.
+    /// Number of entries that are considered committed although this server does not know that they
+    /// are.
     pub undecided: u64,
     /// Modify index of the state.
     pub state_index: u64,
 }
 
-/// Reads `peers.json`. The format of Raft protocol 2, which has no IDs, is rejected, because servers are identified by
-/// ID.
+/// Reads `peers.json`. The format of Raft protocol 2, which has no IDs, is rejected, because
+/// servers are identified by ID.
 ///
 /// # Errors
-/// Returns an error if the file cannot be read or parsed, or if the list is not a valid configuration.
+/// Returns an error if the file cannot be read or parsed, or if the list is not a valid
+/// configuration.
 pub fn read_peers(path: &Path) -> Result<Option<Vec<RecoveryPeer>>, RecoverError> {
     let text = match std::fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(RecoverError::Peers(format!("recovery failed to read {}: {error}", path.display()))),
+        Err(error) => {
+            return Err(RecoverError::Peers(format!(
+                "recovery failed to read {}: {error}",
+                path.display()
+            )));
+        }
     };
     let peers = serde_json::from_slice(&text).map_err(|error| {
         RecoverError::Peers(format!(
@@ -107,7 +115,13 @@ fn membership(own: Uuid, peers: &[RecoveryPeer]) -> Result<Membership, RecoverEr
         let Ok(id) = Uuid::parse_str(&peer.id) else {
             return refuse(format!("the id {:?} of the new configuration is not a UUID", peer.id));
         };
-        if nodes.insert(PeerId(id), Peer { name: String::new(), address: peer.address, ..Peer::default() }).is_some() {
+        if nodes
+            .insert(
+                PeerId(id),
+                Peer { name: String::new(), address: peer.address, ..Peer::default() },
+            )
+            .is_some()
+        {
             return refuse(format!("found duplicate ID in configuration: {id}"));
         }
         if peers.iter().filter(|other| other.address == peer.address).count() > 1 {
@@ -126,8 +140,8 @@ fn membership(own: Uuid, peers: &[RecoveryPeer]) -> Result<Membership, RecoverEr
     Membership::new(vec![voters], nodes).map_err(|error| RecoverError::Peers(error.to_string()))
 }
 
-/// Recovers the server with this data directory, or only returns the summary if `is_dry` is set. The caller must hold
-/// the lock of the directory.
+/// Recovers the server with this data directory, or only returns the summary if `is_dry` is set.
+/// The caller must hold the lock of the directory.
 ///
 /// # Errors
 /// See [`RecoverError`].
@@ -147,7 +161,8 @@ pub async fn recover(
         return Err(RecoverError::Peers(text.to_owned()));
     }
     if !dir.join("wal").is_dir() {
-        let text = format!("there is no Raft log in {}: this server belongs to no cluster", dir.display());
+        let text =
+            format!("there is no Raft log in {}: this server belongs to no cluster", dir.display());
         return Err(RecoverError::Peers(text));
     }
     let Storage { mut log, snapshots } = files.open_intact()?;
@@ -197,11 +212,16 @@ async fn recover_log(
         next += READ_ENTRIES;
     }
     let Some(last) = last else {
-        return Err(RecoverError::Peers("refused to recover cluster with no initial state".to_owned()));
+        return Err(RecoverError::Peers(
+            "refused to recover cluster with no initial state".to_owned(),
+        ));
     };
     let membership = with_cluster_id(&membership, before.membership())?;
     let voters: BTreeSet<PeerId> = before.voter_ids().collect();
-    let before = before.nodes().map(|(id, peer)| (id.to_string(), peer.address, voters.contains(id))).collect();
+    let before = before
+        .nodes()
+        .map(|(id, peer)| (id.to_string(), peer.address, voters.contains(id)))
+        .collect();
     let built = Built {
         before,
         last: (last.leader_id.term, last.index),
@@ -209,8 +229,10 @@ async fn recover_log(
         state_index: store.index(),
     };
     if !is_dry {
-        let meta =
-            SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), membership) };
+        let meta = SnapshotMeta {
+            last_log_id: Some(last),
+            last_membership: StoredMembership::new(Some(last), membership),
+        };
         let state = store.snapshot();
         blocking::run_blocking(move || snapshots.build(&meta, &state)).await??;
         log.purge(last).await?;
@@ -218,14 +240,23 @@ async fn recover_log(
     Ok(built)
 }
 
-/// Returns a recovered configuration with the ID of its cluster. If it omits voters, the cluster is a new one: they may
-/// return with committed entries that the recovered log lacks.
-fn with_cluster_id(recovered: &Membership, before: &Membership) -> Result<Membership, RecoverError> {
+/// Returns a recovered configuration with the ID of its cluster. If it omits voters, the cluster is
+/// a new one: they may return with committed entries that the recovered log lacks.
+fn with_cluster_id(
+    recovered: &Membership,
+    before: &Membership,
+) -> Result<Membership, RecoverError> {
     let earlier = ClusterId::of(before).unwrap_or_default();
     let is_complete = before.voter_ids().all(|voter| recovered.get_node(&voter).is_some());
-    let cluster = if is_complete { earlier } else { earlier.continued_by(recovered.nodes().map(|(id, _)| *id)) };
-    let nodes: BTreeMap<_, _> = recovered.nodes().map(|(id, peer)| (*id, Peer { cluster, ..peer.clone() })).collect();
-    Membership::new(recovered.get_joint_config().clone(), nodes).map_err(|error| RecoverError::Peers(error.to_string()))
+    let cluster = if is_complete {
+        earlier
+    } else {
+        earlier.continued_by(recovered.nodes().map(|(id, _)| *id))
+    };
+    let nodes: BTreeMap<_, _> =
+        recovered.nodes().map(|(id, peer)| (*id, Peer { cluster, ..peer.clone() })).collect();
+    Membership::new(recovered.get_joint_config().clone(), nodes)
+        .map_err(|error| RecoverError::Peers(error.to_string()))
 }
 
 /// Applies a command of the log, unless a newer version has written it.
@@ -252,12 +283,16 @@ pub async fn apply_peers_file(data_dir: &Path, own: Uuid) -> Result<(), RecoverE
     Ok(())
 }
 
-/// Applies `recover_raft` when the server starts, once per name. A server that is not in the list, for example because
-/// it lost its data, changes nothing and joins the others.
+/// Applies `recover_raft` when the server starts, once per name. A server that is not in the list,
+/// for example because it lost its data, changes nothing and joins the others.
 ///
 /// # Errors
 /// See [`RecoverError`].
-pub async fn apply_setting(data_dir: &Path, own: Uuid, recovery: &RaftRecovery) -> Result<(), RecoverError> {
+pub async fn apply_setting(
+    data_dir: &Path,
+    own: Uuid,
+    recovery: &RaftRecovery,
+) -> Result<(), RecoverError> {
     let marker = data_dir.join("raft").join(APPLIED_FILE);
     let own_text = own.to_string();
     let is_applied = std::fs::read_to_string(&marker).is_ok_and(|name| name == recovery.id);

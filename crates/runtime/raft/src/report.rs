@@ -10,8 +10,9 @@ use super::node::RaftNode;
 use super::types::PeerId;
 
 impl RaftNode {
-    /// Returns the configuration in the format of `/v1/operator/raft/configuration`. As in Consul, servers that are
-    /// unknown to gossip have the name `(unknown)`. The addresses are the current ones.
+    /// Returns the configuration in the format of `/v1/operator/raft/configuration`. As in Consul,
+    /// servers that are unknown to gossip have the name `(unknown)`. The addresses are the current
+    /// ones.
     #[must_use]
     pub fn configuration(&self) -> RaftConfiguration {
         let metrics = self.metrics();
@@ -21,7 +22,8 @@ impl RaftNode {
             let server = id.to_server_id();
             let known = self.directory.server(&server).map(|known| known.name.to_string());
             let own = (id.0 == self.settings.id).then(|| self.settings.name.to_string());
-            let replicated = metrics.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
+            let replicated =
+                metrics.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
             let is_self = id.0 == self.settings.id;
             let last = if is_self { metrics.last_log_index } else { replicated.index() };
             RaftServer {
@@ -34,15 +36,21 @@ impl RaftNode {
                 last_index: last.unwrap_or(0),
             }
         });
-        RaftConfiguration { servers: servers.collect(), index: members.log_id().index().unwrap_or(0) }
+        RaftConfiguration {
+            servers: servers.collect(),
+            index: members.log_id().index().unwrap_or(0),
+        }
     }
 
-    /// Returns the time since the last contact to a majority; `None` if this server is not the leader or is alone.
+    /// Returns the time since the last contact to a majority; `None` if this server is not the
+    /// leader or is alone.
     #[must_use]
     pub fn quorum_silence(&self) -> Option<std::time::Duration> {
         let metrics = self.metrics();
         let has_others = self.configuration().servers.len() > 1;
-        let silence = metrics.last_quorum_acked.filter(|_| metrics.state == ServerState::Leader && has_others)?;
+        let silence = metrics
+            .last_quorum_acked
+            .filter(|_| metrics.state == ServerState::Leader && has_others)?;
         Some(silence.elapsed())
     }
 
@@ -74,12 +82,23 @@ impl RaftNode {
             let space = if number > 0 { " " } else { "" };
             let suffrage = if server.voter { "Voter" } else { "Nonvoter" };
             // Writing to a string cannot fail.
-            let _ = write!(servers, "{space}{{Suffrage:{suffrage} ID:{} Address:{}}}", server.id, server.address);
+            let _ = write!(
+                servers,
+                "{space}{{Suffrage:{suffrage} ID:{} Address:{}}}",
+                server.id, server.address
+            );
         }
         servers.push(']');
-        let others = configuration.servers.iter().filter(|server| server.voter && server.id != self.id()).count();
+        let others = configuration
+            .servers
+            .iter()
+            .filter(|server| server.voter && server.id != self.id())
+            .count();
         let committed = metrics.cluster_committed.max(metrics.local_committed);
-        let pending = committed.index().unwrap_or(0).saturating_sub(metrics.last_applied.index().unwrap_or(0));
+        let pending = committed
+            .index()
+            .unwrap_or(0)
+            .saturating_sub(metrics.last_applied.index().unwrap_or(0));
         let last_term = metrics.last_applied.map_or(0, |id| id.leader_id.term);
         let snapshot = metrics.snapshot;
         let pairs = [

@@ -1,8 +1,8 @@
 //! Metadata of snapshot archives, and their restoration through the Raft log.
 //!
-//! A restore consists of several commands: begin, chunks and finish. Each server collects the chunks and replaces its
-//! state when it applies the last command, so that all servers do so at the same log index. If the leader fails before
-//! that, the state does not change.
+//! A restore consists of several commands: begin, chunks and finish. Each server collects the
+//! chunks and replaces its state when it applies the last command, so that all servers do so at the
+//! same log index. If the leader fails before that, the state does not change.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -52,8 +52,8 @@ impl RaftNode {
     /// Replaces the state of all servers. `size` is the approximate size of the state, in bytes.
     ///
     /// # Errors
-    /// Returns the cause of the failure. The state has not changed, unless the message says that the outcome is
-    /// unknown.
+    /// Returns the cause of the failure. The state has not changed, unless the message says that
+    /// the outcome is unknown.
     pub async fn restore(&self, state: state::Snapshot, size: u64) -> Result<(), RequestError> {
         let Ok(_only) = self.restoring.try_lock() else {
             return Err(failed("another snapshot is being restored; try again later"));
@@ -74,11 +74,16 @@ impl RaftNode {
         done
     }
 
-    /// Sends data through the log in chunks, followed by the command that uses it. `last` gets the ID of the chunks.
+    /// Sends data through the log in chunks, followed by the command that uses it. `last` gets the
+    /// ID of the chunks.
     ///
     /// # Errors
     /// Returns the cause of the failure. The next call replaces chunks that remain.
-    pub async fn propose_large(&self, data: Bytes, last: impl FnOnce(u64) -> Command) -> Result<Outcome, RequestError> {
+    pub async fn propose_large(
+        &self,
+        data: Bytes,
+        last: impl FnOnce(u64) -> Command,
+    ) -> Result<Outcome, RequestError> {
         self.check_space(data.len() as u64)?;
         let id = rand::random();
         self.take_step(id, RestoreStep::Begin).await?;
@@ -92,7 +97,8 @@ impl RaftNode {
         self.take_step(id, RestoreStep::Begin).await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
         let writing = blocking::run_blocking(move || {
-            let mut writer = ChunkWriter { chunks: sender, buffer: Vec::with_capacity(CHUNK_BYTES) };
+            let mut writer =
+                ChunkWriter { chunks: sender, buffer: Vec::with_capacity(CHUNK_BYTES) };
             state.write_to(&mut writer)?;
             writer.flush()
         });
@@ -112,11 +118,14 @@ impl RaftNode {
     }
 
     async fn take_step(&self, id: u64, step: RestoreStep) -> Result<(), RequestError> {
-        let limit = if step == RestoreStep::Finish { FINISH_TIMEOUT } else { rpc::limits::CALL_TIMEOUT };
+        let limit =
+            if step == RestoreStep::Finish { FINISH_TIMEOUT } else { rpc::limits::CALL_TIMEOUT };
         let command = Command::Restore(RestoreChange { id, step }).encode();
         match self.propose_within(command.into(), limit).await {
             Ok(Outcome::Error(text)) => Err(failed(text)),
-            Ok(Outcome::Outdated) => Err(failed("a snapshot cannot be restored during a migration")),
+            Ok(Outcome::Outdated) => {
+                Err(failed("a snapshot cannot be restored during a migration"))
+            }
             Ok(_) => Ok(()),
             Err(error) => Err(unchanged(error)),
         }
@@ -128,7 +137,9 @@ impl RaftNode {
         let Some(id) = self.reader().view().staged_restore() else { return };
         match self.take_step(id, RestoreStep::Abort).await {
             Ok(()) => tracing::warn!(target: "agent::server", "aborted an incomplete restore"),
-            Err(error) => tracing::warn!(target: "agent::server", %error, "failed to abort an incomplete restore"),
+            Err(error) => {
+                tracing::warn!(target: "agent::server", %error, "failed to abort an incomplete restore")
+            }
         }
     }
 
@@ -155,7 +166,9 @@ impl RaftNode {
 
 fn unchanged(error: ProposeError) -> RequestError {
     match error {
-        ProposeError::NotLeader => failed("leadership was lost and the state has not changed; retry the restore"),
+        ProposeError::NotLeader => {
+            failed("leadership was lost and the state has not changed; retry the restore")
+        }
         ProposeError::Failed(error) => error,
     }
 }

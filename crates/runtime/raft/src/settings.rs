@@ -9,16 +9,17 @@ use model::NodeName;
 use openraft::{Config, SnapshotPolicy};
 use uuid::Uuid;
 
-/// Heartbeat interval at multiplier 1, in milliseconds. A follower waits for the lease (the maximum election timeout)
-/// and then for a random election timeout, so a failed leader is replaced after 0.9 to 1.2 s. With 100/500/1000, this
-/// took 1.6 to 1.9 s. Even half of the current values caused no unnecessary elections under full load on two shared
-/// processors. openraft checks for pending work five times per interval, which is most of the load of an idle server.
+/// Heartbeat interval at multiplier 1, in milliseconds. A follower waits for the lease (the maximum
+/// election timeout) and then for a random election timeout, so a failed leader is replaced after
+/// 0.9 to 1.2 s. With 100/500/1000, this took 1.6 to 1.9 s. Even half of the current values caused
+/// no unnecessary elections under full load on two shared processors. openraft checks for pending
+/// work five times per interval, which is most of the load of an idle server.
 const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MS_MIN: u64 = 300;
 const ELECTION_MS_MAX: u64 = 600;
 
-/// Maximum of `performance.raft_multiplier`, as in Consul. The default is 1 instead of Consul's 5, because heartbeats
-/// use their own connection and are answered without waiting for the disk.
+/// Maximum of `performance.raft_multiplier`, as in Consul. The default is 1 instead of Consul's 5,
+/// because heartbeats use their own connection and are answered without waiting for the disk.
 pub const MULTIPLIER_MAX: u32 = 10;
 
 /// Maximum number of entries in one append request. Its size in bytes is limited as well.
@@ -36,8 +37,14 @@ pub(crate) struct Timeouts {
 
 impl Timeouts {
     pub fn new(multiplier: u32) -> Self {
-        let scaled = |milliseconds| Duration::from_millis(milliseconds) * multiplier.clamp(1, MULTIPLIER_MAX);
-        Self { heartbeat: scaled(HEARTBEAT_MS), lease: scaled(ELECTION_MS_MAX), election: scaled(ELECTION_MS_MIN) }
+        let scaled = |milliseconds| {
+            Duration::from_millis(milliseconds) * multiplier.clamp(1, MULTIPLIER_MAX)
+        };
+        Self {
+            heartbeat: scaled(HEARTBEAT_MS),
+            lease: scaled(ELECTION_MS_MAX),
+            election: scaled(ELECTION_MS_MIN),
+        }
     }
 }
 
@@ -62,18 +69,20 @@ pub struct RaftSettings {
     pub snapshot_interval: Duration,
     /// Number of entries to keep after a snapshot for slow followers (`raft_trailing_logs`).
     pub trailing_logs: u64,
-    /// Highest feature level that this server supports. Tests lower it to stand in for an older version.
+    /// Highest feature level that this server supports. Tests lower it to stand in for an older
+    /// version.
     pub level: state::Level,
     /// Interval at which the servers compare their states.
     pub compare_interval: Duration,
 }
 
-/// Returns the effective timeouts with their names in `/v1/agent/self`. The leader lease is the maximum time after a
-/// heartbeat in which no follower starts an election.
+/// Returns the effective timeouts with their names in `/v1/agent/self`. The leader lease is the
+/// maximum time after a heartbeat in which no follower starts an election.
 #[must_use]
 pub fn raft_times(multiplier: u32) -> [(&'static str, Duration); 3] {
-    let scaled =
-        |milliseconds: u64| Duration::from_millis(milliseconds * u64::from(multiplier.clamp(1, MULTIPLIER_MAX)));
+    let scaled = |milliseconds: u64| {
+        Duration::from_millis(milliseconds * u64::from(multiplier.clamp(1, MULTIPLIER_MAX)))
+    };
     [
         ("ConsulRaftHeartbeatTimeout", scaled(HEARTBEAT_MS)),
         ("ConsulRaftElectionTimeout", scaled(ELECTION_MS_MAX)),
@@ -118,24 +127,25 @@ impl RaftSettings {
             heartbeat_interval: HEARTBEAT_MS * scale,
             // Autopilot allows for two intervals between the contacts with a follower.
             heartbeat_min_interval: Some(HEARTBEAT_MS * scale / 2),
-            // `elections` starts the elections. For openraft, the minimum is then only the timeout of requests for
-            // votes and transfers, and the maximum is the lease.
+            // `elections` starts the elections. For openraft, the minimum is then only the timeout
+            // of requests for votes and transfers, and the maximum is the lease.
             enable_elect: false,
             election_timeout_min: ELECTION_MS_MAX * scale - 1,
             election_timeout_max: ELECTION_MS_MAX * scale,
             max_payload_entries: APPEND_ENTRIES_MAX,
             enable_pre_vote: Some(true),
-            // A restarted leader that continues in its old term does not know its last committed index, and would serve
-            // reads of an older state. A new election determines the committed index.
+            // A restarted leader that continues in its old term does not know its last committed
+            // index, and would serve reads of an older state. A new election determines the
+            // committed index.
             enable_leader_restore: Some(false),
-            // A server whose disk was reset to an older state receives the missing entries again. Without this, its
-            // leader would stop.
+            // A server whose disk was reset to an older state receives the missing entries again.
+            // Without this, its leader would stop.
             allow_log_reversion: Some(true),
             // `compaction` takes the snapshots and purges the log.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            // A follower with a greater lag receives a snapshot. The threshold must exceed the distance between two
-            // snapshots.
+            // A follower with a greater lag receives a snapshot. The threshold must exceed the
+            // distance between two snapshots.
             replication_lag_threshold: threshold + self.trailing_logs + 1,
             install_snapshot_timeout: 600_000,
             ..Config::default()

@@ -1,9 +1,9 @@
-//! Snapshot storage on disk, or in memory with `-dev`. There is one current snapshot, which is only replaced by a
-//! complete newer one.
+//! Snapshot storage on disk, or in memory with `-dev`. There is one current snapshot, which is only
+//! replaced by a complete newer one.
 //!
-//! A snapshot file consists of a magic number (8 bytes), the length of the metadata (u32), its checksum (u32), the
-//! metadata (MessagePack) and the state in the format of the state store, which ends with its own checksum. Followers
-//! receive an exact copy of this file.
+//! A snapshot file consists of a magic number (8 bytes), the length of the metadata (u32), its
+//! checksum (u32), the metadata (MessagePack) and the state in the format of the state store, which
+//! ends with its own checksum. Followers receive an exact copy of this file.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
@@ -75,7 +75,8 @@ impl SnapshotData {
     /// # Errors
     /// Returns an error if the data is not a valid snapshot.
     pub fn open(&self) -> io::Result<(SnapshotMeta, impl Read + Send + 'static)> {
-        let mut reader = io::BufReader::with_capacity(256 * 1024, Cursor { data: self.clone(), offset: 0 });
+        let mut reader =
+            io::BufReader::with_capacity(256 * 1024, Cursor { data: self.clone(), offset: 0 });
         let mut head = [0; 16];
         reader.read_exact(&mut head)?;
         let (length, checksum) = (u32_at(&head, 8) as usize, u32_at(&head, 12));
@@ -103,7 +104,11 @@ impl SnapshotData {
         while let count @ 1.. = state.read(&mut buffer)? {
             hasher.update(&buffer[..count]);
         }
-        if hasher.finalize() == RESIDUE { Ok(meta) } else { Err(invalid("the checksum of its state does not match")) }
+        if hasher.finalize() == RESIDUE {
+            Ok(meta)
+        } else {
+            Err(invalid("the checksum of its state does not match"))
+        }
     }
 }
 
@@ -116,7 +121,12 @@ pub(crate) fn verify_file(path: &Path) -> Result<Option<(SnapshotMeta, SnapshotD
     let data = SnapshotData::File { file: Arc::new(file), temporary: None };
     match data.verify() {
         Ok(meta) => Ok(Some((meta, data))),
-        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+            ) =>
+        {
             Err(WalError::damaged(path, 0, error.to_string()))
         }
         Err(error) => Err(failed("read", path)(error)),
@@ -154,7 +164,8 @@ pub struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens the snapshot store in a folder, which is created if it does not exist. `None` keeps snapshots in memory.
+    /// Opens the snapshot store in a folder, which is created if it does not exist. `None` keeps
+    /// snapshots in memory.
     ///
     /// # Errors
     /// Returns an error if the folder cannot be used or its snapshot cannot be read.
@@ -163,7 +174,8 @@ impl SnapshotStore {
         if let Some(dir) = &dir {
             private::create_dir(dir)?;
             remove_leftovers(dir)?;
-            // An earlier process may have been killed between renaming the snapshot and syncing its name.
+            // An earlier process may have been killed between renaming the snapshot and syncing its
+            // name.
             File::open(dir)?.sync_all()?;
             let path = dir.join(CURRENT);
             match File::open(&path) {
@@ -194,12 +206,16 @@ impl SnapshotStore {
         self.lock().clone()
     }
 
-    /// Writes a state with its metadata and makes it the current snapshot, unless a newer one exists by then. Returns
-    /// the current snapshot. Blocks on disk I/O.
+    /// Writes a state with its metadata and makes it the current snapshot, unless a newer one
+    /// exists by then. Returns the current snapshot. Blocks on disk I/O.
     ///
     /// # Errors
     /// Returns an error if writing fails. The current snapshot does not change in this case.
-    pub fn build(&self, meta: &SnapshotMeta, state: &state::Snapshot) -> io::Result<(SnapshotMeta, SnapshotData)> {
+    pub fn build(
+        &self,
+        meta: &SnapshotMeta,
+        state: &state::Snapshot,
+    ) -> io::Result<(SnapshotMeta, SnapshotData)> {
         let data = match &self.dir {
             None => {
                 let mut bytes = Vec::new();
@@ -213,7 +229,8 @@ impl SnapshotStore {
                 let written = write(&mut writer, meta, state).and_then(|()| writer.flush());
                 drop(writer);
                 if let Err(error) = written {
-                    // The disk may be full. If this fails too, the file is deleted at the next start.
+                    // The disk may be full. If this fails too, the file is deleted at the next
+                    // start.
                     let _ = std::fs::remove_file(&path);
                     return Err(error);
                 }
@@ -228,9 +245,14 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// Returns an error if the file cannot be renamed.
-    pub fn adopt(&self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<(SnapshotMeta, SnapshotData)> {
+    pub fn adopt(
+        &self,
+        meta: &SnapshotMeta,
+        data: SnapshotData,
+    ) -> io::Result<(SnapshotMeta, SnapshotData)> {
         let mut current = self.lock();
-        let is_older = current.as_ref().is_some_and(|(other, _)| other.last_log_id > meta.last_log_id);
+        let is_older =
+            current.as_ref().is_some_and(|(other, _)| other.last_log_id > meta.last_log_id);
         let data = match (data, &self.dir) {
             (SnapshotData::File { file, temporary: Some(path) }, Some(dir)) => {
                 if is_older {

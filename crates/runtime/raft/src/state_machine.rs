@@ -1,5 +1,5 @@
-//! State machine: applies committed entries to the state store, publishes the new state once per batch, and then
-//! responds to the waiting callers.
+//! State machine: applies committed entries to the state store, publishes the new state once per
+//! batch, and then responds to the waiting callers.
 
 use std::io;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ pub static LAST_BATCH: AtomicU64 = AtomicU64::new(0);
 
 static APPLIED: Timer = Timer::new("raft.fsm.apply");
 
-/// Maximum number of entries before the state is published. During a long catch-up, progress is visible and responses
-/// do not wait for its end.
+/// Maximum number of entries before the state is published. During a long catch-up, progress is
+/// visible and responses do not wait for its end.
 const BATCH_ENTRIES: usize = 4096;
 
 /// Delay before a snapshot that did not fit on the disk is written again.
@@ -46,11 +46,17 @@ pub struct StateMachine {
 impl StateMachine {
     /// Creates a state machine for an empty store.
     pub(crate) fn new(store: Store, snapshots: SnapshotStore, survey: Arc<Survey>) -> Self {
-        Self { store: Some(store), applied: None, membership: StoredMembership::default(), snapshots, survey }
+        Self {
+            store: Some(store),
+            applied: None,
+            membership: StoredMembership::default(),
+            snapshots,
+            survey,
+        }
     }
 
-    /// Applies a command. Long-running commands are applied on another thread, so that heartbeats and other requests
-    /// are not delayed.
+    /// Applies a command. Long-running commands are applied on another thread, so that heartbeats
+    /// and other requests are not delayed.
     async fn apply_command(&mut self, index: u64, bytes: Bytes) -> io::Result<Outcome> {
         self.survey.level().admit(Level::of(&bytes)).map_err(io::Error::other)?;
         if !state::Command::takes_long(&bytes) {
@@ -62,7 +68,9 @@ impl StateMachine {
             return Ok(outcome);
         }
         self.store()?;
-        let Some(mut store) = self.store.take() else { return Err(io::Error::other("the state is in use")) };
+        let Some(mut store) = self.store.take() else {
+            return Err(io::Error::other("the state is in use"));
+        };
         let applied = blocking::run_blocking(move || {
             let outcome = store.apply(index, &bytes);
             (store, outcome)
@@ -73,13 +81,14 @@ impl StateMachine {
     }
 
     fn store(&mut self) -> io::Result<&mut Store> {
-        self.store
-            .as_mut()
-            .ok_or_else(|| io::Error::other("the state is unavailable because restoring a snapshot failed"))
+        self.store.as_mut().ok_or_else(|| {
+            io::Error::other("the state is unavailable because restoring a snapshot failed")
+        })
     }
 }
 
-/// Frees large versions of the state on another thread. This can take a second and must not delay other commands.
+/// Frees large versions of the state on another thread. This can take a second and must not delay
+/// other commands.
 fn retire(retired: Retired) {
     if retired.is_big() {
         tokio::task::spawn_blocking(move || drop(retired));
@@ -145,17 +154,25 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
+        let meta =
+            SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         let state = self.store.as_ref().map(Store::snapshot);
         Builder { meta, state, snapshots: self.snapshots.clone() }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
-        let mut store =
-            self.store.take().ok_or_else(|| io::Error::other("another snapshot is already being restored"))?;
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        data: SnapshotData,
+    ) -> Result<(), io::Error> {
+        let mut store = self
+            .store
+            .take()
+            .ok_or_else(|| io::Error::other("another snapshot is already being restored"))?;
         let source = data.clone();
         let restored = blocking::run_blocking(move || {
-            let result = source.open().and_then(|(_, state)| store.restore(state).map_err(io::Error::other));
+            let result =
+                source.open().and_then(|(_, state)| store.restore(state).map_err(io::Error::other));
             // Dropping a large old state can take long. This thread may block.
             (store, result.map(drop))
         });
@@ -189,7 +206,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         };
         let started = Instant::now();
         let (meta, snapshot) = loop {
-            let (meta, state, snapshots) = (self.meta.clone(), state.clone(), self.snapshots.clone());
+            let (meta, state, snapshots) =
+                (self.meta.clone(), state.clone(), self.snapshots.clone());
             let built = blocking::run_blocking(move || {
                 let written = Instant::now();
                 let built = snapshots.build(&meta, &state);

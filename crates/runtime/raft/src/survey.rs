@@ -1,8 +1,9 @@
-//! The leader's regular survey of all servers: their feature levels, and the digests of their states.
+//! The leader's regular survey of all servers: their feature levels, and the digests of their
+//! states.
 //!
-//! The leader raises the [`Level`] of the cluster when every member has reported that it supports the new one. To
-//! compare states, it appends a checkpoint to the log. Each server computes a digest of its state at that entry in the
-//! background, and reports it in the next survey.
+//! The leader raises the [`Level`] of the cluster when every member has reported that it supports
+//! the new one. To compare states, it appends a checkpoint to the log. Each server computes a
+//! digest of its state at that entry in the background, and reports it in the next survey.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
@@ -96,7 +97,11 @@ impl Survey {
 
     /// Returns the response of this server.
     pub fn status(&self) -> Status {
-        Status { level: self.level, version: CONCORD_VERSION.to_owned(), digest: lock(&self.digest).clone() }
+        Status {
+            level: self.level,
+            version: CONCORD_VERSION.to_owned(),
+            digest: lock(&self.digest).clone(),
+        }
     }
 
     /// Schedules the digest of the state at a checkpoint.
@@ -111,7 +116,9 @@ impl Survey {
             let Some(state) = lock(&self.pending).take() else { continue };
             match run_blocking(move || digest(&state)).await.and_then(|digest| digest) {
                 Ok(digest) => *lock(&self.digest) = Some(digest),
-                Err(error) => tracing::warn!(target: "agent::server", %error, "failed to compute the state digest"),
+                Err(error) => {
+                    tracing::warn!(target: "agent::server", %error, "failed to compute the state digest")
+                }
             }
         }
     }
@@ -137,12 +144,16 @@ fn digest(state: &state::Snapshot) -> io::Result<Digest> {
     Ok(Digest { index: state.index(), hash: model::hex(hasher.finish()) })
 }
 
-/// Compares the servers that have a digest of the same checkpoint as the leader, from the same version.
+/// Compares the servers that have a digest of the same checkpoint as the leader, from the same
+/// version.
 fn compare(own: &Status, all: &[(String, Option<Status>)]) -> Option<Comparison> {
     let Digest { index, hash: own_hash } = own.digest.as_ref()?;
     let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (name, status) in all {
-        let digest = status.as_ref().filter(|it| it.version == own.version).and_then(|it| it.digest.as_ref());
+        let digest = status
+            .as_ref()
+            .filter(|it| it.version == own.version)
+            .and_then(|it| it.digest.as_ref());
         if let Some(digest) = digest.filter(|digest| digest.index == *index) {
             groups.entry(&digest.hash).or_default().push(name.clone());
         }
@@ -184,19 +195,20 @@ impl RaftNode {
         if Level::of(&command) > Level::FIRST {
             Box::pin(self.require_level(Level::of(&command))).await?;
         }
-        // Such a server would apply a command that the others skip. The leader has authorized it, which is all that
-        // this server would do as the leader.
+        // Such a server would apply a command that the others skip. The leader has authorized it,
+        // which is all that this server would do as the leader.
         if self.survey.has_first_level.load(Ordering::Relaxed) {
             return Ok(Authorization::remove(&command).map_or(command, Bytes::from));
         }
         Ok(command)
     }
 
-    /// Returns whether the cluster has a level. The leader does not wait for its next survey to raise it, unless a
-    /// server is known to be too old.
+    /// Returns whether the cluster has a level. The leader does not wait for its next survey to
+    /// raise it, unless a server is known to be too old.
     pub async fn supports(&self, needed: Level) -> bool {
         needed <= self.level()
-            || !self.survey.has_first_level.load(Ordering::Relaxed) && self.require_level(needed).await.is_ok()
+            || !self.survey.has_first_level.load(Ordering::Relaxed)
+                && self.require_level(needed).await.is_ok()
     }
 
     /// Checks that the cluster has a level, and raises it if all servers support it.
@@ -212,7 +224,9 @@ impl RaftNode {
         if needed <= self.level() {
             return Ok(());
         }
-        let lacking = all.iter().filter(|(_, status)| status.as_ref().is_none_or(|status| status.level < needed));
+        let lacking = all
+            .iter()
+            .filter(|(_, status)| status.as_ref().is_none_or(|status| status.level < needed));
         let names: Vec<&str> = lacking.map(|(name, _)| name.as_str()).collect();
         let text = format!(
             "this needs feature level {needed} on all servers: upgrade, start or remove {}; nothing was changed",
@@ -221,9 +235,12 @@ impl RaftNode {
         Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)))
     }
 
-    /// Raises the level to the highest one that all servers support. One that has not responded supports nothing new.
+    /// Raises the level to the highest one that all servers support. One that has not responded
+    /// supports nothing new.
     async fn raise_level(&self, all: &[(String, Option<Status>)]) -> Result<(), ProposeError> {
-        let levels = all.iter().map(|(_, status)| status.as_ref().map_or(Level::FIRST, |status| status.level));
+        let levels = all
+            .iter()
+            .map(|(_, status)| status.as_ref().map_or(Level::FIRST, |status| status.level));
         let Some(level) = levels.min().filter(|level| *level > self.level()) else { return Ok(()) };
         self.append(Command::Checkpoint(level).encode().into(), CALL_TIMEOUT).await?;
         tracing::info!(target: "agent::server", %level, "all servers support a new feature level, and use it from now on");
@@ -238,7 +255,9 @@ impl RaftNode {
             (name, self.ask(*id, peer).await)
         });
         let all = futures::future::join_all(asked).await;
-        let has_first = all.iter().any(|(_, status)| status.as_ref().is_some_and(|it| it.level == Level::FIRST));
+        let has_first = all
+            .iter()
+            .any(|(_, status)| status.as_ref().is_some_and(|it| it.level == Level::FIRST));
         // An older server that restarts still applies the commands of the meantime.
         if has_first || all.iter().all(|(_, status)| status.is_some()) {
             self.survey.has_first_level.store(has_first, Ordering::Relaxed);
@@ -251,8 +270,14 @@ impl RaftNode {
             return Some(self.survey.status());
         }
         let address = self.directory.address(&id.to_server_id()).unwrap_or(peer.address);
-        let target = Target { address, server: Some(id.0), connection_kind: ConnectionKind::Snapshots };
-        let response = self.survey.pool.call(target, Method::Status as u8, Bytes::new(), SURVEY_TIMEOUT).await.ok()?;
+        let target =
+            Target { address, server: Some(id.0), connection_kind: ConnectionKind::Snapshots };
+        let response = self
+            .survey
+            .pool
+            .call(target, Method::Status as u8, Bytes::new(), SURVEY_TIMEOUT)
+            .await
+            .ok()?;
         // Programs that know no levels do not know this method either.
         Some(message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.unwrap_or_default())
     }
@@ -296,8 +321,11 @@ impl RaftNode {
         let Some(new) = comparison else { return };
         let mut last = lock(&self.survey.comparison);
         // A server that has not finished its digest yet has not recovered.
-        let is_incomplete = new.compared < last.compared && new.diverged.len() < last.diverged.len();
-        if *last == new || (is_incomplete && new.compared < self.metrics().membership_config.nodes().count()) {
+        let is_incomplete =
+            new.compared < last.compared && new.diverged.len() < last.diverged.len();
+        if *last == new
+            || (is_incomplete && new.compared < self.metrics().membership_config.nodes().count())
+        {
             return;
         }
         if !new.diverged.is_empty() {
@@ -321,18 +349,24 @@ mod tests {
 
     /// The first server is the leader.
     fn diverged(all: &[Status]) -> Vec<String> {
-        let named: Vec<_> = all.iter().enumerate().map(|(name, it)| (name.to_string(), Some(it.clone()))).collect();
+        let named: Vec<_> =
+            all.iter().enumerate().map(|(name, it)| (name.to_string(), Some(it.clone()))).collect();
         compare(&all[0], &named).expect("the leader has a digest").diverged
     }
 
     #[test]
     fn the_minority_has_diverged_even_if_it_leads() {
-        assert_eq!(diverged(&[status("1", 5, "a"), status("1", 5, "b"), status("1", 5, "b")]), ["0"]);
+        assert_eq!(
+            diverged(&[status("1", 5, "a"), status("1", 5, "b"), status("1", 5, "b")]),
+            ["0"]
+        );
         assert_eq!(diverged(&[status("1", 5, "a"), status("1", 5, "b")]), ["1"]);
     }
 
     #[test]
     fn other_checkpoints_and_versions_are_not_compared() {
-        assert!(diverged(&[status("1", 5, "a"), status("1", 4, "b"), status("2", 5, "b")]).is_empty());
+        assert!(
+            diverged(&[status("1", 5, "a"), status("1", 4, "b"), status("2", 5, "b")]).is_empty()
+        );
     }
 }

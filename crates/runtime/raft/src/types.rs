@@ -37,7 +37,9 @@ pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
 /// Server ID: the UUID of its agent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct PeerId(pub Uuid);
 
@@ -75,7 +77,11 @@ pub struct Peer {
 
 impl Default for Peer {
     fn default() -> Self {
-        Self { name: String::new(), address: SocketAddr::from(([0, 0, 0, 0], 0)), cluster: ClusterId::default() }
+        Self {
+            name: String::new(),
+            address: SocketAddr::from(([0, 0, 0, 0], 0)),
+            cluster: ClusterId::default(),
+        }
     }
 }
 

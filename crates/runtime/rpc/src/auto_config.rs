@@ -1,9 +1,10 @@
 //! `auto_encrypt` and `auto_config`: certificates and settings for agents that have none yet.
 //!
-//! The agent verifies the server's certificate but presents none, so it can only send an [`AutoConfigRequest`]. With a
-//! token that can write its node, it receives a certificate (`auto_encrypt`). With a valid JWT, it receives a
-//! certificate, a token and its configuration (`auto_config`). This module defines the messages. The client is in
-//! `agent/src/auto_config.rs`, the server in `crates/runtime/server-runtime/src/auto_config.rs`.
+//! The agent verifies the server's certificate but presents none, so it can only send an
+//! [`AutoConfigRequest`]. With a token that can write its node, it receives a certificate
+//! (`auto_encrypt`). With a valid JWT, it receives a certificate, a token and its configuration
+//! (`auto_config`). This module defines the messages. The client is in `agent/src/auto_config.rs`,
+//! the server in `crates/runtime/server-runtime/src/auto_config.rs`.
 
 use connect_ca::IssuedCertificate;
 use model::{Json, Token};
@@ -45,8 +46,8 @@ pub enum AutoConfigResponse {
     TrustInfo(TrustInfo),
     /// Response to [`AutoConfigRequest::Certificate`].
     Certificate(IssuedCertificate),
-    /// Response to [`AutoConfigRequest::Configuration`]: the certificate, and settings with their names in
-    /// configuration files.
+    /// Response to [`AutoConfigRequest::Configuration`]: the certificate, and settings with their
+    /// names in configuration files.
     Configuration(IssuedCertificate, Json),
 }
 

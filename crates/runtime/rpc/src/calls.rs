@@ -1,7 +1,8 @@
 //! Server side of a connection after its handshake: reads calls and passes them to a [`Handler`].
 //!
-//! The credentials are at the start of each call, and are checked before the rest is stored or decoded. A call without
-//! valid ones must be small, and its memory is charged to the caller's address until the response is written.
+//! The credentials are at the start of each call, and are checked before the rest is stored or
+//! decoded. A call without valid ones must be small, and its memory is charged to the caller's
+//! address until the response is written.
 
 use std::collections::HashMap;
 use std::io;
@@ -47,10 +48,12 @@ pub trait Handler: Send + Sync + 'static {
     /// Returns whether this server knows that the credentials at the start of a call are valid.
     fn is_authenticated(&self, head: &[u8]) -> bool;
 
-    /// Checks the credentials of a large call that this server does not know. They may be newer than its state.
+    /// Checks the credentials of a large call that this server does not know. They may be newer
+    /// than its state.
     fn confirm(&self, head: &[u8]) -> impl Future<Output = Verdict> + Send;
 
-    /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls arrived.
+    /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls
+    /// arrived.
     fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> Answer;
 }
 
@@ -71,7 +74,10 @@ pub struct Client {
 /// Returns the memory budget for the unauthenticated calls to one port.
 #[must_use]
 pub fn memory_budget() -> Arc<MemoryBudget> {
-    MemoryBudget::new(limits::UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX, limits::UNAUTHENTICATED_BYTES_MAX)
+    MemoryBudget::new(
+        limits::UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX,
+        limits::UNAUTHENTICATED_BYTES_MAX,
+    )
 }
 
 /// Next step for a frame.
@@ -96,7 +102,8 @@ impl<H: Handler> Incoming<'_, H> {
         if self.client.kind.is_of_raft() {
             return self.next_of_any_size().await;
         }
-        match read_frame(&mut self.reader, &mut self.buffer, HEADER_BYTES + REQUEST_BYTES_MAX).await {
+        match read_frame(&mut self.reader, &mut self.buffer, HEADER_BYTES + REQUEST_BYTES_MAX).await
+        {
             Ok(Some(frame)) => Ok(Some(self.admit(frame).await)),
             Ok(None) => Ok(None),
             Err(ReadError::Frame(FrameError::Length(length)))
@@ -110,7 +117,8 @@ impl<H: Handler> Incoming<'_, H> {
     }
 
     async fn next_of_any_size(&mut self) -> Result<Option<Received>, ReadError> {
-        let frame = read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX).await?;
+        let frame =
+            read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX).await?;
         Ok(frame.map(|frame| Received::Admitted(frame, None)))
     }
 
@@ -134,23 +142,29 @@ impl<H: Handler> Incoming<'_, H> {
             return Received::Rejected(refusal(frame.method, frame.call));
         }
         // The payload would otherwise keep the whole read buffer, which is not charged.
-        Received::Admitted(Frame { payload: Bytes::copy_from_slice(&frame.payload), ..frame }, Some(charge))
+        Received::Admitted(
+            Frame { payload: Bytes::copy_from_slice(&frame.payload), ..frame },
+            Some(charge),
+        )
     }
 
-    /// Returns the response to a large call whose credentials this server does not know; `None` if they are valid.
+    /// Returns the response to a large call whose credentials this server does not know; `None` if
+    /// they are valid.
     async fn rejection(&self, method: u8, call: u64, head: &[u8]) -> Option<Frame> {
         if self.client.kind != ConnectionKind::Requests {
             return Some(refusal(method, call));
         }
         match timeout(limits::CONFIRM_TIMEOUT, self.handler.confirm(head)).await {
             Ok(Verdict::Authenticated) => None,
-            Ok(Verdict::Denied(payload)) => Some(Frame { kind: Kind::Reply, method, call, payload }),
+            Ok(Verdict::Denied(payload)) => {
+                Some(Frame { kind: Kind::Reply, method, call, payload })
+            }
             Ok(Verdict::Unknown) | Err(_) => Some(refusal(method, call)),
         }
     }
 
-    /// Reads a large frame if it has valid credentials, and skips it otherwise. The connection stays open, because a
-    /// client agent shares it between many callers.
+    /// Reads a large frame if it has valid credentials, and skips it otherwise. The connection
+    /// stays open, because a client agent shares it between many callers.
     async fn next_large(&mut self, length: usize) -> Result<Option<Received>, ReadError> {
         while self.buffer.len() < 4 + HEADER_BYTES + limits::HEAD_BYTES {
             self.buffer.reserve(limits::HEAD_BYTES);
@@ -162,13 +176,20 @@ impl<H: Handler> Incoming<'_, H> {
         // The length and the kind precede the method.
         let mut head = &self.buffer[5..];
         let (method, call) = (head.get_u8(), head.get_u64_le());
-        let rejection = if self.is_authenticated(head) { None } else { self.rejection(method, call, head).await };
+        let rejection = if self.is_authenticated(head) {
+            None
+        } else {
+            self.rejection(method, call, head).await
+        };
         let Some(response) = rejection else { return self.next_of_any_size().await };
         let buffered = self.buffer.len().min(4 + length);
         self.buffer.advance(buffered);
         let rest = (4 + length - buffered) as u64;
-        let skip = async { tokio::io::copy(&mut (&mut self.reader).take(rest), &mut tokio::io::sink()).await };
-        let skipped: io::Result<u64> = timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)?;
+        let skip = async {
+            tokio::io::copy(&mut (&mut self.reader).take(rest), &mut tokio::io::sink()).await
+        };
+        let skipped: io::Result<u64> =
+            timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)?;
         if skipped? < rest { Err(ReadError::Cut) } else { Ok(Some(Received::Rejected(response))) }
     }
 }
@@ -186,17 +207,25 @@ impl AsRef<[u8]> for ChargedResponse {
     }
 }
 
-/// Returns the frame for a response. The memory of a large one is charged too; the caller repeats the call if that fails.
+/// Returns the frame for a response. The memory of a large one is charged too; the caller repeats
+/// the call if that fails.
 fn reply(method: u8, call: u64, payload: Bytes, charge: Option<Charge>) -> Frame {
-    let Some(mut charge) = charge else { return Frame { kind: Kind::Reply, method, call, payload } };
+    let Some(mut charge) = charge else {
+        return Frame { kind: Kind::Reply, method, call, payload };
+    };
     if payload.len() > limits::FREE_RESPONSE_BYTES && !charge.add(payload.len()) {
         return refusal(method, call);
     }
-    Frame { kind: Kind::Reply, method, call, payload: Bytes::from_owner(ChargedResponse(payload, charge)) }
+    Frame {
+        kind: Kind::Reply,
+        method,
+        call,
+        payload: Bytes::from_owner(ChargedResponse(payload, charge)),
+    }
 }
 
-/// Calls in flight on one connection. Dropping it cancels them, because nobody can receive their responses. Blocking
-/// queries would otherwise run until they time out.
+/// Calls in flight on one connection. Dropping it cancels them, because nobody can receive their
+/// responses. Blocking queries would otherwise run until they time out.
 struct Running {
     tasks: Arc<Mutex<HashMap<u64, AbortHandle>>>,
     permits: Arc<Semaphore>,
@@ -211,7 +240,8 @@ impl Drop for Running {
 }
 
 impl Running {
-    /// Sends a frame. The queue is only closed if the connection is closing, which the read loop detects as well.
+    /// Sends a frame. The queue is only closed if the connection is closing, which the read loop
+    /// detects as well.
     async fn send(&self, frame: Frame) {
         let _ = self.replies.send(frame).await;
     }
@@ -221,7 +251,13 @@ impl Running {
         task.inspect(AbortHandle::abort);
     }
 
-    async fn begin<H: Handler>(&self, handler: &H, kind: ConnectionKind, frame: Frame, charge: Option<Charge>) {
+    async fn begin<H: Handler>(
+        &self,
+        handler: &H,
+        kind: ConnectionKind,
+        frame: Frame,
+        charge: Option<Charge>,
+    ) {
         let Frame { method, call, payload, .. } = frame;
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             return self.send(refusal(method, call)).await;
@@ -233,8 +269,8 @@ impl Running {
             return self.send(reply(method, call, payload, charge)).await;
         }
         let (replies, on_list) = (self.replies.clone(), self.tasks.clone());
-        // The lock is held until the task is in the list. Otherwise a short task could try to remove itself before it is
-        // added.
+        // The lock is held until the task is in the list. Otherwise a short task could try to
+        // remove itself before it is added.
         let mut list = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         let task = tokio::spawn(async move {
             let _permit = permit;
@@ -250,7 +286,12 @@ impl Running {
 }
 
 /// Handles the calls of a connection until it closes. Dropping the future closes it.
-pub async fn serve_calls<H: Handler>(wire: Wire, client: &Client, handler: &H, closed: &CancellationToken) {
+pub async fn serve_calls<H: Handler>(
+    wire: Wire,
+    client: &Client,
+    handler: &H,
+    closed: &CancellationToken,
+) {
     let Wire { reader, writer } = wire;
     let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
     let (closed, peer) = (closed.child_token(), client.peer);

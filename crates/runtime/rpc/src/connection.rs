@@ -1,7 +1,8 @@
-//! Client side of an RPC connection. Calls are multiplexed; one task writes frames and another reads them.
+//! Client side of an RPC connection. Calls are multiplexed; one task writes frames and another
+//! reads them.
 //!
-//! Dropping the future of a call cancels it (`Cancel`). If the connection breaks, every pending call fails with
-//! [`CallError::Lost`], and the server may or may not have executed it.
+//! Dropping the future of a call cancels it (`Cancel`). If the connection breaks, every pending
+//! call fails with [`CallError::Lost`], and the server may or may not have executed it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +16,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse, Kind};
+use super::frame::{
+    Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse, Kind,
+};
 use super::limits;
 use super::wire::{Reader, Wire, Writer};
 use crate::tls::{Dial, reason};
@@ -23,7 +26,8 @@ use crate::tls::{Dial, reason};
 /// Reason why a call received no response.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
-    /// The connection could not be opened, or it broke before the call was sent. The call was not executed.
+    /// The connection could not be opened, or it broke before the call was sent. The call was not
+    /// executed.
     #[error("{0}")]
     NotSent(String),
     /// The server rejected the call because too many are in flight.
@@ -53,7 +57,8 @@ struct Shared {
 
 impl Shared {
     fn with_waiting<R>(&self, act: impl FnOnce(&mut Option<PendingCalls>) -> R) -> R {
-        // The map stays valid if a thread panics while holding the lock, because entries are only inserted and removed.
+        // The map stays valid if a thread panics while holding the lock, because entries are only
+        // inserted and removed.
         act(&mut self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 
@@ -83,18 +88,23 @@ struct CancelOnDrop<'a> {
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        let waited =
-            self.connection.shared.with_waiting(|it| it.as_mut().is_some_and(|it| it.remove(&self.call).is_some()));
+        let waited = self
+            .connection
+            .shared
+            .with_waiting(|it| it.as_mut().is_some_and(|it| it.remove(&self.call).is_some()));
         if waited {
-            let frame = Frame { kind: Kind::Cancel, method: 0, call: self.call, payload: Bytes::new() };
-            // If the queue is full, the frame is dropped. The server then sends a response that is ignored.
+            let frame =
+                Frame { kind: Kind::Cancel, method: 0, call: self.call, payload: Bytes::new() };
+            // If the queue is full, the frame is dropped. The server then sends a response that is
+            // ignored.
             let _ = self.connection.frames.try_send(frame);
         }
     }
 }
 
 impl Connection {
-    /// Opens a connection and sends the handshake. `source` is the address to which this agent is bound.
+    /// Opens a connection and sends the handshake. `source` is the address to which this agent is
+    /// bound.
     ///
     /// # Errors
     /// Returns [`CallError::NotSent`] with the address and the cause.
@@ -104,7 +114,9 @@ impl Connection {
         hello: HandshakeRequest,
         dial: Dial,
     ) -> Result<Self, CallError> {
-        let not_sent = |cause: String| CallError::NotSent(format!("cannot reach the server at {address}: {cause}"));
+        let not_sent = |cause: String| {
+            CallError::NotSent(format!("cannot reach the server at {address}: {cause}"))
+        };
         let stream = match timeout(limits::CONNECT_TIMEOUT, connect(source, address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(not_sent(error.to_string())),
@@ -119,11 +131,13 @@ impl Connection {
                 wire.writer.flush().await?;
                 wire.reader.read_exact(&mut response).await
             };
-            // With TLS 1.3, the server's rejection of our certificate arrives in place of the response.
+            // With TLS 1.3, the server's rejection of our certificate arrives in place of the
+            // response.
             exchange.await.map_err(|error: std::io::Error| reason(&error))?;
             Ok::<_, String>((wire, response))
         };
-        // Boxed because the handshake state is large and connections are opened deep inside other futures.
+        // Boxed because the handshake state is large and connections are opened deep inside other
+        // futures.
         let (wire, response) = match timeout(limits::HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(greeted)) => greeted,
             Ok(Err(cause)) => return Err(not_sent(cause)),
@@ -131,15 +145,19 @@ impl Connection {
         };
         match HandshakeResponse::decode(response) {
             Ok(HandshakeResponse::Accepted) => Ok(Self::run(wire)),
-            Ok(HandshakeResponse::WrongServer) => Err(not_sent("another server has this address now".to_owned())),
-            Ok(HandshakeResponse::WrongVersion) => Err(not_sent("it uses another version of the protocol".to_owned())),
+            Ok(HandshakeResponse::WrongServer) => {
+                Err(not_sent("another server has this address now".to_owned()))
+            }
+            Ok(HandshakeResponse::WrongVersion) => {
+                Err(not_sent("it uses another version of the protocol".to_owned()))
+            }
             Ok(HandshakeResponse::Full) => Err(not_sent("it has too many connections".to_owned())),
             Ok(HandshakeResponse::WantsTls) => {
                 Err(not_sent("it only accepts TLS; set verify_outgoing and ca_file".to_owned()))
             }
-            Ok(HandshakeResponse::NotAServer) => {
-                Err(not_sent("it requires a server certificate, which this agent does not have".to_owned()))
-            }
+            Ok(HandshakeResponse::NotAServer) => Err(not_sent(
+                "it requires a server certificate, which this agent does not have".to_owned(),
+            )),
             Ok(HandshakeResponse::WantsCertificate) => {
                 let text = "it wants a certificate: give this agent a cert_file and a key_file, or auto_encrypt.tls";
                 Err(not_sent(text.to_owned()))
@@ -178,8 +196,8 @@ impl Connection {
         self.shared.close(reason);
     }
 
-    /// Calls a method and waits for the response. There is no timeout; the caller sets one. Calls are sent in the order
-    /// in which their futures are first polled.
+    /// Calls a method and waits for the response. There is no timeout; the caller sets one. Calls
+    /// are sent in the order in which their futures are first polled.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -187,7 +205,8 @@ impl Connection {
         let closed = || CallError::NotSent("the connection was closed".to_owned());
         let call = self.shared.next_call.fetch_add(1, Ordering::Relaxed);
         let (sender, response) = oneshot::channel();
-        let open = self.shared.with_waiting(|it| it.as_mut().map(|it| it.insert(call, sender)).is_some());
+        let open =
+            self.shared.with_waiting(|it| it.as_mut().map(|it| it.insert(call, sender)).is_some());
         if !open {
             return Err(closed());
         }
@@ -196,7 +215,9 @@ impl Connection {
         if self.frames.send(frame).await.is_err() {
             return Err(closed());
         }
-        response.await.unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))
+        response
+            .await
+            .unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))
     }
 }
 
@@ -204,7 +225,8 @@ impl Connection {
 async fn connect(source: Option<IpAddr>, address: SocketAddr) -> std::io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     let reaches = |source: &IpAddr| {
-        source.is_ipv4() == address.is_ipv4() && (address.ip().is_loopback() || !source.is_loopback())
+        source.is_ipv4() == address.is_ipv4()
+            && (address.ip().is_loopback() || !source.is_loopback())
     };
     if let Some(source) = source.filter(|source| !source.is_unspecified() && reaches(source)) {
         socket.bind(SocketAddr::new(source, 0))?;
@@ -212,7 +234,8 @@ async fn connect(source: Option<IpAddr>, address: SocketAddr) -> std::io::Result
     socket.connect(address).await
 }
 
-/// Configures an RPC socket: disables Nagle's algorithm and enables keepalive probes, which detect an unreachable peer.
+/// Configures an RPC socket: disables Nagle's algorithm and enables keepalive probes, which detect
+/// an unreachable peer.
 pub fn tune(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
@@ -221,11 +244,18 @@ pub fn tune(stream: &TcpStream) -> std::io::Result<()> {
         .with_interval(limits::KEEPALIVE_INTERVAL)
         .with_retries(limits::KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(limits::KEEPALIVE_IDLE + limits::KEEPALIVE_INTERVAL * limits::KEEPALIVE_RETRIES))
+    socket.set_tcp_user_timeout(Some(
+        limits::KEEPALIVE_IDLE + limits::KEEPALIVE_INTERVAL * limits::KEEPALIVE_RETRIES,
+    ))
 }
 
-/// Writes frames until the queue or the connection closes. Queued frames are combined into one write.
-pub(super) async fn write_frames(mut writer: Writer, mut queue: mpsc::Receiver<Frame>, closed: CancellationToken) {
+/// Writes frames until the queue or the connection closes. Queued frames are combined into one
+/// write.
+pub(super) async fn write_frames(
+    mut writer: Writer,
+    mut queue: mpsc::Receiver<Frame>,
+    closed: CancellationToken,
+) {
     let mut buffer = BytesMut::with_capacity(8 * 1024);
     loop {
         let frame = tokio::select! {
@@ -234,7 +264,8 @@ pub(super) async fn write_frames(mut writer: Writer, mut queue: mpsc::Receiver<F
         };
         let Some(frame) = frame else { break };
         frame.encode(&mut buffer);
-        // Let other tasks queue their frames first, so that one write carries all of them and wakes the peer only once.
+        // Let other tasks queue their frames first, so that one write carries all of them and wakes
+        // the peer only once.
         tokio::task::yield_now().await;
         while buffer.len() < limits::WRITE_BATCH_BYTES {
             let Ok(frame) = queue.try_recv() else { break };
@@ -257,7 +288,8 @@ pub(super) async fn write_frames(mut writer: Writer, mut queue: mpsc::Receiver<F
         }
     }
     closed.cancel();
-    // TLS signals the end of a connection (`close_notify`). It is not an error if this cannot be delivered.
+    // TLS signals the end of a connection (`close_notify`). It is not an error if this cannot be
+    // delivered.
     let _ = timeout(limits::CLOSE_TIMEOUT, writer.shutdown()).await;
 }
 
@@ -271,17 +303,20 @@ pub(super) async fn read_frame(
         if let Some(frame) = Frame::decode(buffer, max)? {
             return Ok(Some(frame));
         }
-        // The buffer grows with the received data, by a factor of two at most, and not with the length that the peer
-        // announces.
+        // The buffer grows with the received data, by a factor of two at most, and not with the
+        // length that the peer announces.
         buffer.reserve(buffer.len().clamp(4 * 1024, 1024 * 1024));
         let count = if buffer.is_empty() {
             match reader.read_buf(buffer).await {
-                // A killed process does not send the `close_notify` that TLS requires. Between frames, no data is lost.
+                // A killed process does not send the `close_notify` that TLS requires. Between
+                // frames, no data is lost.
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => 0,
                 read => read?,
             }
         } else {
-            timeout(limits::FRAME_TIMEOUT, reader.read_buf(buffer)).await.map_err(|_| ReadError::Slow)??
+            timeout(limits::FRAME_TIMEOUT, reader.read_buf(buffer))
+                .await
+                .map_err(|_| ReadError::Slow)??
         };
         if count == 0 {
             return if buffer.is_empty() { Ok(None) } else { Err(ReadError::Cut) };

@@ -7,7 +7,8 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 
 use crate::limits::{CALL_BYTES, CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES, NESTING_MAX};
 
-/// Returns the bytes to charge for a call; `None` if it has too many items for an unauthenticated caller.
+/// Returns the bytes to charge for a call; `None` if it has too many items for an unauthenticated
+/// caller.
 pub(crate) fn of_call(payload: &[u8]) -> Option<usize> {
     let mut items = Items::default();
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(payload);
@@ -16,7 +17,8 @@ pub(crate) fn of_call(payload: &[u8]) -> Option<usize> {
         // The decoder may get further, and each byte can be an item.
         items = Items { count: payload.len(), bytes: payload.len() * ELEMENT_BYTES };
     }
-    (items.count <= REQUEST_ITEMS_MAX).then_some(CALL_BYTES + payload.len() * CONTENT_COPIES + items.bytes)
+    (items.count <= REQUEST_ITEMS_MAX)
+        .then_some(CALL_BYTES + payload.len() * CONTENT_COPIES + items.bytes)
 }
 
 #[derive(Default)]
@@ -99,7 +101,10 @@ mod tests {
         ];
         for value in values {
             assert_eq!(of_call(&[&[0x92], value, &many].concat()), None, "{value:?}");
-            assert!(of_call(&[&[0x92], value, &[0x80]].concat()).is_some_and(|bytes| bytes > 2 * ELEMENT_BYTES));
+            assert!(
+                of_call(&[&[0x92], value, &[0x80]].concat())
+                    .is_some_and(|bytes| bytes > 2 * ELEMENT_BYTES)
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Server directory: IDs and current addresses from gossip, stored on disk, with the Raft configuration as a fallback.
+//! Server directory: IDs and current addresses from gossip, stored on disk, with the Raft
+//! configuration as a fallback.
 //!
-//! A pod that restarts with another address keeps its server ID. Connections are therefore opened by ID, and this
-//! directory returns the address.
+//! A pod that restarts with another address keeps its server ID. Connections are therefore opened
+//! by ID, and this directory returns the address.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -52,7 +53,9 @@ struct Table {
 impl Table {
     fn address(&self, id: &ServerId) -> Option<SocketAddr> {
         let gossip = self.gossip.get(id).map(|server| server.address);
-        gossip.or_else(|| self.remembered.get(id).copied()).or_else(|| self.configured.get(id).copied())
+        gossip
+            .or_else(|| self.remembered.get(id).copied())
+            .or_else(|| self.configured.get(id).copied())
     }
 }
 
@@ -66,31 +69,42 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Creates a directory with the addresses stored in `file`, if any. An unreadable file is ignored, because gossip
-    /// provides the addresses again.
+    /// Creates a directory with the addresses stored in `file`, if any. An unreadable file is
+    /// ignored, because gossip provides the addresses again.
     #[must_use]
     pub fn new(pool: ConnectionPool, file: Option<PathBuf>) -> Self {
         let remembered = file.as_deref().map(read_file).unwrap_or_default();
         let table = Table { remembered, ..Table::default() };
-        Self { table: Arc::new(Mutex::new(table)), file: file.map(Arc::new), pool, changed: watch::Sender::new(0) }
+        Self {
+            table: Arc::new(Mutex::new(table)),
+            file: file.map(Arc::new),
+            pool,
+            changed: watch::Sender::new(0),
+        }
     }
 
     fn with_table<R>(&self, act: impl FnOnce(&mut Table) -> R) -> R {
         act(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Replaces the servers known from gossip. `servers` contains all servers of this datacenter, regardless of their
-    /// status. Connections to outdated addresses are closed, so that no caller waits for an unreachable server.
+    /// Replaces the servers known from gossip. `servers` contains all servers of this datacenter,
+    /// regardless of their status. Connections to outdated addresses are closed, so that no caller
+    /// waits for an unreachable server.
     pub fn update_from_gossip(&self, servers: Vec<KnownServer>) {
-        self.pool.set_tls_servers(servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect());
-        let servers: BTreeMap<ServerId, KnownServer> = servers.into_iter().map(|it| (it.id.clone(), it)).collect();
+        self.pool.set_tls_servers(
+            servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect(),
+        );
+        let servers: BTreeMap<ServerId, KnownServer> =
+            servers.into_iter().map(|it| (it.id.clone(), it)).collect();
         let left = self.with_table(|table| {
             if table.gossip == servers {
                 return None;
             }
             let left: Vec<SocketAddr> = servers
                 .values()
-                .filter_map(|server| table.address(&server.id).filter(|address| *address != server.address))
+                .filter_map(|server| {
+                    table.address(&server.id).filter(|address| *address != server.address)
+                })
                 .collect();
             let mut remembered = table.remembered.clone();
             remembered.extend(servers.values().map(|server| (server.id.clone(), server.address)));
@@ -106,8 +120,8 @@ impl Directory {
         self.changed.send_modify(|version| *version += 1);
     }
 
-    /// Writes the addresses to the file if they have changed. This blocks on disk I/O and must not run on an async
-    /// task.
+    /// Writes the addresses to the file if they have changed. This blocks on disk I/O and must not
+    /// run on an async task.
     pub fn remember(&self) {
         let remembered = self.with_table(|table| {
             let is_unwritten = std::mem::take(&mut table.is_unwritten);
@@ -120,8 +134,12 @@ impl Directory {
         }
     }
 
-    /// Sets the addresses from the Raft configuration, which are only used for servers without a better known address.
-    pub fn update_from_configuration(&self, servers: impl IntoIterator<Item = (ServerId, SocketAddr)>) {
+    /// Sets the addresses from the Raft configuration, which are only used for servers without a
+    /// better known address.
+    pub fn update_from_configuration(
+        &self,
+        servers: impl IntoIterator<Item = (ServerId, SocketAddr)>,
+    ) {
         let servers: BTreeMap<ServerId, SocketAddr> = servers.into_iter().collect();
         let changed = self.with_table(|table| {
             let changed = table.configured != servers;
@@ -144,7 +162,8 @@ impl Directory {
     pub fn has_server_at(&self, ip: std::net::IpAddr) -> bool {
         self.with_table(|table| {
             let ids = table.gossip.keys().chain(table.configured.keys());
-            ids.filter_map(|id| table.address(id)).any(|address| address.ip().to_canonical() == ip.to_canonical())
+            ids.filter_map(|id| table.address(id))
+                .any(|address| address.ip().to_canonical() == ip.to_canonical())
         })
     }
 
@@ -177,7 +196,12 @@ fn read_file(path: &Path) -> BTreeMap<ServerId, SocketAddr> {
 
 fn write_file(path: &Path, addresses: &BTreeMap<ServerId, SocketAddr>) -> std::io::Result<()> {
     let temporary = path.with_extension("tmp");
-    let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    let mut file = std::fs::File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&temporary)?;
     file.write_all(&serde_json::to_vec(addresses)?)?;
     std::fs::rename(&temporary, path)
 }

@@ -1,9 +1,10 @@
 //! Encoding of the handshake and of frames.
 //!
-//! The client's handshake consists of the protocol byte, the version, the connection kind, 1 for a server or 0, and the
-//! 16 bytes of the expected server ID (zeros for any server). The server responds with the protocol byte, [`HandshakeResponse`] and two zero
-//! bytes. A frame consists of the length of the rest (u32), the kind (u8), the method (u8), the call number (u64) and
-//! the payload. All numbers are little-endian.
+//! The client's handshake consists of the protocol byte, the version, the connection kind, 1 for a
+//! server or 0, and the 16 bytes of the expected server ID (zeros for any server). The server
+//! responds with the protocol byte, [`HandshakeResponse`] and two zero bytes. A frame consists of
+//! the length of the rest (u32), the kind (u8), the method (u8), the call number (u64) and the
+//! payload. All numbers are little-endian.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
@@ -36,7 +37,8 @@ pub enum ConnectionKind {
     Snapshots,
     /// Requests for `auto_encrypt` and `auto_config` from agents without a certificate.
     AutoConfig,
-    /// Health checks of servers in other datacenters. On a shared connection, large responses would delay them.
+    /// Health checks of servers in other datacenters. On a shared connection, large responses would
+    /// delay them.
     Probes,
 }
 
@@ -48,9 +50,16 @@ impl ConnectionKind {
     }
 
     fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Requests, Self::Entries, Self::Heartbeats, Self::Snapshots, Self::AutoConfig, Self::Probes]
-            .into_iter()
-            .find(|connection_kind| *connection_kind as u8 == byte)
+        [
+            Self::Requests,
+            Self::Entries,
+            Self::Heartbeats,
+            Self::Snapshots,
+            Self::AutoConfig,
+            Self::Probes,
+        ]
+        .into_iter()
+        .find(|connection_kind| *connection_kind as u8 == byte)
     }
 }
 
@@ -59,7 +68,8 @@ impl ConnectionKind {
 pub struct HandshakeRequest {
     /// Purpose of the connection.
     pub connection_kind: ConnectionKind,
-    /// ID of the expected server, because its address may have been reassigned. `None` accepts any server.
+    /// ID of the expected server, because its address may have been reassigned. `None` accepts any
+    /// server.
     pub server: Option<Uuid>,
     /// True if the client claims to be a server. Earlier versions neither set nor read it.
     pub is_from_server: bool,
@@ -82,18 +92,29 @@ pub enum HandshakeResponse {
     WantsTls,
     /// Clients without a certificate can only use `auto_encrypt` and `auto_config` on this server.
     WantsCertificate,
-    /// `auto_encrypt` and `auto_config` are disabled on this server or not available to this client.
+    /// `auto_encrypt` and `auto_config` are disabled on this server or not available to this
+    /// client.
     AutoConfigDisabled,
 }
 
 impl HandshakeResponse {
     fn from_byte(byte: u8) -> Option<Self> {
         use HandshakeResponse::{
-            Accepted, AutoConfigDisabled, Full, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion,
+            Accepted, AutoConfigDisabled, Full, NotAServer, WantsCertificate, WantsTls,
+            WrongServer, WrongVersion,
         };
-        [Accepted, WrongServer, WrongVersion, Full, NotAServer, WantsTls, WantsCertificate, AutoConfigDisabled]
-            .into_iter()
-            .find(|it| *it as u8 == byte)
+        [
+            Accepted,
+            WrongServer,
+            WrongVersion,
+            Full,
+            NotAServer,
+            WantsTls,
+            WantsCertificate,
+            AutoConfigDisabled,
+        ]
+        .into_iter()
+        .find(|it| *it as u8 == byte)
     }
 
     /// Encodes the response.
@@ -119,7 +140,12 @@ impl HandshakeRequest {
     #[must_use]
     pub fn encode(self) -> [u8; HANDSHAKE_REQUEST_BYTES] {
         let mut bytes = [0; HANDSHAKE_REQUEST_BYTES];
-        bytes[..4].copy_from_slice(&[PROTOCOL_BYTE, VERSION, self.connection_kind as u8, self.is_from_server.into()]);
+        bytes[..4].copy_from_slice(&[
+            PROTOCOL_BYTE,
+            VERSION,
+            self.connection_kind as u8,
+            self.is_from_server.into(),
+        ]);
         bytes[4..].copy_from_slice(self.server.unwrap_or(Uuid::nil()).as_bytes());
         bytes
     }
@@ -128,7 +154,9 @@ impl HandshakeRequest {
     ///
     /// # Errors
     /// Returns an error if the version or the connection kind is unknown.
-    pub fn decode_after_first(bytes: [u8; HANDSHAKE_REQUEST_BYTES - 1]) -> Result<Self, FrameError> {
+    pub fn decode_after_first(
+        bytes: [u8; HANDSHAKE_REQUEST_BYTES - 1],
+    ) -> Result<Self, FrameError> {
         if bytes[0] != VERSION {
             return Err(FrameError::Version(bytes[0]));
         }
@@ -136,7 +164,11 @@ impl HandshakeRequest {
         let mut id = [0; 16];
         id.copy_from_slice(&bytes[3..]);
         let id = Uuid::from_bytes(id);
-        Ok(Self { connection_kind, server: (!id.is_nil()).then_some(id), is_from_server: bytes[2] == 1 })
+        Ok(Self {
+            connection_kind,
+            server: (!id.is_nil()).then_some(id),
+            is_from_server: bytes[2] == 1,
+        })
     }
 }
 
@@ -172,7 +204,9 @@ pub enum Kind {
 
 impl Kind {
     fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Call, Self::Reply, Self::Cancel, Self::Refused].into_iter().find(|kind| *kind as u8 == byte)
+        [Self::Call, Self::Reply, Self::Cancel, Self::Refused]
+            .into_iter()
+            .find(|kind| *kind as u8 == byte)
     }
 }
 
@@ -200,12 +234,12 @@ impl Frame {
         out.put_slice(&self.payload);
     }
 
-    /// Removes the first frame from `buffer` and returns it, or `None` if it is incomplete. The payload shares memory
-    /// with the buffer.
+    /// Removes the first frame from `buffer` and returns it, or `None` if it is incomplete. The
+    /// payload shares memory with the buffer.
     ///
     /// # Errors
-    /// Returns an error if the length is greater than `max` or less than the header length, or if the kind is unknown.
-    /// The connection must then be closed.
+    /// Returns an error if the length is greater than `max` or less than the header length, or if
+    /// the kind is unknown. The connection must then be closed.
     pub fn decode(buffer: &mut BytesMut, max: usize) -> Result<Option<Self>, FrameError> {
         let Some(length) = buffer.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
@@ -231,14 +265,20 @@ mod tests {
     #[test]
     fn greeting_round_trips() {
         for server in [None, Some(Uuid::from_u128(7))] {
-            let handshake =
-                HandshakeRequest { connection_kind: ConnectionKind::Snapshots, server, is_from_server: true };
+            let handshake = HandshakeRequest {
+                connection_kind: ConnectionKind::Snapshots,
+                server,
+                is_from_server: true,
+            };
             let bytes = handshake.encode();
             assert_eq!(bytes[0], PROTOCOL_BYTE);
             let rest: [u8; HANDSHAKE_REQUEST_BYTES - 1] = bytes[1..].try_into().unwrap();
             assert_eq!(HandshakeRequest::decode_after_first(rest), Ok(handshake));
         }
-        assert_eq!(HandshakeResponse::decode(HandshakeResponse::Full.encode()), Ok(HandshakeResponse::Full));
+        assert_eq!(
+            HandshakeResponse::decode(HandshakeResponse::Full.encode()),
+            Ok(HandshakeResponse::Full)
+        );
         assert_eq!(HandshakeResponse::decode(*b"HTTP"), Err(FrameError::Handshake));
     }
 

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use budget::NewcomerLimits;
 
-/// Maximum size of a frame that a server accepts, in bytes. A transaction with 64 values of 512 KiB does not fit, but
-/// Consul's Raft has the same practical limit. Memory is allocated for received data, not for the announced length.
+/// Maximum size of a frame that a server accepts, in bytes. A transaction with 64 values of 512 KiB
+/// does not fit, but Consul's Raft has the same practical limit. Memory is allocated for received
+/// data, not for the announced length.
 pub const FRAME_TO_SERVER_MAX: usize = 32 * 1024 * 1024;
 
 /// Maximum size of a response that a client accepts, in bytes.
 pub const FRAME_TO_CLIENT_MAX: usize = 512 * 1024 * 1024;
 
-/// Maximum nesting depth of lists and maps in a message: that of an HTTP request body plus the enclosing structures. It
-/// bounds the recursion of the decoder.
+/// Maximum nesting depth of lists and maps in a message: that of an HTTP request body plus the
+/// enclosing structures. It bounds the recursion of the decoder.
 pub const NESTING_MAX: usize = 160;
 
 /// Maximum number of connections to a server.
@@ -28,9 +29,11 @@ pub const SERVER_CONNECTIONS_MAX: usize = 1024;
 pub const SERVER_CONNECTIONS_PER_ADDRESS_MAX: usize = 64;
 
 /// Handshakes beyond the limits of client agents, which only servers can complete.
-pub const SERVER_HANDSHAKES: NewcomerLimits = NewcomerLimits { per_address: 32, total: 256, time: HANDSHAKE_TIMEOUT };
+pub const SERVER_HANDSHAKES: NewcomerLimits =
+    NewcomerLimits { per_address: 32, total: 256, time: HANDSHAKE_TIMEOUT };
 
-/// Maximum lifetime of a connection without a client certificate for `auto_encrypt` and `auto_config`.
+/// Maximum lifetime of a connection without a client certificate for `auto_encrypt` and
+/// `auto_config`.
 pub const AUTO_CONFIG_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Number of bytes at the start of a call that must contain its credentials.
@@ -48,13 +51,15 @@ pub const UNAUTHENTICATED_BYTES_MAX: usize = 512 << 20;
 /// Memory that is charged for a call, in addition to its content, in bytes.
 pub const CALL_BYTES: usize = 4096;
 
-/// Memory that is charged for a decoded list element, in bytes. An empty registration needs this much.
+/// Memory that is charged for a decoded list element, in bytes. An empty registration needs this
+/// much.
 pub const ELEMENT_BYTES: usize = 1024;
 
 /// Memory that is charged for a decoded field, in bytes.
 pub const FIELD_BYTES: usize = 64;
 
-/// Number of copies of a call's content that are charged: the frame, the request, and copies for retries and caches.
+/// Number of copies of a call's content that are charged: the frame, the request, and copies for
+/// retries and caches.
 pub const CONTENT_COPIES: usize = 6;
 
 /// Maximum size of a response that is never refused, in bytes. The token of a login usually fits.
@@ -114,7 +119,8 @@ pub const ACROSS_RETRY: Duration = Duration::from_millis(100);
 /// Timeout for responses to non-blocking requests.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time for which a server still waits for the response to a forwarded write after another server has become the leader.
+/// Time for which a server still waits for the response to a forwarded write after another server
+/// has become the leader.
 pub const FORMER_LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// Interval at which the leader asks all servers for their feature levels and digests.

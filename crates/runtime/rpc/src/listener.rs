@@ -1,8 +1,8 @@
-//! Server side of RPC connections: accepts them on the server port, handles the handshake, and passes calls to a
-//! [`Handler`].
+//! Server side of RPC connections: accepts them on the server port, handles the handshake, and
+//! passes calls to a [`Handler`].
 //!
-//! Peers are untrusted. The handshake has a timeout, and the number of connections is limited. Other servers have a
-//! separate limit, so that client agents cannot keep them out.
+//! Peers are untrusted. The handshake has a timeout, and the number of connections is limited.
+//! Other servers have a separate limit, so that client agents cannot keep them out.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +22,9 @@ use uuid::Uuid;
 
 use super::calls::{self, Client, Handler, serve_calls};
 use super::connection::tune;
-use super::frame::{ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE};
+use super::frame::{
+    ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE,
+};
 use super::limits;
 use super::wire::Wire;
 use crate::tls::AgentTls;
@@ -85,7 +87,10 @@ type Permit = (OwnedSemaphorePermit, ConnectionPermit);
 
 impl Capacity {
     fn new(per_address_max: usize, total_max: usize) -> Self {
-        Self { total: Arc::new(Semaphore::new(total_max)), by_address: ConnectionLimiter::new(per_address_max) }
+        Self {
+            total: Arc::new(Semaphore::new(total_max)),
+            by_address: ConnectionLimiter::new(per_address_max),
+        }
     }
 
     fn take(&self, address: IpAddr) -> Option<Permit> {
@@ -94,7 +99,8 @@ impl Capacity {
 }
 
 impl<H: Handler> Shared<H> {
-    /// Returns whether a caller can prove that it is a server: with its certificate, or else with its address.
+    /// Returns whether a caller can prove that it is a server: with its certificate, or else with
+    /// its address.
     fn can_be_server(&self, address: IpAddr) -> bool {
         self.admission.tls.verifies_servers() || self.handler.has_server_at(address)
     }
@@ -119,7 +125,10 @@ impl Listener {
         handler: impl Handler,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot listen for server RPC on {address}: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("cannot listen for server RPC on {address}: {error}"),
+            )
         })?;
         Self::run(listener, server, admission, handler)
     }
@@ -128,7 +137,12 @@ impl Listener {
     ///
     /// # Errors
     /// Returns an error if the socket has no local address.
-    pub fn run(listener: TcpListener, server: Uuid, admission: Admission, handler: impl Handler) -> io::Result<Self> {
+    pub fn run(
+        listener: TcpListener,
+        server: Uuid,
+        admission: Admission,
+        handler: impl Handler,
+    ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let closed = CancellationToken::new();
         let shared = Arc::new(Shared {
@@ -137,7 +151,10 @@ impl Listener {
             refusals: Arc::new(Semaphore::new(limits::REFUSALS_MAX)),
             closed: closed.clone(),
             clients: Capacity::new(admission.per_address_max, limits::CONNECTIONS_MAX),
-            servers: Capacity::new(limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX, limits::SERVER_CONNECTIONS_MAX),
+            servers: Capacity::new(
+                limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX,
+                limits::SERVER_CONNECTIONS_MAX,
+            ),
             server_handshakes: Newcomers::new(limits::SERVER_HANDSHAKES),
             memory: calls::memory_budget(),
             admission,
@@ -169,7 +186,8 @@ async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
                 });
             }
             Err(error) => {
-                // Most likely the process has no file descriptors left. Without a delay, this loop would spin.
+                // Most likely the process has no file descriptors left. Without a delay, this loop
+                // would spin.
                 tracing::warn!(%error, "cannot accept a server RPC connection");
                 tokio::time::sleep(limits::HOLD_RETRY).await;
             }
@@ -177,7 +195,11 @@ async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
     }
 }
 
-async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared<H>>) -> io::Result<()> {
+async fn serve<H: Handler>(
+    stream: TcpStream,
+    peer: SocketAddr,
+    shared: Arc<Shared<H>>,
+) -> io::Result<()> {
     tune(&stream)?;
     let permit = shared.clients.take(peer.ip());
     if permit.is_none() && !shared.can_be_server(peer.ip()) {
@@ -192,7 +214,10 @@ async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         }
     };
     // Boxed, so that the connection does not hold the memory of the handshake state.
-    let met = timeout(shared.admission.handshake_timeout, Box::pin(handshake(stream, peer, permit, &shared)));
+    let met = timeout(
+        shared.admission.handshake_timeout,
+        Box::pin(handshake(stream, peer, permit, &shared)),
+    );
     let met = tokio::select! {
         met = met => met.map_err(|_| io::Error::other("timed out waiting for the greeting"))??,
         () = dismissed => {
@@ -229,7 +254,8 @@ fn warn_of_limit(peer: SocketAddr) {
     tracing::warn!(%peer, "refused a server RPC connection: too many connections");
 }
 
-/// Rejects a plain-text connection because there are too many. TLS connections are closed without a response.
+/// Rejects a plain-text connection because there are too many. TLS connections are closed without a
+/// response.
 async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> {
     let Ok(_permit) = shared.refusals.clone().try_acquire_owned() else { return Ok(()) };
     let tell = async {
@@ -244,8 +270,8 @@ async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> 
     timeout(limits::CLOSE_TIMEOUT, tell).await.unwrap_or(Ok(()))
 }
 
-/// Handles the TLS and RPC handshakes. `permit` is that of a client agent, if there was one. Returns `None` if the
-/// connection is rejected.
+/// Handles the TLS and RPC handshakes. `permit` is that of a client agent, if there was one.
+/// Returns `None` if the connection is rejected.
 async fn handshake<H: Handler>(
     stream: TcpStream,
     peer: SocketAddr,
@@ -288,9 +314,12 @@ async fn handshake<H: Handler>(
                 ConnectionKind::Requests | ConnectionKind::Probes => {
                     (tls.check_known(&caller), HandshakeResponse::WantsCertificate)
                 }
-                ConnectionKind::Entries | ConnectionKind::Heartbeats | ConnectionKind::Snapshots => {
-                    (tls.check_known(&caller).and_then(|()| may_serve.clone()), HandshakeResponse::NotAServer)
-                }
+                ConnectionKind::Entries
+                | ConnectionKind::Heartbeats
+                | ConnectionKind::Snapshots => (
+                    tls.check_known(&caller).and_then(|()| may_serve.clone()),
+                    HandshakeResponse::NotAServer,
+                ),
             };
             match checked {
                 Ok(()) => (HandshakeResponse::Accepted, Some(handshake)),
@@ -308,7 +337,8 @@ async fn handshake<H: Handler>(
     Ok(admitted.flatten().map(|(client, permit)| Accepted { wire, client, permit }))
 }
 
-/// Assigns a connection to the limits of servers or of client agents. Returns `None` if they are reached.
+/// Assigns a connection to the limits of servers or of client agents. Returns `None` if they are
+/// reached.
 fn admit<H: Handler>(
     request: HandshakeRequest,
     peer: SocketAddr,
@@ -317,8 +347,11 @@ fn admit<H: Handler>(
     shared: &Shared<H>,
 ) -> Option<(Client, Permit)> {
     let kind = request.connection_kind;
-    let is_server = (request.is_from_server || kind.is_of_raft()) && may_serve && shared.can_be_server(peer.ip());
-    let Some(permit) = is_server.then(|| shared.servers.take(peer.ip())).flatten().or(permit) else {
+    let is_server = (request.is_from_server || kind.is_of_raft())
+        && may_serve
+        && shared.can_be_server(peer.ip());
+    let Some(permit) = is_server.then(|| shared.servers.take(peer.ip())).flatten().or(permit)
+    else {
         warn_of_limit(peer);
         return None;
     };

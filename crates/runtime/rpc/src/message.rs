@@ -1,4 +1,5 @@
-//! RPC methods and their payloads: MessagePack maps, except for those that the `raft` crate encodes.
+//! RPC methods and their payloads: MessagePack maps, except for those that the `raft` crate
+//! encodes.
 
 use std::time::Duration;
 
@@ -22,10 +23,11 @@ pub enum Method {
     Request = 1,
     /// Sends an `Offer` to bootstrap a cluster and returns `Result<OfferAnswer, RequestError>`.
     Offer = 2,
-    /// Like `Request`, but sent by a server to the presumed leader, which must not forward it again.
+    /// Like `Request`, but sent by a server to the presumed leader, which must not forward it
+    /// again.
     Forwarded = 3,
-    /// Like `Request`, but sent to a server of the destination datacenter, which must not forward it to another
-    /// datacenter.
+    /// Like `Request`, but sent to a server of the destination datacenter, which must not forward
+    /// it to another datacenter.
     Across = 4,
     /// Health check without argument and result.
     Ping = 5,
@@ -56,8 +58,8 @@ impl Method {
     #[must_use]
     pub fn from_byte(byte: u8) -> Option<Self> {
         use Method::{
-            Across, Append, AutoConfig, Forwarded, Offer, Ping, PreVote, Pull, Push, Request, SnapshotPiece, ToPrimary,
-            TransferLeader, Vote,
+            Across, Append, AutoConfig, Forwarded, Offer, Ping, PreVote, Pull, Push, Request,
+            SnapshotPiece, ToPrimary, TransferLeader, Vote,
         };
         [
             Request,
@@ -122,8 +124,8 @@ pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decod
     T::deserialize(&mut deserializer)
 }
 
-/// Decodes one field from the start of a payload, which may be incomplete. Returns `None` if the field is not within
-/// [`limits::HEAD_BYTES`].
+/// Decodes one field from the start of a payload, which may be incomplete. Returns `None` if the
+/// field is not within [`limits::HEAD_BYTES`].
 #[must_use]
 pub fn leading_field<T: DeserializeOwned>(payload: &[u8], name: &str) -> Option<T> {
     let (&marker, fields) = payload[..payload.len().min(limits::HEAD_BYTES)].split_first()?;
@@ -143,8 +145,8 @@ pub fn leading_field<T: DeserializeOwned>(payload: &[u8], name: &str) -> Option<
 /// Marker at the end of a request with a trace context. The trace ID and the span ID precede it.
 const TRACED: [u8; 8] = *b"\0traced\0";
 
-/// Encodes a request, followed by its trace context if tracing is enabled. Decoders without support for tracing ignore
-/// the trailing bytes.
+/// Encodes a request, followed by its trace context if tracing is enabled. Decoders without support
+/// for tracing ignore the trailing bytes.
 #[must_use]
 pub fn encode_request(request: &Request) -> Bytes {
     with_trace(encode(request))
@@ -157,12 +159,14 @@ pub fn with_trace(payload: Bytes) -> Bytes {
     [&payload[..], &trace.to_le_bytes(), &span.to_le_bytes(), &TRACED].concat().into()
 }
 
-/// Decodes a request and its trace context. A request that ends with the marker by chance is at worst assigned to a
-/// trace that does not exist.
+/// Decodes a request and its trace context. A request that ends with the marker by chance is at
+/// worst assigned to a trace that does not exist.
 ///
 /// # Errors
 /// Returns an error if the payload is not a valid request.
-pub fn decode_request(payload: &[u8]) -> Result<(Request, Option<TraceContext>), rmp_serde::decode::Error> {
+pub fn decode_request(
+    payload: &[u8],
+) -> Result<(Request, Option<TraceContext>), rmp_serde::decode::Error> {
     let trace = || {
         let (rest, span) = payload.strip_suffix(&TRACED)?.split_last_chunk()?;
         let (_, trace) = rest.split_last_chunk()?;
@@ -178,14 +182,16 @@ pub fn decode_request(payload: &[u8]) -> Result<(Request, Option<TraceContext>),
 pub fn decode_response(payload: &[u8]) -> Result<Response, RequestError> {
     match decode::<Result<Response, RequestError>>(payload) {
         Ok(response) => response.map_err(RequestError::over_rpc),
-        Err(error) => {
-            Err(RequestError::new(ErrorKind::Unknown, format!("failed to decode the server's response: {error}"))
-                .over_rpc())
-        }
+        Err(error) => Err(RequestError::new(
+            ErrorKind::Unknown,
+            format!("failed to decode the server's response: {error}"),
+        )
+        .over_rpc()),
     }
 }
 
-/// Returns the timeout for a response. For blocking queries, it includes their duration and a jitter of a sixteenth.
+/// Returns the timeout for a response. For blocking queries, it includes their duration and a
+/// jitter of a sixteenth.
 #[must_use]
 pub fn time_limit(request: &Request) -> Duration {
     let blocking = |wait_ms| {
@@ -213,7 +219,9 @@ pub fn is_read(request: &Request) -> bool {
         Action::Read(..) => true,
         Action::Write(_) => false,
         // The steps of a migration have the same result if they are repeated.
-        Action::Cluster(Cluster::Migration(it)) => !matches!(&**it, MigrationRequest::Forward(it) if !it.is_read()),
+        Action::Cluster(Cluster::Migration(it)) => {
+            !matches!(&**it, MigrationRequest::Forward(it) if !it.is_read())
+        }
         Action::Cluster(it) => !matches!(
             it,
             Cluster::RemovePeer { .. }
@@ -239,8 +247,13 @@ mod tests {
 
     #[test]
     fn the_token_is_read_from_an_incomplete_request() {
-        let action = Action::Write(server::request::Write::RegisterAll(vec![Default::default(); 100]));
-        let payload = encode(&Request { datacenter: "dc2".to_owned(), token: model::Token::new("secret"), action });
+        let action =
+            Action::Write(server::request::Write::RegisterAll(vec![Default::default(); 100]));
+        let payload = encode(&Request {
+            datacenter: "dc2".to_owned(),
+            token: model::Token::new("secret"),
+            action,
+        });
         assert_eq!(leading_field(&payload[..40], "token"), Some(model::Token::new("secret")));
         assert_eq!(leading_field(&payload, "datacenter"), Some("dc2".to_owned()));
         for length in 0..20 {
@@ -250,7 +263,8 @@ mod tests {
 
     #[test]
     fn errors_are_compatible_with_earlier_versions() {
-        let earlier = EarlierError { kind: "Failed".to_owned(), message: "Unknown service 'web'".to_owned() };
+        let earlier =
+            EarlierError { kind: "Failed".to_owned(), message: "Unknown service 'web'".to_owned() };
         let sent = encode(&RequestError::not_registered("service", "web"));
         assert_eq!(decode::<EarlierError>(&sent).unwrap(), earlier);
         assert!(decode::<RequestError>(&sent).unwrap().is_not_registered);

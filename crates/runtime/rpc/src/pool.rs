@@ -1,7 +1,7 @@
 //! Pool of open connections to servers, by address and lane.
 //!
-//! Concurrent callers share a connection. Broken connections are removed. The pool only knows addresses; `directory`
-//! maps server IDs to them.
+//! Concurrent callers share a connection. Broken connections are removed. The pool only knows
+//! addresses; `directory` maps server IDs to them.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -34,8 +34,14 @@ pub struct Target {
     pub connection_kind: ConnectionKind,
 }
 
-/// Function that replaces sockets in simulations. It gets the destination, the method, the payload and the timeout.
-pub type Transport = fn(Target, u8, Bytes, Duration) -> Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
+/// Function that replaces sockets in simulations. It gets the destination, the method, the payload
+/// and the timeout.
+pub type Transport = fn(
+    Target,
+    u8,
+    Bytes,
+    Duration,
+) -> Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
 
 /// Properties of the agent that opens connections.
 #[derive(Clone, Copy, Debug, Default)]
@@ -91,7 +97,8 @@ impl ConnectionPool {
         Self { origin, ..self }
     }
 
-    /// Creates a pool that sends calls through a function instead of sockets, for simulated networks.
+    /// Creates a pool that sends calls through a function instead of sockets, for simulated
+    /// networks.
     #[must_use]
     pub fn with_transport(transport: Transport) -> Self {
         Self { transport: Some(transport), ..Self::new() }
@@ -120,11 +127,16 @@ impl ConnectionPool {
             return Ok(connection.clone());
         }
         *open = None;
-        let takes_tls = self.take_tls.lock().unwrap_or_else(PoisonError::into_inner).contains(&target.address);
+        let takes_tls =
+            self.take_tls.lock().unwrap_or_else(PoisonError::into_inner).contains(&target.address);
         let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
             Ok(dial) => {
                 let (connection_kind, server) = (target.connection_kind, target.server);
-                let hello = HandshakeRequest { connection_kind, server, is_from_server: self.origin.is_server };
+                let hello = HandshakeRequest {
+                    connection_kind,
+                    server,
+                    is_from_server: self.origin.is_server,
+                };
                 Connection::open(self.origin.address, target.address, hello, dial).await
             }
             Err(cause) => Err(CallError::NotSent(cause)),
@@ -146,28 +158,48 @@ impl ConnectionPool {
     ///
     /// # Errors
     /// See [`CallError`]. A timeout before the call was sent counts as not sent.
-    pub async fn call(&self, target: Target, method: u8, payload: Bytes, limit: Duration) -> Result<Bytes, CallError> {
+    pub async fn call(
+        &self,
+        target: Target,
+        method: u8,
+        payload: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, CallError> {
         if let Some(transport) = &self.transport {
             return transport(target, method, payload, limit).await;
         }
         let started = Instant::now();
         let connection = self.connection_within(target, limit).await?;
-        match timeout(limit.saturating_sub(started.elapsed()), connection.call(method, payload)).await {
+        match timeout(limit.saturating_sub(started.elapsed()), connection.call(method, payload))
+            .await
+        {
             Ok(response) => response,
             Err(_) => Err(no_answer(target, limit)),
         }
     }
 
-    async fn connection_within(&self, target: Target, limit: Duration) -> Result<Connection, CallError> {
-        let late = |_| CallError::NotSent(format!("timed out connecting to the server at {}", target.address));
+    async fn connection_within(
+        &self,
+        target: Target,
+        limit: Duration,
+    ) -> Result<Connection, CallError> {
+        let late = |_| {
+            CallError::NotSent(format!("timed out connecting to the server at {}", target.address))
+        };
         timeout(limit, self.connection(target)).await.map_err(late)?
     }
 
-    /// Measures the round-trip time of an empty call, without the connection setup. `limit` applies to both separately.
+    /// Measures the round-trip time of an empty call, without the connection setup. `limit` applies
+    /// to both separately.
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn probe(&self, target: Target, method: u8, limit: Duration) -> Result<Duration, CallError> {
+    pub async fn probe(
+        &self,
+        target: Target,
+        method: u8,
+        limit: Duration,
+    ) -> Result<Duration, CallError> {
         let connection = self.connection_within(target, limit).await?;
         let started = Instant::now();
         match timeout(limit, connection.call(method, Bytes::new())).await {
@@ -176,7 +208,8 @@ impl ConnectionPool {
         }
     }
 
-    /// Opens the connection to a target if there is none, so that the next call does not have to wait for it.
+    /// Opens the connection to a target if there is none, so that the next call does not have to
+    /// wait for it.
     pub async fn keep_open(&self, target: Target, limit: Duration) {
         if let Err(error) = self.connection_within(target, limit).await {
             tracing::debug!(address = %target.address, %error, "failed to open a connection in advance");
@@ -186,7 +219,8 @@ impl ConnectionPool {
     /// Closes all connections to an address. Pending calls fail with `reason`.
     pub fn close_address(&self, address: SocketAddr, reason: &str) {
         let slots: Vec<Slot> = self.with_slots(|slots| {
-            let gone: Vec<Target> = slots.keys().filter(|it| it.address == address).copied().collect();
+            let gone: Vec<Target> =
+                slots.keys().filter(|it| it.address == address).copied().collect();
             gone.iter().filter_map(|target| slots.remove(target)).collect()
         });
         for slot in slots {

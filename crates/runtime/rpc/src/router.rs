@@ -1,8 +1,8 @@
 //! Routing of requests on client agents: server selection and retries.
 //!
-//! The router selects a random server, keeps it for two to three minutes, and switches to another one as soon as it
-//! does not respond. A write is only retried if it was certainly not executed. A read is also retried if its response
-//! was lost.
+//! The router selects a random server, keeps it for two to three minutes, and switches to another
+//! one as soon as it does not respond. A write is only retried if it was certainly not executed. A
+//! read is also retried if its response was lost.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -65,8 +65,8 @@ impl Router {
         Self { rates, ..self }
     }
 
-    /// Returns the available servers: those that are alive according to gossip or, if there are none, all that have not
-    /// left.
+    /// Returns the available servers: those that are alive according to gossip or, if there are
+    /// none, all that have not left.
     fn candidates(&self) -> Vec<KnownServer> {
         let mut servers = self.directory.servers();
         servers.retain(|server| server.status != MemberStatus::Left);
@@ -97,8 +97,8 @@ impl Router {
     /// Sends a request to a server.
     ///
     /// # Errors
-    /// Returns the server's error with one prefix per hop, `No known Consul servers`, or an error if no server could be
-    /// reached within the hold timeout (seven seconds by default).
+    /// Returns the server's error with one prefix per hop, `No known Consul servers`, or an error
+    /// if no server could be reached within the hold timeout (seven seconds by default).
     pub async fn call(&self, request: Request) -> Result<Response, RequestError> {
         let span = Span::part("rpc", Kind::Client);
         let response = span.run(self.send_request(request)).await;
@@ -135,7 +135,11 @@ impl Router {
             let give_up = *give_up.get_or_insert_with(|| Instant::now() + self.hold);
             let error = match reply {
                 Ok(payload) => match message::decode_response(&payload) {
-                    Err(error) if may_repeat && error.kind == ErrorKind::Unknown && Instant::now() < give_up => {
+                    Err(error)
+                        if may_repeat
+                            && error.kind == ErrorKind::Unknown
+                            && Instant::now() < give_up =>
+                    {
                         sleep(limits::HOLD_RETRY).await;
                         continue;
                     }
@@ -152,12 +156,14 @@ impl Router {
         }
     }
 
-    /// Waits until gossip reports that a server has failed while another one is alive. A stalled server never responds.
+    /// Waits until gossip reports that a server has failed while another one is alive. A stalled
+    /// server never responds.
     async fn failure_of(&self, id: &ServerId) {
         let mut changes = self.directory.changes();
         while changes.changed().await.is_ok() {
             let servers = self.directory.servers();
-            let has_failed = servers.iter().any(|it| it.id == *id && it.status == MemberStatus::Failed);
+            let has_failed =
+                servers.iter().any(|it| it.id == *id && it.status == MemberStatus::Failed);
             if has_failed && servers.iter().any(|it| it.status == MemberStatus::Alive) {
                 return;
             }
@@ -206,7 +212,8 @@ impl RequestHandler for Router {
         Box::pin(async move {
             let server = if pull.elsewhere.is_some() { self.next_server()? } else { server };
             let way = (&self.pool, &self.directory);
-            transfer::call_server(way, &server, Method::Pull, message::encode(&pull), PIECE_TIMEOUT).await
+            transfer::call_server(way, &server, Method::Pull, message::encode(&pull), PIECE_TIMEOUT)
+                .await
         })
     }
 
@@ -226,12 +233,15 @@ impl RequestHandler for Router {
 /// Converts a failed call to the error for the client.
 pub fn to_request_error(error: &CallError) -> RequestError {
     match error {
-        CallError::NotSent(cause) => {
-            RequestError::new(ErrorKind::Failed, format!("rpc error getting client: failed to get conn: {cause}"))
-        }
+        CallError::NotSent(cause) => RequestError::new(
+            ErrorKind::Failed,
+            format!("rpc error getting client: failed to get conn: {cause}"),
+        ),
         CallError::Refused => RequestError::new(ErrorKind::Busy, error.to_string()).over_rpc(),
-        CallError::Lost(cause) => {
-            RequestError::new(ErrorKind::Unknown, format!("{cause}; the outcome of the request is unknown")).over_rpc()
-        }
+        CallError::Lost(cause) => RequestError::new(
+            ErrorKind::Unknown,
+            format!("{cause}; the outcome of the request is unknown"),
+        )
+        .over_rpc(),
     }
 }

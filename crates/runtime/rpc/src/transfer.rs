@@ -40,8 +40,15 @@ pub async fn call_server<T: DeserializeOwned>(
 ) -> Result<T, RequestError> {
     let unknown = || RequestError::new(ErrorKind::Unknown, format!("unknown server {server}"));
     let address = directory.address(server).ok_or_else(unknown)?;
-    let target = Target { address, server: Uuid::parse_str(server).ok(), connection_kind: ConnectionKind::Requests };
-    let response = pool.call(target, method as u8, payload, limit).await.map_err(|error| to_request_error(&error))?;
+    let target = Target {
+        address,
+        server: Uuid::parse_str(server).ok(),
+        connection_kind: ConnectionKind::Requests,
+    };
+    let response = pool
+        .call(target, method as u8, payload, limit)
+        .await
+        .map_err(|error| to_request_error(&error))?;
     decode(&response)
 }
 
@@ -50,6 +57,7 @@ pub async fn call_server<T: DeserializeOwned>(
 /// # Errors
 /// Returns the server's error, or an error if the response cannot be decoded.
 pub fn decode<T: DeserializeOwned>(response: &[u8]) -> Result<T, RequestError> {
-    let unreadable = |error: rmp_serde::decode::Error| RequestError::new(ErrorKind::Unknown, error.to_string());
+    let unreadable =
+        |error: rmp_serde::decode::Error| RequestError::new(ErrorKind::Unknown, error.to_string());
     message::decode::<Result<T, RequestError>>(response).map_err(unreadable)?
 }

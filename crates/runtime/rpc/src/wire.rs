@@ -38,7 +38,8 @@ impl Wire {
         Self { reader: Either::Right(reader), writer: Either::Right(writer) }
     }
 
-    /// Registers the socket with another runtime, so that its events do not wait for the threads of the current one.
+    /// Registers the socket with another runtime, so that its events do not wait for the threads of
+    /// the current one.
     pub(crate) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
         let _entered = runtime.enter();
         match (self.reader, self.writer) {

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::shared::Shared;
 
-/// Shortest time between two notifications, for each member. Reading the list then takes a constant share of the time,
-/// whatever the size of the pool and the rate of its events.
+/// Shortest time between two notifications, for each member. Reading the list then takes a constant
+/// share of the time, whatever the size of the pool and the rate of its events.
 const GAP_PER_MEMBER: Duration = Duration::from_millis(1);
 
 /// Maximum of that time.

@@ -26,7 +26,12 @@ pub fn own(lan: &Pool) -> Coordinate {
 /// Converts a coordinate to the format of the API.
 #[must_use]
 pub fn to_model(known: &crate::Coordinate) -> Coordinate {
-    Coordinate { vec: known.vec.to_vec(), error: known.error, adjustment: known.adjustment, height: known.height }
+    Coordinate {
+        vec: known.vec.to_vec(),
+        error: known.error,
+        adjustment: known.adjustment,
+        height: known.height,
+    }
 }
 
 /// Sends updates until the task is canceled.
@@ -36,7 +41,8 @@ pub async fn run(backend: Backend, lan: Pool, node: NodeName, tokens: Arc<Tokens
         // Add jitter, so that agents started at the same time do not send at the same time.
         let spread = wait.mul_f64(rand::rng().random());
         tokio::time::sleep(wait + spread).await;
-        let coordinate = NodeCoordinate { node: node.clone(), segment: String::new(), coord: own(&lan) };
+        let coordinate =
+            NodeCoordinate { node: node.clone(), segment: String::new(), coord: own(&lan) };
         let action = Action::Write(Write::Coordinate(coordinate));
         let request = Request { datacenter: String::new(), token: tokens.agent(), action };
         if let Err(error) = backend.call(request).await {

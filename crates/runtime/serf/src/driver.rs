@@ -34,9 +34,11 @@ pub(super) async fn run(
         tracing::debug!(%error, "cannot enlarge the receive buffer");
     }
     let mut tasks = JoinSet::new();
-    // Anybody can open a stream, so streams run with the requests and not on the thread of the probes.
+    // Anybody can open a stream, so streams run with the requests and not on the thread of the
+    // probes.
     let listener = AbortOnDropHandle::new(requests.spawn(streams::accept(shared.clone(), tcp)));
-    let persist_task = snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
+    let persist_task =
+        snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
     let mut buffer = vec![0; DATAGRAM_MAX];
     while !shared.stop.is_cancelled() {
         let (outputs, next) = shared.turn();

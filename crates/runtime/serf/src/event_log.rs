@@ -52,14 +52,16 @@ impl EventLog {
         true
     }
 
-    /// Starts a new period if the current one is over, and returns its summary if it had too many events.
+    /// Starts a new period if the current one is over, and returns its summary if it had too many
+    /// events.
     pub(crate) fn advance(&mut self, now: Time) -> Option<String> {
         if now - self.started < PERIOD {
             return None;
         }
         (self.started, self.lines) = (now, 0);
         let counts = std::mem::take(&mut self.omitted).into_iter();
-        let counts: Vec<String> = counts.map(|(what, count)| format!("{count} x EventMember{what}")).collect();
+        let counts: Vec<String> =
+            counts.map(|(what, count)| format!("{count} x EventMember{what}")).collect();
         (!counts.is_empty()).then(|| counts.join(", "))
     }
 }
@@ -74,7 +76,10 @@ mod tests {
         assert_eq!((0..60).filter(|_| log.admits("Join")).count(), 50);
         assert!(!log.admits("Failed"));
         assert_eq!(log.advance(Time::ZERO + PERIOD / 2), None);
-        assert_eq!(log.advance(Time::ZERO + PERIOD).as_deref(), Some("1 x EventMemberFailed, 10 x EventMemberJoin"));
+        assert_eq!(
+            log.advance(Time::ZERO + PERIOD).as_deref(),
+            Some("1 x EventMemberFailed, 10 x EventMemberJoin")
+        );
         assert!(log.admits("Failed") && log.advance(Time::ZERO + PERIOD * 2).is_none());
     }
 }

@@ -20,7 +20,9 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The entry is not a valid address.
-    #[error("{entry:?} is not an address: {reason}; write host, host:port, ip, ip:port or [ipv6]:port")]
+    #[error(
+        "{entry:?} is not an address: {reason}; write host, host:port, ip, ip:port or [ipv6]:port"
+    )]
     Malformed {
         /// Configured entry.
         entry: String,
@@ -53,7 +55,8 @@ impl Resolver {
     pub fn new(port: u16) -> Self {
         let dns = TokioResolver::builder_tokio()
             .map(|mut builder| {
-                // Join names often belong to short-lived pods, so stale addresses would be worse than another request.
+                // Join names often belong to short-lived pods, so stale addresses would be worse
+                // than another request.
                 builder.options_mut().cache_size = 0;
                 builder.build()
             })
@@ -70,7 +73,9 @@ impl Resolver {
     /// # Errors
     /// If the entry is malformed or its name has no address.
     pub async fn resolve(&self, entry: &str) -> Result<Vec<SocketAddr>, JoinError> {
-        let Some(provider) = Provider::parse(entry) else { return self.resolve_address(entry).await };
+        let Some(provider) = Provider::parse(entry) else {
+            return self.resolve_address(entry).await;
+        };
         let found = discover::addresses(&provider).await.map_err(JoinError::Provider)?;
         let mut addresses = Vec::new();
         for entry in found.iter().take(ADDRESSES_PER_ENTRY_MAX) {
@@ -88,11 +93,22 @@ impl Resolver {
             return Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))]);
         }
         let unresolved = |cause: String| JoinError::Unresolved { host: host.clone(), cause };
-        let dns = self.dns.as_ref().ok_or_else(|| unresolved("no name servers are configured".to_owned()))?;
-        let response = dns.lookup_ip(host.as_str()).await.map_err(|error| unresolved(error.to_string()))?;
-        let addresses: Vec<SocketAddr> =
-            response.iter().take(ADDRESSES_PER_ENTRY_MAX).map(|ip| SocketAddr::new(ip, port)).collect();
-        if addresses.is_empty() { Err(unresolved("no such host".to_owned())) } else { Ok(addresses) }
+        let dns = self
+            .dns
+            .as_ref()
+            .ok_or_else(|| unresolved("no name servers are configured".to_owned()))?;
+        let response =
+            dns.lookup_ip(host.as_str()).await.map_err(|error| unresolved(error.to_string()))?;
+        let addresses: Vec<SocketAddr> = response
+            .iter()
+            .take(ADDRESSES_PER_ENTRY_MAX)
+            .map(|ip| SocketAddr::new(ip, port))
+            .collect();
+        if addresses.is_empty() {
+            Err(unresolved("no such host".to_owned()))
+        } else {
+            Ok(addresses)
+        }
     }
 }
 
@@ -106,9 +122,12 @@ fn split_entry(entry: &str, default_port: u16) -> Result<(String, u16), JoinErro
     if text.parse::<IpAddr>().is_ok() || text.is_empty() {
         return Ok((text.to_owned(), default_port));
     }
-    let port_of = |digits: &str| digits.parse::<u16>().map_err(|_| malformed("the port is not a number up to 65535"));
+    let port_of = |digits: &str| {
+        digits.parse::<u16>().map_err(|_| malformed("the port is not a number up to 65535"))
+    };
     if let Some(rest) = text.strip_prefix('[') {
-        let (ip, after) = rest.split_once(']').ok_or_else(|| malformed("the bracket is not closed"))?;
+        let (ip, after) =
+            rest.split_once(']').ok_or_else(|| malformed("the bracket is not closed"))?;
         let port = match after.strip_prefix(':') {
             Some(digits) => port_of(digits)?,
             None if after.is_empty() => default_port,
@@ -122,26 +141,40 @@ fn split_entry(entry: &str, default_port: u16) -> Result<(String, u16), JoinErro
     }
 }
 
-/// Contacts every address of every entry. Returns the number of addresses contacted, and one error per failed entry.
-pub async fn join_once(pool: &Pool, resolver: &Resolver, entries: &[String]) -> (usize, Vec<String>) {
+/// Contacts every address of every entry. Returns the number of addresses contacted, and one error
+/// per failed entry.
+pub async fn join_once(
+    pool: &Pool,
+    resolver: &Resolver,
+    entries: &[String],
+) -> (usize, Vec<String>) {
     let (others, own, failures) = contact(pool, resolver, entries).await;
     (others + own, failures)
 }
 
 /// Like [`join_once`], but counts this agent's own addresses separately.
-async fn contact(pool: &Pool, resolver: &Resolver, entries: &[String]) -> (usize, usize, Vec<String>) {
+async fn contact(
+    pool: &Pool,
+    resolver: &Resolver,
+    entries: &[String],
+) -> (usize, usize, Vec<String>) {
     let (mut contacted, mut itself, mut failures) = (0, 0, Vec::new());
     for entry in entries {
         match resolver.resolve(entry).await {
             Ok(addresses) => {
                 let own = pool.local().addr;
-                let others: Vec<SocketAddr> = addresses.iter().copied().filter(|address| *address != own).collect();
-                // This agent's own address counts as contacted, because a first server joins itself.
+                let others: Vec<SocketAddr> =
+                    addresses.iter().copied().filter(|address| *address != own).collect();
+                // This agent's own address counts as contacted, because a first server joins
+                // itself.
                 itself += addresses.len() - others.len();
                 let (joined, errors) = pool.join(&others).await;
                 contacted += joined;
-                failures
-                    .extend(errors.into_iter().map(|(address, cause)| format!("Failed to join {address}: {cause}")));
+                failures.extend(
+                    errors
+                        .into_iter()
+                        .map(|(address, cause)| format!("Failed to join {address}: {cause}")),
+                );
             }
             Err(error) => failures.push(error.to_string()),
         }
@@ -158,8 +191,8 @@ pub struct RetryJoin {
     pub interval: Duration,
     /// Maximum number of attempts; 0 retries forever.
     pub tries_max: u32,
-    /// Accept any other member if the entries only lead to this agent itself. This is not enough while an entry is
-    /// unreachable: otherwise two separate groups could never find each other.
+    /// Accept any other member if the entries only lead to this agent itself. This is not enough
+    /// while an entry is unreachable: otherwise two separate groups could never find each other.
     pub any_member: bool,
 }
 
@@ -168,9 +201,9 @@ pub struct RetryJoin {
 #[error("agent: max join retry exhausted, exiting: {0}")]
 pub struct JoinExhausted(String);
 
-/// Retries until another agent was contacted. The delay doubles from 100 ms up to the interval, with jitter, and each
-/// attempt resolves the names again. `reached` is notified once any agent responds at the entries, including this one:
-/// the first server of a new cluster counts as joined.
+/// Retries until another agent was contacted. The delay doubles from 100 ms up to the interval,
+/// with jitter, and each attempt resolves the names again. `reached` is notified once any agent
+/// responds at the entries, including this one: the first server of a new cluster counts as joined.
 ///
 /// # Errors
 /// If `tries_max` attempts have failed.
@@ -194,8 +227,11 @@ pub async fn retry_join(
             tracing::info!(target: "agent::join", tries, "Join completed");
             return Ok(());
         }
-        let rendered =
-            if failures.is_empty() { "only this agent answers there".to_owned() } else { failures.join("; ") };
+        let rendered = if failures.is_empty() {
+            "only this agent answers there".to_owned()
+        } else {
+            failures.join("; ")
+        };
         if settings.tries_max > 0 && tries >= settings.tries_max {
             return Err(JoinExhausted(rendered));
         }
@@ -224,7 +260,10 @@ mod tests {
         assert_eq!(split("10.0.0.1:99"), Ok(("10.0.0.1".to_owned(), 99)));
         assert_eq!(split("::1"), Ok(("::1".to_owned(), 8301)));
         assert_eq!(split("[::1]:5"), Ok(("::1".to_owned(), 5)));
-        assert_eq!(split("consul-server.default.svc"), Ok(("consul-server.default.svc".to_owned(), 8301)));
+        assert_eq!(
+            split("consul-server.default.svc"),
+            Ok(("consul-server.default.svc".to_owned(), 8301))
+        );
         assert!(split("host:70000").is_err());
         assert!(split("[::1").is_err());
     }

@@ -1,5 +1,5 @@
-//! Gossip keyring operations on a whole pool. An operation is sent to every member with a query, and the responses are
-//! aggregated as in Consul.
+//! Gossip keyring operations on a whole pool. An operation is sent to every member with a query,
+//! and the responses are aggregated as in Consul.
 
 use std::collections::BTreeMap;
 
@@ -122,9 +122,11 @@ pub fn errors(reports: &[KeyReport]) -> Vec<String> {
     let mut lines = Vec::new();
     for report in reports {
         if let Some(error) = &report.error {
-            let pool = if report.wan { "WAN".to_owned() } else { format!("{} (LAN)", report.datacenter) };
+            let pool =
+                if report.wan { "WAN".to_owned() } else { format!("{} (LAN)", report.datacenter) };
             lines.push(format!("{pool} error: {error}"));
-            lines.extend(report.messages.iter().map(|(node, message)| format!("{node}: {message}")));
+            lines
+                .extend(report.messages.iter().map(|(node, message)| format!("{node}: {message}")));
         }
     }
     lines
@@ -145,17 +147,31 @@ mod tests {
         let responses = |list: &[(&str, Vec<u8>)]| QueryResponses {
             asked: 2,
             acks: Vec::new(),
-            responses: list.iter().map(|(node, key_response)| ((*node).to_owned(), key_response.clone())).collect(),
+            responses: list
+                .iter()
+                .map(|(node, key_response)| ((*node).to_owned(), key_response.clone()))
+                .collect(),
         };
-        let good =
-            sum_up(&responses(&[("a", key_response(true, "", &["k1", "k2"])), ("b", key_response(true, "", &["k1"]))]));
-        assert_eq!((good.error.as_deref(), good.keys["k1"], good.keys["k2"], good.primary_keys["k1"]), (None, 2, 1, 2));
+        let good = sum_up(&responses(&[
+            ("a", key_response(true, "", &["k1", "k2"])),
+            ("b", key_response(true, "", &["k1"])),
+        ]));
+        assert_eq!(
+            (good.error.as_deref(), good.keys["k1"], good.keys["k2"], good.primary_keys["k1"]),
+            (None, 2, 1, 2)
+        );
         let silent = sum_up(&responses(&[("a", key_response(true, "", &[]))]));
         assert_eq!(silent.error.as_deref(), Some("1/2 nodes reported success"));
-        let bad = sum_up(&responses(&[("a", key_response(true, "", &[])), ("b", key_response(false, "no", &[]))]));
+        let bad = sum_up(&responses(&[
+            ("a", key_response(true, "", &[])),
+            ("b", key_response(false, "no", &[])),
+        ]));
         assert_eq!(bad.error.as_deref(), Some("1/2 nodes reported failure"));
         let bad = KeyReport { datacenter: "dc1".to_owned(), ..bad };
         assert_eq!(errors(&[bad, good]), ["dc1 (LAN) error: 1/2 nodes reported failure", "b: no"]);
-        assert_eq!(sum_up(&responses(&[("a", vec![1, 2])])).messages["a"], "Invalid key query response");
+        assert_eq!(
+            sum_up(&responses(&[("a", vec![1, 2])])).messages["a"],
+            "Invalid key query response"
+        );
     }
 }

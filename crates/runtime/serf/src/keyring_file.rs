@@ -1,5 +1,5 @@
-//! File with the keys of a pool, compatible with Consul: a JSON list of base64-encoded keys, primary key first. Only
-//! the owner has access to it.
+//! File with the keys of a pool, compatible with Consul: a JSON list of base64-encoded keys,
+//! primary key first. Only the owner has access to it.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -32,12 +32,14 @@ pub enum KeyringFileError {
     },
 }
 
-/// Repairs the file from its copy. If a key is configured, a missing file is a request to use that key. Otherwise, it is
-/// restored, because the pool would continue without encryption.
+/// Repairs the file from its copy. If a key is configured, a missing file is a request to use that
+/// key. Otherwise, it is restored, because the pool would continue without encryption.
 pub fn verify(path: &Path, has_configured_key: bool) -> Result<(), KeyringFileError> {
     let if_missing = if has_configured_key { IfMissing::Accept } else { IfMissing::Restore };
-    let finding = stored_file::verify(path, if_missing, |bytes| parse(bytes).is_ok())
-        .map_err(|error| KeyringFileError::Io { verb: "repair", path: path.to_owned(), cause: error.into() })?;
+    let finding =
+        stored_file::verify(path, if_missing, |bytes| parse(bytes).is_ok()).map_err(|error| {
+            KeyringFileError::Io { verb: "repair", path: path.to_owned(), cause: error.into() }
+        })?;
     if let Some(finding) = finding {
         tracing::warn!(target: "agent::gossip", "{finding}");
     }
@@ -71,7 +73,8 @@ fn parse(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
 /// Writes the keys to a temporary file and then replaces the old file.
 pub fn write(path: &Path, keys: &[Vec<u8>]) -> Result<(), KeyringFileError> {
     let io = |cause| KeyringFileError::Io { verb: "write", path: path.to_owned(), cause };
-    let lines: Vec<String> = keys.iter().map(|key| format!("  \"{}\"", model::encode_base64(key))).collect();
+    let lines: Vec<String> =
+        keys.iter().map(|key| format!("  \"{}\"", model::encode_base64(key))).collect();
     let text = format!("[\n{}\n]", lines.join(",\n"));
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir).map_err(io)?;
@@ -93,7 +96,9 @@ mod tests {
         write(&path, &keys).expect("written");
         assert_eq!(read(&path).expect("read"), Some(keys));
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
-        for (text, part) in [("[]", "no keys"), ("[\"zz\"]", "illegal base64"), ("{", "expected a sequence")] {
+        for (text, part) in
+            [("[]", "no keys"), ("[\"zz\"]", "illegal base64"), ("{", "expected a sequence")]
+        {
             std::fs::write(&path, text).expect("written");
             let error = read(&path).expect_err("damaged").to_string();
             assert!(error.contains(part), "{error}");

@@ -1,5 +1,5 @@
-//! File with the addresses of known members, one per line, so that a restarted node can rejoin its cluster without
-//! configuration. It is empty after a graceful leave.
+//! File with the addresses of known members, one per line, so that a restarted node can rejoin its
+//! cluster without configuration. It is empty after a graceful leave.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -33,7 +33,8 @@ const ROUND_PAUSE: Duration = Duration::from_secs(3);
 pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
     match tokio::fs::read(path).await {
         Ok(bytes) => {
-            let text = String::from_utf8_lossy(&bytes[..bytes.len().min(FILE_BYTES_MAX)]).into_owned();
+            let text =
+                String::from_utf8_lossy(&bytes[..bytes.len().min(FILE_BYTES_MAX)]).into_owned();
             text.lines().filter_map(|line| line.parse().ok()).take(ADDRESSES_MAX).collect()
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -44,9 +45,9 @@ pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
     }
 }
 
-/// Updates the file when members change, until the pool stops. The first members are written immediately, because a
-/// node that is killed shortly after joining has no other way to rejoin. Runs in a separate task, so that gossip never
-/// waits for the disk.
+/// Updates the file when members change, until the pool stops. The first members are written
+/// immediately, because a node that is killed shortly after joining has no other way to rejoin.
+/// Runs in a separate task, so that gossip never waits for the disk.
 pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
     let mut changes = MemberChanges::new(shared.clone());
     let mut written = Arc::default();
@@ -71,8 +72,9 @@ pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
     }
 }
 
-/// Writes the members that may be reachable after a restart. The file is cleared after a leave, unless `rejoins` is
-/// set, so that the node does not rejoin by itself. A node without other members keeps the previous addresses.
+/// Writes the members that may be reachable after a restart. The file is cleared after a leave,
+/// unless `rejoins` is set, so that the node does not rejoin by itself. A node without other
+/// members keeps the previous addresses.
 async fn write(shared: &Shared, path: &Path, members: Arc<Vec<Arc<Member>>>, rejoins: bool) {
     let is_here = rejoins || shared.read(|core| core.local().status == Status::Alive);
     if is_here && members.len() < 2 {
@@ -87,13 +89,15 @@ async fn write(shared: &Shared, path: &Path, members: Arc<Vec<Arc<Member>>>, rej
 
 fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::io::Error)> {
     let mut text = String::new();
-    let here = members.iter().filter(|member| matches!(member.status, Status::Alive | Status::Failed));
+    let here =
+        members.iter().filter(|member| matches!(member.status, Status::Alive | Status::Failed));
     for member in here.take(ADDRESSES_MAX) {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{}", member.addr);
     }
     let fresh = path.with_extension("new");
-    let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh);
+    let file =
+        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh);
     let written = file.and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()));
     written.and_then(|()| std::fs::rename(&fresh, path)).map_err(|error| (path.to_owned(), error))
 }
@@ -109,7 +113,8 @@ pub(super) async fn rejoin(shared: Arc<Shared>, mut known: Vec<SocketAddr>) {
                 matches!(shared.join(addr).await, Ok(Ok(())))
             }
         };
-        let attempts: FuturesUnordered<_> = known.iter().copied().enumerate().map(attempt).collect();
+        let attempts: FuturesUnordered<_> =
+            known.iter().copied().enumerate().map(attempt).collect();
         if attempts.any(std::future::ready).await {
             return;
         }

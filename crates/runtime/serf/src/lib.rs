@@ -1,7 +1,9 @@
-//! Gossip pools with sockets, and the features built on them: joining, tags, keys, user events and coordinates.
+//! Gossip pools with sockets, and the features built on them: joining, tags, keys, user events and
+//! coordinates.
 //!
-//! The crate `gossip` implements the protocol. `driver.rs` handles its datagrams and timers, `streams.rs` its TCP
-//! streams, and `known_peers.rs` stores the members for restarts. LAN and WAN are separate pools.
+//! The crate `gossip` implements the protocol. `driver.rs` handles its datagrams and timers,
+//! `streams.rs` its TCP streams, and `known_peers.rs` stores the members for restarts. LAN and WAN
+//! are separate pools.
 
 mod changes;
 pub mod coordinates;
@@ -99,7 +101,9 @@ pub enum PoolError {
         cause: std::io::Error,
     },
     /// Other nodes cannot reach the advertised address.
-    #[error("cannot advertise {0} to other nodes: set an address of this machine (-advertise or -bind)")]
+    #[error(
+        "cannot advertise {0} to other nodes: set an address of this machine (-advertise or -bind)"
+    )]
     Advertise(SocketAddr),
     /// The keyring is invalid.
     #[error("the gossip keyring cannot be used: {0}")]
@@ -112,8 +116,8 @@ pub enum PoolError {
     Command(#[from] CommandError),
 }
 
-/// Handle of a running pool. Cloning is cheap; the sockets are closed by [`Pool::shutdown`] or when the last clone is
-/// dropped.
+/// Handle of a running pool. Cloning is cheap; the sockets are closed by [`Pool::shutdown`] or when
+/// the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Pool(Arc<PoolTasks>);
 
@@ -130,7 +134,8 @@ impl Drop for PoolTasks {
 }
 
 impl Pool {
-    /// Opens the sockets and starts gossiping as the only member. Must be called within a Tokio runtime.
+    /// Opens the sockets and starts gossiping as the only member. Must be called within a Tokio
+    /// runtime.
     pub fn start(config: PoolConfig) -> BoxFuture<'static, Result<Pool, PoolError>> {
         Box::pin(async move {
             let (encryption, keyring_file) = match config.encryption {
@@ -168,11 +173,18 @@ impl Pool {
                 let _entered = runtime.enter();
                 UdpSocket::from_std(udp)
             });
-            let udp = udp.map_err(|cause| PoolError::Bind { protocol: "UDP", addr: config.bind, cause })?;
+            let udp =
+                udp.map_err(|cause| PoolError::Bind { protocol: "UDP", addr: config.bind, cause })?;
             let tcp = (tcp, tokio::runtime::Handle::current());
-            let task =
-                runtime.spawn(driver::run(shared.clone(), tcp, udp, config.snapshot, config.rejoins_after_leave));
-            let pool = Pool(Arc::new(PoolTasks { shared, task: tokio::sync::Mutex::new(Some(task)) }));
+            let task = runtime.spawn(driver::run(
+                shared.clone(),
+                tcp,
+                udp,
+                config.snapshot,
+                config.rejoins_after_leave,
+            ));
+            let pool =
+                Pool(Arc::new(PoolTasks { shared, task: tokio::sync::Mutex::new(Some(task)) }));
             let known: Vec<_> = known.into_iter().filter(|addr| *addr != advertise).collect();
             if !known.is_empty() {
                 tokio::spawn(known_peers::rejoin(pool.0.shared.clone(), known));
@@ -191,8 +203,8 @@ impl Pool {
         self.0.shared.read(GossipCore::local)
     }
 
-    /// Returns a receiver for future events. A receiver that lags must read [`Pool::members`] again. Each event is sent
-    /// after the snapshot that contains it.
+    /// Returns a receiver for future events. A receiver that lags must read [`Pool::members`]
+    /// again. Each event is sent after the snapshot that contains it.
     pub fn events(&self) -> broadcast::Receiver<PoolEvent> {
         self.0.shared.events.subscribe()
     }
@@ -202,10 +214,11 @@ impl Pool {
         MemberChanges::new(self.0.shared.clone())
     }
 
-    /// Joins through all addresses concurrently. Returns the number of successful joins, and the errors of the others.
-    /// One successful join is enough to become a member.
+    /// Joins through all addresses concurrently. Returns the number of successful joins, and the
+    /// errors of the others. One successful join is enough to become a member.
     pub async fn join(&self, addrs: &[SocketAddr]) -> (usize, Vec<(SocketAddr, String)>) {
-        let attempts: Vec<_> = addrs.iter().map(|addr| (*addr, self.0.shared.join(*addr))).collect();
+        let attempts: Vec<_> =
+            addrs.iter().map(|addr| (*addr, self.0.shared.join(*addr))).collect();
         let (mut contacted, mut errors) = (0, Vec::new());
         for (addr, attempt) in attempts {
             let result = tokio::select! {
@@ -221,8 +234,8 @@ impl Pool {
         (contacted, errors)
     }
 
-    /// Leaves gracefully and waits up to `timeout` until the leave has been broadcast. The sockets stay open until
-    /// [`Pool::shutdown`].
+    /// Leaves gracefully and waits up to `timeout` until the leave has been broadcast. The sockets
+    /// stay open until [`Pool::shutdown`].
     pub async fn leave(&self, timeout: Duration) {
         let (done, wait) = oneshot::channel();
         self.0.shared.write(|inner, now| {
@@ -230,12 +243,15 @@ impl Pool {
             inner.core.leave(now);
         });
         if tokio::time::timeout(timeout, wait).await.is_err() {
-            tracing::warn!(?timeout, "timed out while leaving; other members may see this node as failed");
+            tracing::warn!(
+                ?timeout,
+                "timed out while leaving; other members may see this node as failed"
+            );
         }
     }
 
-    /// Marks a failed member as left; with `prune` it is also removed. Waits until the message has been broadcast. A
-    /// live member refutes it.
+    /// Marks a failed member as left; with `prune` it is also removed. Waits until the message has
+    /// been broadcast. A live member refutes it.
     pub async fn force_leave(&self, node: &str, prune: bool) -> Result<(), PoolError> {
         let (done, wait) = oneshot::channel();
         self.0.shared.write(|inner, now| {
@@ -260,13 +276,20 @@ impl Pool {
         Ok(self.0.shared.write(|inner, now| inner.core.set_tags(now, tags))?)
     }
 
-    /// Sends a user event to all members, including this node. Fails if name and payload are longer than 512 bytes.
+    /// Sends a user event to all members, including this node. Fails if name and payload are longer
+    /// than 512 bytes.
     #[expect(clippy::unused_async, reason = "the handle's commands look alike")]
-    pub async fn user_event(&self, name: &str, payload: &[u8], coalesce: bool) -> Result<(), PoolError> {
+    pub async fn user_event(
+        &self,
+        name: &str,
+        payload: &[u8],
+        coalesce: bool,
+    ) -> Result<(), PoolError> {
         Ok(self.0.shared.write(|inner, now| inner.core.user_event(now, name, payload, coalesce))?)
     }
 
-    /// Sends a query to all members, including this node, and waits for all responses or the timeout.
+    /// Sends a query to all members, including this node, and waits for all responses or the
+    /// timeout.
     pub async fn send_query(&self, question: QueryRequest) -> Result<QueryResponses, PoolError> {
         let wait = self.0.shared.send_query(question)?;
         tokio::select! {
@@ -275,8 +298,8 @@ impl Pool {
         }
     }
 
-    /// Returns the health score: 0 is healthy. A node that misses responses has a higher score and waits longer before
-    /// it suspects others.
+    /// Returns the health score: 0 is healthy. A node that misses responses has a higher score and
+    /// waits longer before it suspects others.
     pub fn health_score(&self) -> u32 {
         self.0.shared.read(GossipCore::health_score)
     }
@@ -312,7 +335,11 @@ async fn bind(addr: SocketAddr) -> Result<(TcpListener, UdpSocket, u16), PoolErr
     let mut attempts = if addr.port() == 0 { 16 } else { 1 };
     loop {
         attempts -= 1;
-        let tcp = TcpListener::bind(addr).await.map_err(|cause| PoolError::Bind { protocol: "TCP", addr, cause })?;
+        let tcp = TcpListener::bind(addr).await.map_err(|cause| PoolError::Bind {
+            protocol: "TCP",
+            addr,
+            cause,
+        })?;
         let port = tcp.local_addr().map_or(addr.port(), |bound| bound.port());
         match UdpSocket::bind(SocketAddr::new(addr.ip(), port)).await {
             Ok(udp) => return Ok((tcp, udp, port)),

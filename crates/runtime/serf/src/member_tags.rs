@@ -45,8 +45,8 @@ fn role(member: &Member) -> &str {
     member.tags.get(ROLE_TAG).unwrap_or_else(|| tag(member, "role"))
 }
 
-/// Returns the tags of this agent in the LAN pool. A server that follows Consul has the role of a client agent there,
-/// because Consul would add a server to its Raft configuration.
+/// Returns the tags of this agent in the LAN pool. A server that follows Consul has the role of a
+/// client agent there, because Consul would add a server to its Raft configuration.
 #[must_use]
 pub fn lan_tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
     let mut tags = tags(config, node_id);
@@ -101,7 +101,8 @@ pub fn tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
     tags
 }
 
-/// Returns the servers of a datacenter from the member list. `previous` provides the time of their last status change.
+/// Returns the servers of a datacenter from the member list. `previous` provides the time of their
+/// last status change.
 #[must_use]
 pub fn known_servers(
     members: &[Arc<Member>],
@@ -116,13 +117,18 @@ pub fn known_servers(
             let id = tag(member, "id");
             let port: u16 = tag(member, "port").parse().ok()?;
             let status = status(member.status);
-            let before = previous.iter().find(|server| *server.id == *id && server.status == status);
+            let before =
+                previous.iter().find(|server| *server.id == *id && server.status == status);
             (!id.is_empty()).then(|| KnownServer {
                 id: ServerId::new(id),
                 name: NodeName::new(&*member.name),
                 address: SocketAddr::new(member.addr.ip(), port),
                 status,
-                expect: if tag(member, "bootstrap") == "1" { 1 } else { tag(member, "expect").parse().unwrap_or(0) },
+                expect: if tag(member, "bootstrap") == "1" {
+                    1
+                } else {
+                    tag(member, "expect").parse().unwrap_or(0)
+                },
                 version: tag(member, "build").split(':').next().unwrap_or_default().to_owned(),
                 is_non_voter: tag(member, "nonvoter") == "1" || tag(member, "read_replica") == "1",
                 takes_tls: tag(member, "use_tls") == "1",
@@ -152,7 +158,8 @@ pub fn status(status: Status) -> MemberStatus {
 /// Converts a member to the format of `/v1/agent/members`.
 #[must_use]
 pub fn agent_member(member: &Member) -> AgentMember {
-    let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] = member.versions.0;
+    let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] =
+        member.versions.0;
     let mut tags: BTreeMap<_, _> =
         member.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     if let Some(role) = tags.remove(ROLE_TAG) {

@@ -36,6 +36,10 @@ pub(super) fn record(tally: &Statistics) {
         PROBE.took(*took);
     }
     for moved in &tally.moves {
-        telemetry::measure("serf.coordinate.adjustment-ms", &[], Duration::from_secs_f64(moved.clamp(0.0, 3600.0)));
+        telemetry::measure(
+            "serf.coordinate.adjustment-ms",
+            &[],
+            Duration::from_secs_f64(moved.clamp(0.0, 3600.0)),
+        );
     }
 }

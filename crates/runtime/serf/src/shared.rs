@@ -1,5 +1,5 @@
-//! State shared by the tasks and handles of a pool: the protocol core and the published list of members. The lock of
-//! the core is only held during one call, never across an await point.
+//! State shared by the tasks and handles of a pool: the protocol core and the published list of
+//! members. The lock of the core is only held during one call, never across an await point.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use gossip::{
-    CommandError, GossipCore, KeyChange, Member, Output, PoolEvent, QueryId, QueryRequest, QueryResponses, StreamId,
-    Time, WireError,
+    CommandError, GossipCore, KeyChange, Member, Output, PoolEvent, QueryId, QueryRequest,
+    QueryResponses, StreamId, Time, WireError,
 };
 use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::time::Instant;
@@ -49,7 +49,11 @@ pub(super) struct Inner {
 }
 
 impl Shared {
-    pub(super) fn new(mut core: GossipCore, bind_ip: IpAddr, keyring_file: Option<PathBuf>) -> Shared {
+    pub(super) fn new(
+        mut core: GossipCore,
+        bind_ip: IpAddr,
+        keyring_file: Option<PathBuf>,
+    ) -> Shared {
         let members = ArcSwap::new(core.members());
         let inner = Inner {
             core,
@@ -81,8 +85,8 @@ impl Shared {
         look(&self.lock().core)
     }
 
-    /// Calls the core. Before this returns, the new member list is published, events are sent and completed commands
-    /// are notified.
+    /// Calls the core. Before this returns, the new member list is published, events are sent and
+    /// completed commands are notified.
     pub(super) fn write<T>(&self, step: impl FnOnce(&mut Inner, Time) -> T) -> T {
         let mut inner = self.lock();
         let now = Time::from(self.origin.elapsed());
@@ -93,8 +97,8 @@ impl Shared {
         result
     }
 
-    /// Handles a datagram. The next [`Shared::turn`] publishes its effects, once per batch instead of once per
-    /// datagram.
+    /// Handles a datagram. The next [`Shared::turn`] publishes its effects, once per batch instead
+    /// of once per datagram.
     pub(super) fn receive(&self, from: SocketAddr, bytes: &[u8]) -> Result<(), WireError> {
         let now = Time::from(self.origin.elapsed());
         self.lock().core.on_datagram(now, from, bytes)
@@ -144,7 +148,10 @@ impl Shared {
         wait
     }
 
-    pub(super) fn send_query(&self, question: QueryRequest) -> Result<oneshot::Receiver<QueryResponses>, CommandError> {
+    pub(super) fn send_query(
+        &self,
+        question: QueryRequest,
+    ) -> Result<oneshot::Receiver<QueryResponses>, CommandError> {
         let (done, wait) = oneshot::channel();
         self.write(|inner, now| {
             let query = inner.core.send_query(now, question)?;
@@ -160,7 +167,8 @@ impl Shared {
             Some(path) => {
                 // Write the latest keys, including those of concurrent changes.
                 let keys = self.read(GossipCore::keys);
-                let written = tokio::task::spawn_blocking(move || keyring_file::write(&path, &keys)).await;
+                let written =
+                    tokio::task::spawn_blocking(move || keyring_file::write(&path, &keys)).await;
                 match written {
                     Ok(Ok(())) => Ok(()),
                     Ok(Err(error)) => Err(error.to_string()),

@@ -1,5 +1,5 @@
-//! TCP streams of a pool: one frame in, at most one frame out, within a deadline. Memory use is proportional to
-//! received bytes and limited for all streams together.
+//! TCP streams of a pool: one frame in, at most one frame out, within a deadline. Memory use is
+//! proportional to received bytes and limited for all streams together.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -18,12 +18,14 @@ use super::metrics;
 use super::shared::Shared;
 
 /// Limits of incoming streams. A regular stream takes milliseconds.
-const STREAMS: NewcomerLimits = NewcomerLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
+const STREAMS: NewcomerLimits =
+    NewcomerLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
 /// Maximum number of bytes in the frames of all incoming streams.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The same limit for one address: one frame of the maximum size.
 const FRAME_BYTES_PER_ADDRESS_MAX: usize = 20 * 1024 * 1024;
-/// Maximum size of an encrypted frame that is decrypted while the pool waits, before its key is known to be valid.
+/// Maximum size of an encrypted frame that is decrypted while the pool waits, before its key is
+/// known to be valid.
 const UNVERIFIED_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of bytes that are discarded after a rejection, so that the peer receives it.
 const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
@@ -34,7 +36,8 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
-    let (open, memory) = (Newcomers::new(STREAMS), MemoryBudget::new(FRAME_BYTES_PER_ADDRESS_MAX, FRAME_BYTES_MAX));
+    let (open, memory) =
+        (Newcomers::new(STREAMS), MemoryBudget::new(FRAME_BYTES_PER_ADDRESS_MAX, FRAME_BYTES_MAX));
     loop {
         tokio::select! {
             Some(_) = tasks.join_next() => {}
@@ -76,8 +79,10 @@ async fn serve(shared: &Shared, mut stream: TcpStream, mut charge: Charge) -> io
     let verifier = is_large.then(|| shared.read(gossip::GossipCore::frame_verifier)).flatten();
     let (verified, charge) = match (frame, verifier) {
         (Frame::Sealed(bytes), Some(verifier)) => {
-            tokio::task::spawn_blocking(move || (verifier.verify(&bytes).map(|()| Frame::Sealed(bytes)), charge))
-                .await?
+            tokio::task::spawn_blocking(move || {
+                (verifier.verify(&bytes).map(|()| Frame::Sealed(bytes)), charge)
+            })
+            .await?
         }
         (frame, _) => (Ok(frame), charge),
     };
@@ -94,7 +99,8 @@ async fn serve(shared: &Shared, mut stream: TcpStream, mut charge: Charge) -> io
     stream.shutdown().await
 }
 
-/// Sends the reason for a rejection. Closing the socket with unread data would reset the connection and discard it.
+/// Sends the reason for a rejection. Closing the socket with unread data would reset the connection
+/// and discard it.
 async fn refuse(shared: &Shared, mut stream: TcpStream, error: &WireError) -> io::Result<()> {
     let response = shared.write(|inner, now| inner.core.on_invalid_stream(now, error));
     stream.write_all(&response).await?;
@@ -109,7 +115,10 @@ async fn read_frame(stream: &mut TcpStream, mut charge: Option<&mut Charge>) -> 
     loop {
         let len = stream.read(&mut buffer).await?;
         if len == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed before a whole frame came"));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "closed before a whole frame came",
+            ));
         }
         if charge.as_mut().is_some_and(|charge| !charge.add(len)) {
             return Err(io::Error::other("too many bytes of unfinished gossip frames"));
@@ -122,7 +131,12 @@ async fn read_frame(stream: &mut TcpStream, mut charge: Option<&mut Charge>) -> 
 }
 
 /// Opens a stream from the pool's own address, sends `bytes` and waits for one frame.
-pub(super) async fn exchange(from: IpAddr, to: SocketAddr, bytes: &[u8], deadline: Instant) -> Result<Frame, String> {
+pub(super) async fn exchange(
+    from: IpAddr,
+    to: SocketAddr,
+    bytes: &[u8],
+    deadline: Instant,
+) -> Result<Frame, String> {
     match timeout_at(deadline, try_exchange(from, to, bytes)).await {
         Ok(Ok(frame)) => Ok(frame),
         Ok(Err(error)) => Err(error.to_string()),

@@ -1,8 +1,8 @@
-//! Benchmark of writes through the complete server path: prepare, propose, write the log to disk, replicate over TCP,
-//! apply, respond.
+//! Benchmark of writes through the complete server path: prepare, propose, write the log to disk,
+//! replicate over TCP, apply, respond.
 //!
-//! `cargo bench -p server-runtime --bench raft_propose -- [seconds]` measures one and three servers in this process,
-//! over loopback, with 1, 64 and 256 concurrent writers and 256-byte values.
+//! `cargo bench -p server-runtime --bench raft_propose -- [seconds]` measures one and three servers
+//! in this process, over loopback, with 1, 64 and 256 concurrent writers and 256-byte values.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,11 +32,17 @@ async fn start(dir: &std::path::Path) -> Result<BenchServer> {
     let address = socket.local_addr()?;
     let (id, pool) = (Uuid::new_v4(), ConnectionPool::new());
     let directory = Directory::new(pool.clone(), None);
-    let settings = RaftSettings::new(id, id.to_string().into(), address, Some(dir.join(id.to_string())));
-    let raft = RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await?;
+    let settings =
+        RaftSettings::new(id, id.to_string().into(), address, Some(dir.join(id.to_string())));
+    let raft =
+        RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await?;
     let local = Arc::new(Server::new("dc1", raft, pool, directory));
     let listener = Listener::run(socket, id, Admission::default(), RpcHandler(local.clone()))?;
-    Ok(BenchServer { local, itself: NewServer { id, name: id.to_string().into(), address }, _listener: listener })
+    Ok(BenchServer {
+        local,
+        itself: NewServer { id, name: id.to_string().into(), address },
+        _listener: listener,
+    })
 }
 
 async fn write(server: &Server, writer: usize, number: u64) -> Result<()> {
@@ -47,7 +53,9 @@ async fn write(server: &Server, writer: usize, number: u64) -> Result<()> {
         ..KvChange::default()
     };
     let action = Action::Write(Write::Kv(change));
-    server.call(Request { datacenter: String::new(), token: model::Token::default(), action }).await?;
+    server
+        .call(Request { datacenter: String::new(), token: model::Token::default(), action })
+        .await?;
     Ok(())
 }
 
@@ -74,7 +82,11 @@ async fn measure(leader: &Arc<Server>, writers: usize, time: Duration) -> Result
     let rate = times.len() as f64 / begun.elapsed().as_secs_f64();
     times.sort_unstable();
     let at = |part: f64| times[((times.len() - 1) as f64 * part) as usize];
-    println!("  {writers:>4} writers: {rate:>9.0} writes/s, p50 {:>8.2?}, p99 {:>8.2?}", at(0.5), at(0.99));
+    println!(
+        "  {writers:>4} writers: {rate:>9.0} writes/s, p50 {:>8.2?}, p99 {:>8.2?}",
+        at(0.5),
+        at(0.99)
+    );
     Ok(())
 }
 

@@ -1,4 +1,5 @@
-//! ACL writes on the leader: prepares changes with data that only the leader has, proposes them and returns the result.
+//! ACL writes on the leader: prepares changes with data that only the leader has, proposes them and
+//! returns the result.
 
 use backend::tokens::now;
 use model::{Json, Token};
@@ -20,7 +21,12 @@ enum Ready {
 }
 
 impl Ready {
-    fn new(view: &View, caller: &Caller, command: Option<AclCommand>, subject: Subject) -> Result<Self, RequestError> {
+    fn new(
+        view: &View,
+        caller: &Caller,
+        command: Option<AclCommand>,
+        subject: Subject,
+    ) -> Result<Self, RequestError> {
         let Some(command) = command else { return Ok(Self::Propose(None, subject)) };
         let encoded = objects::encode_authorized(view, caller, &Command::Acl(command.clone()))?;
         Ok(Self::Propose(Some((command, encoded)), subject))
@@ -28,7 +34,9 @@ impl Ready {
 }
 
 fn encode(rendered: &Json) -> Result<Response, RequestError> {
-    let wrong = |error| RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"));
+    let wrong = |error| {
+        RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"))
+    };
     Ok(Response::Json(model::to_json(rendered).map_err(wrong)?.into()))
 }
 
@@ -96,8 +104,15 @@ impl Server {
         write: &AclWrite,
         context: &acl::Context<'_>,
     ) -> Result<Ready, RequestError> {
-        if let AclWrite::Bootstrap { .. } | AclWrite::Login(_) | AclWrite::Logout | AclWrite::DryRun(_) = write {
-            return Err(RequestError::new(ErrorKind::BadRequest, "a dry run is not supported for this request"));
+        if let AclWrite::Bootstrap { .. }
+        | AclWrite::Login(_)
+        | AclWrite::Logout
+        | AclWrite::DryRun(_) = write
+        {
+            return Err(RequestError::new(
+                ErrorKind::BadRequest,
+                "a dry run is not supported for this request",
+            ));
         }
         match self.prepare_acl_write(token, write, context).await? {
             Ready::Propose(Some((command, _)), _) => {
@@ -110,12 +125,20 @@ impl Server {
     }
 
     /// Validates a login. The caller has no token yet, and any given one is ignored.
-    async fn prepare_login(&self, login: &Login, context: &acl::Context<'_>) -> Result<Ready, RequestError> {
+    async fn prepare_login(
+        &self,
+        login: &Login,
+        context: &acl::Context<'_>,
+    ) -> Result<Ready, RequestError> {
         let (method, secret) = {
             let view = self.raft.reader().load();
             let name = login.auth_method();
-            let unknown =
-                || RequestError::new(ErrorKind::Denied, format!("ACL not found: auth method {name:?} not found"));
+            let unknown = || {
+                RequestError::new(
+                    ErrorKind::Denied,
+                    format!("ACL not found: auth method {name:?} not found"),
+                )
+            };
             let method = view.acl_auth_method(name).cloned().ok_or_else(unknown)?;
             (method, view.server_secret().cloned())
         };
@@ -125,16 +148,20 @@ impl Server {
             LoginResult::Answer(rendered) => Ok(Ready::Answer(rendered)),
             LoginResult::Identity(identity, meta) => {
                 let view = self.raft.reader().load();
-                let (command, subject) = acl::login::token(&view, &method, &identity, &meta, context)?;
+                let (command, subject) =
+                    acl::login::token(&view, &method, &identity, &meta, context)?;
                 // The auth method has authorized the login.
                 Ready::new(&view, &Caller::everything(), command, subject)
             }
         }
     }
 
-    /// Returns the reset index that an operator wrote to the bootstrap reset file; 0 if there is none.
+    /// Returns the reset index that an operator wrote to the bootstrap reset file; 0 if there is
+    /// none.
     fn reset_index(&self, write: &AclWrite) -> u64 {
-        let (AclWrite::Bootstrap { .. }, Some(path)) = (write, &self.bootstrap_reset) else { return 0 };
+        let (AclWrite::Bootstrap { .. }, Some(path)) = (write, &self.bootstrap_reset) else {
+            return 0;
+        };
         let Ok(text) = std::fs::read_to_string(path) else { return 0 };
         text.split_whitespace().next().unwrap_or_default().parse().unwrap_or_else(|_| {
             tracing::warn!(target: "agent::acl", path = %path.display(), "the file must start with the reset index");

@@ -23,14 +23,19 @@ impl Server {
     /// Returns whether this server knows the token at the start of a call.
     pub(super) fn is_call_authenticated(&self, head: &[u8]) -> bool {
         !self.guard.settings().enabled
-            || leading_field(head, "token").is_some_and(|token| self.trust(&token) == Trust::Authenticated)
+            || leading_field(head, "token")
+                .is_some_and(|token| self.trust(&token) == Trust::Authenticated)
     }
 
     /// Asks the leader or the destination datacenter about the token at the start of a call.
     pub(super) async fn confirm_call(&self, head: &[u8]) -> Verdict {
-        let denied = |error| Verdict::Denied(message::encode(&Err::<Response, RequestError>(error)));
-        let Some(token) = leading_field(head, "token") else { return denied(authentication::too_large()) };
-        let relayed = || leading_field::<RemoteTarget>(head, "elsewhere").map(|target| target.datacenter);
+        let denied =
+            |error| Verdict::Denied(message::encode(&Err::<Response, RequestError>(error)));
+        let Some(token) = leading_field(head, "token") else {
+            return denied(authentication::too_large());
+        };
+        let relayed =
+            || leading_field::<RemoteTarget>(head, "elsewhere").map(|target| target.datacenter);
         let datacenter = leading_field(head, "datacenter").or_else(relayed).unwrap_or_default();
         if !self.raft.leadership().has_leader() {
             // The other calls of the connection must not wait for an election.
@@ -39,7 +44,9 @@ impl Server {
         let response = Box::pin(self.route(authentication::request(datacenter, token), None)).await;
         match response.and_then(|response| authentication::check(&response)) {
             Ok(()) => Verdict::Authenticated,
-            Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => Verdict::Unknown,
+            Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => {
+                Verdict::Unknown
+            }
             Err(error) => denied(error),
         }
     }

@@ -50,7 +50,8 @@ fn failed(text: impl Into<String>) -> RequestError {
 }
 
 impl AutoConfigServer {
-    /// Creates the handler from the configuration. Returns `None` if this server does not accept such requests.
+    /// Creates the handler from the configuration. Returns `None` if this server does not accept
+    /// such requests.
     ///
     /// # Errors
     /// Returns an error if the authorization settings are invalid.
@@ -70,7 +71,8 @@ impl AutoConfigServer {
             let assertions = Assertions::new(given.assertions.clone());
             anyhow::Ok((method, assertions.context("auto_config.authorization.static")?))
         });
-        let keyring = config.data_dir.as_ref().filter(|_| !config.gossip_encryption.disable_keyring_file);
+        let keyring =
+            config.data_dir.as_ref().filter(|_| !config.gossip_encryption.disable_keyring_file);
         Ok(Some(Self {
             tls: tls.clone(),
             gives_certificates: auto_config.gives_certificates,
@@ -129,16 +131,22 @@ impl Server {
         &self,
         auto_config_request: AutoConfigRequest,
     ) -> Result<AutoConfigResponse, RequestError> {
-        let host =
-            self.host().ok_or_else(|| denied("neither auto_encrypt nor auto_config is enabled on this server"))?;
+        let host = self.host().ok_or_else(|| {
+            denied("neither auto_encrypt nor auto_config is enabled on this server")
+        })?;
         match auto_config_request {
             AutoConfigRequest::TrustInfo => {
                 let view = self.raft().reader().load();
                 let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
                 let root = ca.active_root().ok_or(CaError::NoRoot)?.id.clone();
                 let authorities = host.tls.authorities_of_servers();
-                let authorities = authorities.iter().map(|certificate| certificate.to_vec()).collect();
-                Ok(AutoConfigResponse::TrustInfo(TrustInfo { trust_domain: ca.trust_domain(), root, authorities }))
+                let authorities =
+                    authorities.iter().map(|certificate| certificate.to_vec()).collect();
+                Ok(AutoConfigResponse::TrustInfo(TrustInfo {
+                    trust_domain: ca.trust_domain(),
+                    root,
+                    authorities,
+                }))
             }
             AutoConfigRequest::Certificate { .. } if !host.gives_certificates => {
                 Err(denied("auto_encrypt.allow_tls is not enabled on this server"))
@@ -146,12 +154,15 @@ impl Server {
             AutoConfigRequest::Certificate { token, request } => {
                 agent_of(&request)?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
-                let response = self.call(Request { datacenter: String::new(), token, action }).await;
+                let response =
+                    self.call(Request { datacenter: String::new(), token, action }).await;
                 Ok(AutoConfigResponse::Certificate(certificate(response?)?))
             }
             AutoConfigRequest::Configuration { datacenter, node, segment, jwt, request } => {
-                let (ours, name) =
-                    (self.datacenter(), AgentName::new(&node, &segment).map_err(|error| denied(error.message))?);
+                let (ours, name) = (
+                    self.datacenter(),
+                    AgentName::new(&node, &segment).map_err(|error| denied(error.message))?,
+                );
                 if datacenter != ours {
                     return Err(failed(format!(
                         "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"
@@ -164,7 +175,8 @@ impl Server {
                 let action = Action::Cluster(Cluster::SignCertificate { request });
                 let response = self.call_trusted(request_of(action)).await;
                 let issued = certificate(response?)?;
-                let token = if host.has_acls { self.token_for(&name).await? } else { Token::default() };
+                let token =
+                    if host.has_acls { self.token_for(&name).await? } else { Token::default() };
                 Ok(AutoConfigResponse::Configuration(
                     issued,
                     host.settings_for(&token, &self.addresses(host.gossip_port)),
@@ -173,11 +185,20 @@ impl Server {
         }
     }
 
-    async fn check_jwt(&self, host: &AutoConfigServer, jwt: Token, name: &AgentName) -> Result<(), RequestError> {
+    async fn check_jwt(
+        &self,
+        host: &AutoConfigServer,
+        jwt: Token,
+        name: &AgentName,
+    ) -> Result<(), RequestError> {
         let Some((method, assertions)) = &host.authorizer else {
             return Err(denied("auto_config.authorization is not enabled on this server"));
         };
-        let login = Login::Bearer { auth_method: method.name.clone(), bearer: jwt, meta: Default::default() };
+        let login = Login::Bearer {
+            auth_method: method.name.clone(),
+            bearer: jwt,
+            meta: Default::default(),
+        };
         let seconds = i64::try_from(now().0 / 1_000_000_000).unwrap_or(i64::MAX);
         match self.logins().find(method, &login, &Token::default(), seconds).await {
             Ok(LoginResult::Identity(identity, _)) => {
@@ -188,23 +209,36 @@ impl Server {
         }
     }
 
-    /// Creates a token for a node and deletes its previous ones, because an agent that requests another token has lost
-    /// them.
+    /// Creates a token for a node and deletes its previous ones, because an agent that requests
+    /// another token has lost them.
     async fn token_for(&self, name: &AgentName) -> Result<Token, RequestError> {
         let description = format!("Auto Config Token for Node {:?}", name.node());
         let old: Vec<String> = {
             let view = self.raft().reader().load();
-            let is_old = |token: &&Arc<AclToken>| token.description == description && token.auth_method.is_empty();
+            let is_old = |token: &&Arc<AclToken>| {
+                token.description == description && token.auth_method.is_empty()
+            };
             view.acl_tokens().filter(is_old).map(|token| token.accessor_id.clone()).collect()
         };
-        let identity = NodeIdentity { node_name: name.node().to_owned(), datacenter: self.datacenter().to_owned() };
-        let token = AclToken { description, local: true, node_identities: vec![identity], ..AclToken::default() };
+        let identity = NodeIdentity {
+            node_name: name.node().to_owned(),
+            datacenter: self.datacenter().to_owned(),
+        };
+        let token = AclToken {
+            description,
+            local: true,
+            node_identities: vec![identity],
+            ..AclToken::default()
+        };
         let created = self.call_trusted(write(AclWrite::CreateToken { token, ttl: 0 })).await?;
         for accessor in old {
             self.call_trusted(write(AclWrite::DeleteToken { accessor })).await?;
         }
-        let Response::Json(json) = created else { return Err(failed("unexpected response to a request for a token")) };
-        let created: AclToken = serde_json::from_slice(&json).map_err(|error| failed(error.to_string()))?;
+        let Response::Json(json) = created else {
+            return Err(failed("unexpected response to a request for a token"));
+        };
+        let created: AclToken =
+            serde_json::from_slice(&json).map_err(|error| failed(error.to_string()))?;
         Ok(created.secret_id)
     }
 
@@ -212,7 +246,10 @@ impl Server {
     fn addresses(&self, port: u16) -> Vec<String> {
         let mut servers = self.directory().servers();
         servers.retain(|server| server.status == MemberStatus::Alive);
-        servers.iter().map(|server| std::net::SocketAddr::new(server.address.ip(), port).to_string()).collect()
+        servers
+            .iter()
+            .map(|server| std::net::SocketAddr::new(server.address.ip(), port).to_string())
+            .collect()
     }
 }
 

@@ -25,8 +25,12 @@ impl Server {
     pub(super) fn autopilot_answer(&self, question: &Cluster) -> Response {
         let config = self.autopilot_config();
         match question {
-            Cluster::AutopilotHealth => Response::AutopilotHealth(self.raft().autopilot_health(&config)),
-            Cluster::AutopilotState => Response::AutopilotState(self.raft().autopilot_state(&config, &self.metas())),
+            Cluster::AutopilotHealth => {
+                Response::AutopilotHealth(self.raft().autopilot_health(&config))
+            }
+            Cluster::AutopilotState => {
+                Response::AutopilotState(self.raft().autopilot_state(&config, &self.metas()))
+            }
             Cluster::Usage { .. } => self.usage(Consistency::Default),
             _ => Response::AutopilotConfig(config),
         }
@@ -36,7 +40,8 @@ impl Server {
     fn metas(&self) -> BTreeMap<ServerId, BTreeMap<String, String>> {
         let view = self.raft().reader().view();
         let servers = self.raft().configuration().servers;
-        let meta = |server: model::RaftServer| Some((server.id, view.node(&server.node)?.meta.clone()?));
+        let meta =
+            |server: model::RaftServer| Some((server.id, view.node(&server.node)?.meta.clone()?));
         servers.into_iter().filter_map(meta).collect()
     }
 }

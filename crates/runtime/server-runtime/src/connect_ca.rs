@@ -1,5 +1,5 @@
-//! Connect CA on the leader: signs certificates for services and agents, with a rate limit, and makes the changes that
-//! involve Vault.
+//! Connect CA on the leader: signs certificates for services and agents, with a rate limit, and
+//! makes the changes that involve Vault.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -69,8 +69,8 @@ impl ConnectCa {
         }
     }
 
-    /// Returns the earliest time of the next signature, or `None` if it is too far in the future. Bursts of one second
-    /// are allowed.
+    /// Returns the earliest time of the next signature, or `None` if it is too far in the future.
+    /// Bursts of one second are allowed.
     fn turn(&self, settings: &CaSettings, now: Instant) -> Option<Instant> {
         if settings.requests_per_second <= 0.0 {
             return Some(now);
@@ -91,7 +91,12 @@ impl Server {
     /// Signs a certificate. The caller must already be authorized.
     pub(super) async fn sign(&self, csr: &str) -> Result<Response, RequestError> {
         self.authority.require()?;
-        let settings = self.raft.reader().load().mesh_ca().map(|ca| CaSettings::read(&ca.config).unwrap_or_default());
+        let settings = self
+            .raft
+            .reader()
+            .load()
+            .mesh_ca()
+            .map(|ca| CaSettings::read(&ca.config).unwrap_or_default());
         let settings = settings.ok_or(CaError::NoRoot)?;
         let busy = || RequestError::new(ErrorKind::Busy, "rate limit reached, try again later");
         match self.authority.turn(&settings, Instant::now()) {
@@ -102,7 +107,9 @@ impl Server {
         let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
         let request = SigningRequest::read(csr)?;
         let gateway = match request.identity() {
-            connect_ca::Identity::Service { name, .. } => view.config_entry(model::EntryKind::IngressGateway, name),
+            connect_ca::Identity::Service { name, .. } => {
+                view.config_entry(model::EntryKind::IngressGateway, name)
+            }
             connect_ca::Identity::Agent { .. } => None,
         };
         let signing = Signing {
@@ -125,11 +132,14 @@ impl Server {
                 request.issued(leaf.map_err(vault_failure)?, signing.index)
             }
         };
-        let wrong = |error| RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"));
+        let wrong = |error| {
+            RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"))
+        };
         Ok(Response::Json(model::to_json(&issued).map_err(wrong)?.into()))
     }
 
-    /// Signs the certificate of another datacenter's authority. The caller must already be authorized.
+    /// Signs the certificate of another datacenter's authority. The caller must already be
+    /// authorized.
     pub(super) async fn sign_intermediate(&self, request: &str) -> Result<Response, RequestError> {
         self.authority.require()?;
         let view = self.raft.reader().view();
@@ -148,7 +158,12 @@ impl Server {
     pub(super) fn vault_change<'w>(&self, write: &'w Write) -> Option<&'w CaChange> {
         let Write::Mesh(write) = write else { return None };
         let MeshWrite::SetCa(change) = &**write else { return None };
-        self.raft.reader().load().mesh_ca().is_some_and(|ca| connect_ca::needs_vault(ca, change)).then_some(change)
+        self.raft
+            .reader()
+            .load()
+            .mesh_ca()
+            .is_some_and(|ca| connect_ca::needs_vault(ca, change))
+            .then_some(change)
     }
 
     /// Makes a change that involves Vault. `write` contains it.
@@ -167,13 +182,15 @@ impl Server {
         let _changing = self.authority.changing.lock().await;
         let prepare = async {
             let old = self.raft.reader().load().mesh_ca().cloned().ok_or(CaError::NoRoot)?;
-            let changed = vault_ca::change(&self.authority.vault, &old, change, SystemTime::now()).await;
+            let changed =
+                vault_ca::change(&self.authority.vault, &old, change, SystemTime::now()).await;
             let command = connect_ca::put(old.modify_index, changed.map_err(vault_failure)?);
             // The token may have changed while Vault was working.
             let view = self.raft.reader().view();
             server::acl::objects::encode_authorized(&view, &authorized()?, &command)
         };
-        let outcome = self.raft.propose(prepare.await.map_err(ProposeError::Failed)?.into()).await?;
+        let outcome =
+            self.raft.propose(prepare.await.map_err(ProposeError::Failed)?.into()).await?;
         server::endpoint::finish_write(outcome).map_err(ProposeError::Failed)
     }
 }
@@ -189,7 +206,10 @@ mod tests {
         let now = Instant::now() + Duration::from_secs(10);
         let turns: Vec<_> = (0..5).map(|_| authority.turn(&settings, now)).collect();
         let later = |millis| Some(now + Duration::from_millis(millis));
-        assert!(turns[..2].iter().all(|turn| turn.is_some_and(|turn| turn < now)), "a burst of one second is allowed");
+        assert!(
+            turns[..2].iter().all(|turn| turn.is_some_and(|turn| turn < now)),
+            "a burst of one second is allowed"
+        );
         assert_eq!(turns[2..], [later(0), later(500), None]);
         let unlimited = CaSettings { requests_per_second: 0.0, ..CaSettings::default() };
         assert_eq!(authority.turn(&unlimited, now), Some(now));

@@ -1,8 +1,10 @@
-//! Connections to the servers of other datacenters. The WAN pool provides the servers, health checks measure their
-//! latency, and requests go to the best server over a connection that is kept open.
+//! Connections to the servers of other datacenters. The WAN pool provides the servers, health
+//! checks measure their latency, and requests go to the best server over a connection that is kept
+//! open.
 //!
-//! The server that receives a request handles it in its own datacenter or rejects it. It only forwards requests that
-//! belong to the primary datacenter, and the primary forwards none, so requests cannot loop.
+//! The server that receives a request handles it in its own datacenter or rejects it. It only
+//! forwards requests that belong to the primary datacenter, and the primary forwards none, so
+//! requests cannot loop.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
@@ -64,16 +66,27 @@ impl RemoteDatacenter {
     }
 
     fn update(&self, servers: Vec<KnownServer>) {
-        self.pool.set_tls_servers(servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect());
+        self.pool.set_tls_servers(
+            servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect(),
+        );
         let left: Vec<SocketAddr> = self.with_state(|state| {
             let addresses: HashSet<SocketAddr> = servers.iter().map(|it| it.address).collect();
             let before = std::mem::take(&mut state.servers);
-            let left = before.iter().map(|it| it.server.address).filter(|it| !addresses.contains(it)).collect();
+            let left = before
+                .iter()
+                .map(|it| it.server.address)
+                .filter(|it| !addresses.contains(it))
+                .collect();
             let reach_of = |server: &KnownServer| {
-                let same = |it: &&RemoteServer| it.server.id == server.id && it.server.address == server.address;
+                let same = |it: &&RemoteServer| {
+                    it.server.id == server.id && it.server.address == server.address
+                };
                 before.iter().find(same).map(|it| it.reach.clone()).unwrap_or_default()
             };
-            state.servers = servers.into_iter().map(|it| RemoteServer { reach: reach_of(&it), server: it }).collect();
+            state.servers = servers
+                .into_iter()
+                .map(|it| RemoteServer { reach: reach_of(&it), server: it })
+                .collect();
             left
         });
         for address in left {
@@ -84,29 +97,45 @@ impl RemoteDatacenter {
     /// Returns the server for the next request. Servers that have just failed are skipped.
     fn choose(&self, tried: &[ServerId]) -> Option<KnownServer> {
         self.with_state(|state| {
-            let chosen =
-                route_health::choose(&state.servers, state.preferred.as_ref(), tried, &mut rand::rng())?.clone();
+            let chosen = route_health::choose(
+                &state.servers,
+                state.preferred.as_ref(),
+                tried,
+                &mut rand::rng(),
+            )?
+            .clone();
             state.preferred = Some(chosen.id.clone());
             Some(chosen)
         })
     }
 
     fn server(&self, id: &ServerId) -> Option<KnownServer> {
-        self.with_state(|state| state.servers.iter().find(|it| it.server.id == *id).map(|it| it.server.clone()))
+        self.with_state(|state| {
+            state.servers.iter().find(|it| it.server.id == *id).map(|it| it.server.clone())
+        })
     }
 
     /// Returns whether a server of this datacenter responded within this time.
     fn responded_within(&self, time: Duration) -> bool {
         self.with_state(|state| {
-            state.servers.iter().any(|it| it.reach.last_contact.is_some_and(|at| at.elapsed() < time))
+            state
+                .servers
+                .iter()
+                .any(|it| it.reach.last_contact.is_some_and(|at| at.elapsed() < time))
         })
     }
 
-    /// Checks the health of a server. The connections to an unreachable server are closed, so that pending requests
-    /// fail immediately.
+    /// Checks the health of a server. The connections to an unreachable server are closed, so that
+    /// pending requests fail immediately.
     async fn probe(&self, server: KnownServer) {
-        let response =
-            self.pool.probe(target(&server, ConnectionKind::Probes), Method::Ping as u8, limits::PROBE_TIMEOUT).await;
+        let response = self
+            .pool
+            .probe(
+                target(&server, ConnectionKind::Probes),
+                Method::Ping as u8,
+                limits::PROBE_TIMEOUT,
+            )
+            .await;
         let is_out = self.with_state(|state| {
             let reached = state.servers.iter_mut().find(|it| it.server.id == server.id)?;
             let was_out = reached.reach.outage().is_some();
@@ -133,7 +162,9 @@ impl RemoteDatacenter {
         });
         futures::future::join_all(servers.into_iter().map(|server| self.probe(server))).await;
         if let Some(server) = self.choose(&[]) {
-            self.pool.keep_open(target(&server, ConnectionKind::Requests), limits::PROBE_TIMEOUT).await;
+            self.pool
+                .keep_open(target(&server, ConnectionKind::Requests), limits::PROBE_TIMEOUT)
+                .await;
         }
     }
 
@@ -141,7 +172,8 @@ impl RemoteDatacenter {
     fn reasons(&self, failed: &BTreeMap<ServerId, String>) -> String {
         self.with_state(|state| {
             let reason = |it: &RemoteServer| {
-                let known = failed.get(&it.server.id).map(String::as_str).or_else(|| it.reach.outage());
+                let known =
+                    failed.get(&it.server.id).map(String::as_str).or_else(|| it.reach.outage());
                 let reason = match (known, it.server.status) {
                     (Some(reason), _) => reason,
                     (None, MemberStatus::Left) => "it has left",
@@ -155,10 +187,15 @@ impl RemoteDatacenter {
 }
 
 impl Datacenters {
-    /// Creates an empty list of datacenters. `node` is the name of this server. If a datacenter has just become
-    /// unreachable, requests are retried for up to `hold`.
+    /// Creates an empty list of datacenters. `node` is the name of this server. If a datacenter has
+    /// just become unreachable, requests are retried for up to `hold`.
     #[must_use]
-    pub fn new(datacenter: impl Into<String>, node: NodeName, tls: Arc<AgentTls>, hold: Duration) -> Self {
+    pub fn new(
+        datacenter: impl Into<String>,
+        node: NodeName,
+        tls: Arc<AgentTls>,
+        hold: Duration,
+    ) -> Self {
         let (remotes, wan) = (Mutex::default(), OnceLock::new());
         Self { datacenter: datacenter.into(), node, tls, hold, source: None, remotes, wan }
     }
@@ -169,7 +206,10 @@ impl Datacenters {
         Self { source: Some(source), ..self }
     }
 
-    fn with_remotes<R>(&self, act: impl FnOnce(&mut BTreeMap<String, Arc<RemoteDatacenter>>) -> R) -> R {
+    fn with_remotes<R>(
+        &self,
+        act: impl FnOnce(&mut BTreeMap<String, Arc<RemoteDatacenter>>) -> R,
+    ) -> R {
         act(&mut self.remotes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -182,8 +222,12 @@ impl Datacenters {
             let learning = async {
                 loop {
                     self.update(&wan.members());
-                    // Missed events do not matter, because the complete member list is read each time.
-                    if matches!(events.recv().await, Err(tokio::sync::broadcast::error::RecvError::Closed)) {
+                    // Missed events do not matter, because the complete member list is read each
+                    // time.
+                    if matches!(
+                        events.recv().await,
+                        Err(tokio::sync::broadcast::error::RecvError::Closed)
+                    ) {
                         return;
                     }
                 }
@@ -198,7 +242,8 @@ impl Datacenters {
     /// Checks the servers of all datacenters regularly. Never returns.
     async fn probe(&self) {
         loop {
-            let remotes: Vec<Arc<RemoteDatacenter>> = self.with_remotes(|remotes| remotes.values().cloned().collect());
+            let remotes: Vec<Arc<RemoteDatacenter>> =
+                self.with_remotes(|remotes| remotes.values().cloned().collect());
             futures::future::join_all(remotes.iter().map(|remote| remote.check_servers())).await;
             sleep(limits::PROBE_INTERVAL).await;
         }
@@ -214,10 +259,14 @@ impl Datacenters {
             let remote = remote.unwrap_or_else(|| {
                 let pool = ConnectionPool::to_datacenter(self.tls.clone(), name)
                     .with_origin(rpc::pool::Origin { address: self.source, is_server: false });
-                Arc::new(RemoteDatacenter { datacenter: name.to_owned(), pool, state: Mutex::default() })
+                Arc::new(RemoteDatacenter {
+                    datacenter: name.to_owned(),
+                    pool,
+                    state: Mutex::default(),
+                })
             });
-            let previous: Vec<KnownServer> =
-                remote.with_state(|state| state.servers.iter().map(|it| it.server.clone()).collect());
+            let previous: Vec<KnownServer> = remote
+                .with_state(|state| state.servers.iter().map(|it| it.server.clone()).collect());
             remote.update(member_tags::known_servers(members, name, &previous, Instant::now()));
             found.insert(name.to_owned(), remote);
         }
@@ -228,42 +277,56 @@ impl Datacenters {
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let others = self.with_remotes(|remotes| remotes.values().cloned().collect::<Vec<_>>());
-        let mut others: Vec<_> =
-            others.iter().map(|remote| (self.distance(remote), remote.datacenter.clone())).collect();
+        let mut others: Vec<_> = others
+            .iter()
+            .map(|remote| (self.distance(remote), remote.datacenter.clone()))
+            .collect();
         others.sort_by(|one, other| one.0.total_cmp(&other.0).then_with(|| one.1.cmp(&other.1)));
-        std::iter::once(self.datacenter.clone()).chain(others.into_iter().map(|(_, name)| name)).collect()
+        std::iter::once(self.datacenter.clone())
+            .chain(others.into_iter().map(|(_, name)| name))
+            .collect()
     }
 
-    /// Returns the median round-trip time to the servers of a datacenter, in seconds. It is measured or, if there is no
-    /// measurement, estimated from the network coordinates of the WAN pool. Infinite if unknown.
+    /// Returns the median round-trip time to the servers of a datacenter, in seconds. It is
+    /// measured or, if there is no measurement, estimated from the network coordinates of the WAN
+    /// pool. Infinite if unknown.
     fn distance(&self, remote: &RemoteDatacenter) -> f64 {
         let servers = remote.with_state(|state| state.servers.clone());
         let guessed = |server: &KnownServer| {
             let wan = self.wan.get()?;
             Some(wan.coordinate().distance(&wan.coordinate_of(&server.name)?))
         };
-        let measured =
-            |it: &RemoteServer| it.reach.round_trip.map(|it| it.as_secs_f64()).or_else(|| guessed(&it.server));
+        let measured = |it: &RemoteServer| {
+            it.reach.round_trip.map(|it| it.as_secs_f64()).or_else(|| guessed(&it.server))
+        };
         let mut known: Vec<f64> = servers.iter().filter_map(measured).collect();
         known.sort_by(f64::total_cmp);
         known.get(known.len() / 2).copied().unwrap_or(f64::INFINITY)
     }
 
-    /// Returns the servers of all datacenters with their WAN coordinates, ordered by distance. Servers that have not
-    /// responded to this server yet are omitted. `None` without a WAN pool.
+    /// Returns the servers of all datacenters with their WAN coordinates, ordered by distance.
+    /// Servers that have not responded to this server yet are omitted. `None` without a WAN pool.
     #[must_use]
     pub fn coordinates(&self) -> Option<Vec<DatacenterCoordinates>> {
         let wan = self.wan.get()?;
         let (members, own) = (wan.members(), wan.local().name.clone());
         let coordinate = |member: &Arc<::gossip::Member>| {
-            let known = if member.name == own { Some(wan.coordinate()) } else { wan.coordinate_of(&member.name) };
+            let known = if member.name == own {
+                Some(wan.coordinate())
+            } else {
+                wan.coordinate_of(&member.name)
+            };
             let datacenter = member.tags.get("dc")?;
             let node = member.name.strip_suffix(datacenter)?.strip_suffix('.')?;
             Some((node.to_owned(), coordinates::to_model(&known?)))
         };
         let of_datacenter = |datacenter: String| {
             let servers = members.iter().filter(|it| it.tags.get("dc") == Some(&*datacenter));
-            let row = |(node, coord): (String, _)| NodeCoordinate { node: node.into(), segment: String::new(), coord };
+            let row = |(node, coord): (String, _)| NodeCoordinate {
+                node: node.into(),
+                segment: String::new(),
+                coord,
+            };
             let coordinates = servers.filter_map(coordinate).map(row).collect();
             DatacenterCoordinates { datacenter, area_id: "wan".to_owned(), coordinates }
         };
@@ -276,13 +339,17 @@ impl Datacenters {
         remote.ok_or_else(RequestError::no_path)
     }
 
-    /// Sends a request to its datacenter, which must not be the local one. The method depends on the reason for
-    /// forwarding it.
+    /// Sends a request to its datacenter, which must not be the local one. The method depends on
+    /// the reason for forwarding it.
     ///
     /// # Errors
-    /// Returns the remote server's error with the prefix of an RPC hop, or `No path to datacenter` if the datacenter is
-    /// unknown or, with the reasons, if none of its servers is reachable.
-    pub(super) async fn call(&self, request: &Request, method: Method) -> Result<Response, RequestError> {
+    /// Returns the remote server's error with the prefix of an RPC hop, or `No path to datacenter`
+    /// if the datacenter is unknown or, with the reasons, if none of its servers is reachable.
+    pub(super) async fn call(
+        &self,
+        request: &Request,
+        method: Method,
+    ) -> Result<Response, RequestError> {
         telemetry::count("rpc.cross-dc", &[("datacenter", request.datacenter.as_str())]);
         let remote = self.remote(&request.datacenter)?;
         let (payload, limit) = (message::encode_request(request), message::time_limit(request));
@@ -298,14 +365,25 @@ impl Datacenters {
                 sleep(limits::ACROSS_RETRY).await;
                 continue;
             };
-            let called =
-                remote.pool.call(target(&server, ConnectionKind::Requests), method as u8, payload.clone(), limit);
+            let called = remote.pool.call(
+                target(&server, ConnectionKind::Requests),
+                method as u8,
+                payload.clone(),
+                limit,
+            );
             let error = match called.await {
                 Ok(response) => match message::decode_response(&response) {
-                    Err(error) if may_repeat && error.kind == ErrorKind::Unknown && Instant::now() < give_up => {
+                    Err(error)
+                        if may_repeat
+                            && error.kind == ErrorKind::Unknown
+                            && Instant::now() < give_up =>
+                    {
                         CallError::Lost(error.message)
                     }
-                    response => return response.map_err(|error| name_the_datacenter(error, &remote.datacenter)),
+                    response => {
+                        return response
+                            .map_err(|error| name_the_datacenter(error, &remote.datacenter));
+                    }
                 },
                 Err(error) => error,
             };
@@ -315,7 +393,10 @@ impl Datacenters {
             );
             if !error.is_not_done() && !may_repeat {
                 let mut error = to_request_error(&error);
-                error.message.push_str(&format!(" (server {} of datacenter {})", server.name, remote.datacenter));
+                error.message.push_str(&format!(
+                    " (server {} of datacenter {})",
+                    server.name, remote.datacenter
+                ));
                 return Err(error);
             }
             reasons.insert(server.id.clone(), error.to_string());
@@ -334,19 +415,28 @@ impl Datacenters {
     ) -> Result<Bytes, RequestError> {
         let remote = self.remote(datacenter)?;
         let unknown = || {
-            let text = format!("server {server} is no longer in datacenter {datacenter}; start again");
+            let text =
+                format!("server {server} is no longer in datacenter {datacenter}; start again");
             RequestError::new(ErrorKind::Failed, text)
         };
         let server = remote.server(server).ok_or_else(unknown)?;
-        let response = remote.pool.call(target(&server, ConnectionKind::Requests), method as u8, payload, limit).await;
+        let response = remote
+            .pool
+            .call(target(&server, ConnectionKind::Requests), method as u8, payload, limit)
+            .await;
         response.map_err(|error| to_request_error(&error))
     }
 
-    fn no_answer(&self, remote: &RemoteDatacenter, reasons: &BTreeMap<ServerId, String>) -> RequestError {
+    fn no_answer(
+        &self,
+        remote: &RemoteDatacenter,
+        reasons: &BTreeMap<ServerId, String>,
+    ) -> RequestError {
         let (node, own, other) = (&self.node, &self.datacenter, &remote.datacenter);
         let reasons = remote.reasons(reasons);
-        let text =
-            format!("No path to datacenter {other}: server {node} of {own} reaches none of its servers: {reasons}");
+        let text = format!(
+            "No path to datacenter {other}: server {node} of {own} reaches none of its servers: {reasons}"
+        );
         RequestError::new(ErrorKind::Failed, text)
     }
 }
@@ -360,8 +450,8 @@ fn name_the_datacenter(mut error: RequestError, datacenter: &str) -> RequestErro
 }
 
 impl crate::server::Server {
-    /// Sends an internal request, for example for replication, to another datacenter or the local one. The remote
-    /// servers check `token` like that of any other caller.
+    /// Sends an internal request, for example for replication, to another datacenter or the local
+    /// one. The remote servers check `token` like that of any other caller.
     ///
     /// # Errors
     /// See [`crate::server::Server::call`].

@@ -16,14 +16,23 @@ impl Server {
     }
 
     fn pool_of_members(&self) -> Result<&Pool, RequestError> {
-        self.lan
-            .get()
-            .ok_or_else(|| RequestError::new(ErrorKind::Failed, "gossip has not started on this server yet; try again"))
+        self.lan.get().ok_or_else(|| {
+            RequestError::new(
+                ErrorKind::Failed,
+                "gossip has not started on this server yet; try again",
+            )
+        })
     }
 
-    /// Fires an event that was created on another server. `name` is the event name that was authorized.
-    pub(super) async fn fire_event(&self, name: &str, event: &Bytes) -> Result<Response, RequestError> {
-        let event = user_event::decode(event).filter(|event| event.name == name).ok_or_else(denied)?;
+    /// Fires an event that was created on another server. `name` is the event name that was
+    /// authorized.
+    pub(super) async fn fire_event(
+        &self,
+        name: &str,
+        event: &Bytes,
+    ) -> Result<Response, RequestError> {
+        let event =
+            user_event::decode(event).filter(|event| event.name == name).ok_or_else(denied)?;
         let fired = user_event::fire(self.pool_of_members()?, &event).await;
         fired.map_err(|error| RequestError::new(ErrorKind::Failed, error.to_string()))?;
         Ok(Response::Done)
@@ -44,7 +53,10 @@ impl Server {
     }
 
     /// Handles requests that require membership in the pool. Returns `None` for all others.
-    pub(super) async fn answer_in_pool(&self, cluster: &Cluster) -> Option<Result<Response, RequestError>> {
+    pub(super) async fn answer_in_pool(
+        &self,
+        cluster: &Cluster,
+    ) -> Option<Result<Response, RequestError>> {
         match cluster {
             Cluster::FireEvent { name, event } => Some(self.fire_event(name, event).await),
             Cluster::Keys { operation, key, relay_factor } => {

@@ -1,6 +1,8 @@
-//! Runtime of a server: requests, leader tasks, membership, sessions, logins, other datacenters and peers.
+//! Runtime of a server: requests, leader tasks, membership, sessions, logins, other datacenters and
+//! peers.
 //!
-//! The `server` crate makes the decisions without I/O. This crate connects it to Raft, the network and timers.
+//! The `server` crate makes the decisions without I/O. This crate connects it to Raft, the network
+//! and timers.
 
 mod acl;
 mod authentication;

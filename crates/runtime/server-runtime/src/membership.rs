@@ -1,5 +1,5 @@
-//! Applies the decisions of the `membership` rules: bootstraps the cluster, and maintains its members while this server
-//! is the leader.
+//! Applies the decisions of the `membership` rules: bootstraps the cluster, and maintains its
+//! members while this server is the leader.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,15 +27,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after an offer that was not accepted by all servers, and after a failed step.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Time for which a coordinator waits for responses to its offer. It only bootstraps the cluster within this time.
+/// Time for which a coordinator waits for responses to its offer. It only bootstraps the cluster
+/// within this time.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for which an accepted offer is binding. It is longer than [`OFFER_TIMEOUT`], so that no coordinator relies on
-/// an expired offer.
+/// Time for which an accepted offer is binding. It is longer than [`OFFER_TIMEOUT`], so that no
+/// coordinator relies on an expired offer.
 pub const OFFER_BINDS: Duration = Duration::from_secs(6);
 
-/// Time after which a removed server that is still present in gossip is added again, because it did not intend to
-/// leave.
+/// Time after which a removed server that is still present in gossip is added again, because it did
+/// not intend to leave.
 const REJOIN_AFTER: Duration = Duration::from_secs(30);
 
 /// Timeout for leaving gracefully.
@@ -90,10 +91,12 @@ pub struct MembershipManager {
 }
 
 impl MembershipManager {
-    /// Creates the manager. `expect` is `-bootstrap-expect`, 1 for `-bootstrap` and `-dev`, 0 for none.
+    /// Creates the manager. `expect` is `-bootstrap-expect`, 1 for `-bootstrap` and `-dev`, 0 for
+    /// none.
     #[must_use]
     pub fn new(local: Arc<Server>, expect: u32, rules: Rules) -> Self {
-        let (raft, directory, pool) = (local.raft().clone(), local.directory().clone(), local.pool().clone());
+        let (raft, directory, pool) =
+            (local.raft().clone(), local.directory().clone(), local.pool().clone());
         Self { local, raft, directory, pool, expect, rules, has_found_cluster: Once::new() }
     }
 
@@ -128,7 +131,8 @@ impl MembershipManager {
                 }
                 BootstrapAction::Wait => {}
             }
-            // Another server may bootstrap the cluster, in which case this server learns of a leader.
+            // Another server may bootstrap the cluster, in which case this server learns of a
+            // leader.
             tokio::select! {
                 _ = changes.changed() => {}
                 _ = leadership.changed() => {}
@@ -137,16 +141,23 @@ impl MembershipManager {
         }
     }
 
-    /// Offers a cluster to its servers, and bootstraps it if all of them accept. Returns whether it was bootstrapped.
+    /// Offers a cluster to its servers, and bootstraps it if all of them accept. Returns whether it
+    /// was bootstrapped.
     async fn offer(&self, ids: &[ServerId]) -> bool {
         let own = self.raft.settings().id;
         let known = self.directory.servers();
-        let servers: Option<Vec<NewServer>> = ids.iter().map(|id| self.new_server(id, &known)).collect();
+        let servers: Option<Vec<NewServer>> =
+            ids.iter().map(|id| self.new_server(id, &known)).collect();
         let Some(servers) = servers else { return false };
-        let offer = Offer { coordinator: own, servers: servers.iter().map(|server| server.id).collect() };
+        let offer =
+            Offer { coordinator: own, servers: servers.iter().map(|server| server.id).collect() };
         let asked = servers.iter().map(|server| self.send_offer(&offer, server.id, server.address));
-        let Ok(responses) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else { return false };
-        if let Some(server) = servers.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized)) {
+        let Ok(responses) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else {
+            return false;
+        };
+        if let Some(server) =
+            servers.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized))
+        {
             self.has_found_cluster.call_once(|| {
                 tracing::info!(
                     target: "agent::server", server = %server.0.name,
@@ -171,22 +182,40 @@ impl MembershipManager {
         }
     }
 
-    async fn send_offer(&self, offer: &Offer, id: Uuid, address: SocketAddr) -> Option<OfferResponse> {
+    async fn send_offer(
+        &self,
+        offer: &Offer,
+        id: Uuid,
+        address: SocketAddr,
+    ) -> Option<OfferResponse> {
         if id == offer.coordinator {
             return self.local.handle_offer(offer).await.ok();
         }
-        let target = Target { address, server: Some(id), connection_kind: ConnectionKind::Requests };
-        let response = self.pool.call(target, Method::Offer as u8, message::encode(offer), OFFER_TIMEOUT).await.ok()?;
+        let target =
+            Target { address, server: Some(id), connection_kind: ConnectionKind::Requests };
+        let response = self
+            .pool
+            .call(target, Method::Offer as u8, message::encode(offer), OFFER_TIMEOUT)
+            .await
+            .ok()?;
         message::decode::<Result<OfferResponse, RequestError>>(&response).ok()?.ok()
     }
 
     fn new_server(&self, id: &ServerId, known: &[KnownServer]) -> Option<NewServer> {
         if *id == self.raft.id() {
             let settings = self.raft.settings();
-            return Some(NewServer { id: settings.id, name: settings.name.clone(), address: settings.address });
+            return Some(NewServer {
+                id: settings.id,
+                name: settings.name.clone(),
+                address: settings.address,
+            });
         }
         let server = known.iter().find(|server| server.id == *id)?;
-        Some(NewServer { id: Uuid::parse_str(id).ok()?, name: server.name.clone(), address: server.address })
+        Some(NewServer {
+            id: Uuid::parse_str(id).ok()?,
+            name: server.name.clone(),
+            address: server.address,
+        })
     }
 
     /// Maintains the members whenever this server is the leader.
@@ -205,8 +234,8 @@ impl MembershipManager {
             }
             tokio::select! {
                 _ = changes.changed() => {}
-                // Raft can stop while this server is the leader, for example if its disk fails. Then no more changes
-                // arrive.
+                // Raft can stop while this server is the leader, for example if its disk fails.
+                // Then no more changes arrive.
                 changed = leadership.changed() => if changed.is_err() {
                     return;
                 },
@@ -215,19 +244,22 @@ impl MembershipManager {
         }
     }
 
-    /// Returns the rules for the current autopilot configuration. The stabilization time of a server restarts when it
-    /// becomes unhealthy, no matter how long gossip has known it.
+    /// Returns the rules for the current autopilot configuration. The stabilization time of a
+    /// server restarts when it becomes unhealthy, no matter how long gossip has known it.
     fn rules_now(&self, servers: &mut [KnownServer]) -> Rules {
         let view = self.raft.reader().view();
         let config = server::endpoint::autopilot::config(&view);
         for (health, since) in self.raft.check_health(&config) {
-            if let Some(server) = servers.iter_mut().find(|it| it.id == health.id && it.status == MemberStatus::Alive) {
+            if let Some(server) =
+                servers.iter_mut().find(|it| it.id == health.id && it.status == MemberStatus::Alive)
+            {
                 server.since = server.since.max(since.at);
             }
         }
         let zone = |server: &KnownServer| {
             let tag = &config.redundancy_zone_tag;
-            let zone = view.node(&server.name)?.meta.as_ref()?.get(tag).filter(|_| !tag.is_empty())?;
+            let zone =
+                view.node(&server.name)?.meta.as_ref()?.get(tag).filter(|_| !tag.is_empty())?;
             Some((server.id.clone(), zone.clone()))
         };
         Rules {
@@ -277,19 +309,25 @@ impl MembershipManager {
     }
 }
 
-/// Returns whether a server was just removed and has not rejoined since. Such a server is about to leave.
-fn is_leaving(server: &KnownServer, members: &[Member], removals: &BTreeMap<Uuid, Instant>) -> bool {
+/// Returns whether a server was just removed and has not rejoined since. Such a server is about to
+/// leave.
+fn is_leaving(
+    server: &KnownServer,
+    members: &[Member],
+    removals: &BTreeMap<Uuid, Instant>,
+) -> bool {
     let removed = Uuid::parse_str(&server.id).ok().and_then(|id| removals.get(&id));
-    removed.is_some_and(|removed| server.since <= *removed) && members.iter().all(|member| member.id != server.id)
+    removed.is_some_and(|removed| server.since <= *removed)
+        && members.iter().all(|member| member.id != server.id)
 }
 
 impl Server {
-    /// Leaves the cluster permanently: transfers leadership and has this server removed from the configuration. The
-    /// last voter stays in the configuration, so that it can return.
+    /// Leaves the cluster permanently: transfers leadership and has this server removed from the
+    /// configuration. The last voter stays in the configuration, so that it can return.
     ///
     /// # Errors
-    /// Returns an error if no leader could be reached within five seconds. The other servers then remove this server on
-    /// their own.
+    /// Returns an error if no leader could be reached within five seconds. The other servers then
+    /// remove this server on their own.
     pub async fn leave(&self) -> Result<(), RequestError> {
         let id = self.raft().id();
         let members = self.raft().members();
@@ -335,7 +373,8 @@ mod tests {
     #[test]
     fn only_one_offer_binds_at_a_time() {
         let now = Instant::now();
-        let offer = |coordinator| Offer { coordinator: Uuid::from_u128(coordinator), servers: vec![] };
+        let offer =
+            |coordinator| Offer { coordinator: Uuid::from_u128(coordinator), servers: vec![] };
         let mut accepted = AcceptedOffer::default();
         assert!(accepted.accept(&offer(1), now));
         assert!(accepted.accept(&offer(1), now));

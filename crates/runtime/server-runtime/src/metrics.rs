@@ -61,7 +61,10 @@ pub(super) fn received(request: &Request) {
     telemetry::count(&format!("{family}.service.query"), &[("service", service)]);
     if !tags.is_empty() {
         let all = tags.join(",");
-        telemetry::count(&format!("{family}.service.query-tags"), &[("service", service), ("tags", &all)]);
+        telemetry::count(
+            &format!("{family}.service.query-tags"),
+            &[("service", service), ("tags", &all)],
+        );
     }
 }
 
@@ -144,7 +147,8 @@ pub(super) fn written(write: &Write, started: Instant) {
             | MeshWrite::DeleteExactIntention { .. } => {
                 INTENTIONS.since(started);
             }
-            // Consul measures these by type of command, without a separate metric that dashboards use.
+            // Consul measures these by type of command, without a separate metric that dashboards
+            // use.
             _ => {}
         },
         Write::SessionCreate(_) | Write::SessionDestroy(_) => SESSIONS.since(started),

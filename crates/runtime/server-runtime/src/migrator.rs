@@ -1,4 +1,5 @@
-//! State that a server has in memory during a migration from Consul. The `migration` module works on it.
+//! State that a server has in memory during a migration from Consul. The `migration` module works
+//! on it.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -18,7 +19,8 @@ pub(crate) struct Migrator {
     pub(crate) switched: Notify,
     /// Notified when the copy should be updated without the usual pause.
     pub(crate) outdated: Notify,
-    /// Requests for the switch. The task that follows Consul executes them, so that no client can cancel one halfway.
+    /// Requests for the switch. The task that follows Consul executes them, so that no client can
+    /// cancel one halfway.
     pub(crate) switches: Mutex<Option<mpsc::Sender<SwitchOrder>>>,
     pub(crate) progress: Mutex<Progress>,
 }

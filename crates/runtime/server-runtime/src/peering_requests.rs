@@ -9,7 +9,8 @@ use raft::node::ProposeError;
 use serf::member_tags::{AgentKind, PEERS_TAG, kind, status, tag};
 use server::limits::PEERING_HEARTBEAT;
 use server::peering::{
-    self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply, PeeringRequest, TokenRequest,
+    self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply,
+    PeeringRequest, TokenRequest,
 };
 use server::request::{ErrorKind, RequestError, Response};
 use state::{Command, Outcome, View};
@@ -37,7 +38,10 @@ pub struct PeerContacts {
 
 impl PeerContacts {
     fn note(&self, id: &str) {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned(), Instant::now());
+        self.last
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(id.to_owned(), Instant::now());
     }
 
     /// Waits until the dialer of a peering has been notified of its end.
@@ -50,30 +54,40 @@ impl PeerContacts {
     /// Returns the time of the last message, or `since` if it is later or there was no message.
     #[must_use]
     pub fn last(&self, id: &str, since: Instant) -> Instant {
-        let last_contact = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
+        let last_contact =
+            self.last.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
         last_contact.map_or(since, |last_contact| last_contact.max(since))
     }
 }
 
 impl Server {
     /// Executes a request about peerings. The caller must already be authorized.
-    pub(crate) async fn change_peering(&self, request: &PeeringRequest) -> Result<Response, ProposeError> {
+    pub(crate) async fn change_peering(
+        &self,
+        request: &PeeringRequest,
+    ) -> Result<Response, ProposeError> {
         match request {
             PeeringRequest::GenerateToken { name, meta, addresses } => {
                 let request = TokenRequest { name, meta, addresses };
-                let token = self.write_peering(|view| peering::generate(view, &request, self.local_facts())).await?;
+                let token = self
+                    .write_peering(|view| peering::generate(view, &request, self.local_facts()))
+                    .await?;
                 let json = serde_json::json!({"PeeringToken": token}).to_string();
                 Ok(Response::Json(json.into()))
             }
             PeeringRequest::Establish { name, meta, token } => {
-                let prepare = |view: &View| peering::establish(view, name, meta, token, self.local_facts());
+                let prepare =
+                    |view: &View| peering::establish(view, name, meta, token, self.local_facts());
                 let first = prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
                 let accepted = replacement(&first);
                 if let Some(peering) = accepted {
                     confirm(peering).await.map_err(ProposeError::Failed)?;
                 }
                 let establish = |view: &View| match prepare(view)? {
-                    command if replacement(&command).map(|it| &it.secret) == accepted.map(|it| &it.secret) => {
+                    command
+                        if replacement(&command).map(|it| &it.secret)
+                            == accepted.map(|it| &it.secret) =>
+                    {
                         Ok((command, ()))
                     }
                     _ => Err(RequestError::new(ErrorKind::Failed, CHANGING)),
@@ -84,7 +98,8 @@ impl Server {
                 for _ in 0..TRIES {
                     let command = peering::delete(&self.raft.reader().load(), name, now());
                     let Some(command) = command else { return Ok(Response::Done) };
-                    // The command fails if the other cluster has changed the peering in the meantime.
+                    // The command fails if the other cluster has changed the peering in the
+                    // meantime.
                     if self.raft.propose(command.encode().into()).await? != Outcome::Bool(false) {
                         return Ok(Response::Done);
                     }
@@ -104,7 +119,8 @@ impl Server {
         prepare: impl Fn(&View) -> Result<(Command, T), RequestError>,
     ) -> Result<T, ProposeError> {
         for _ in 0..TRIES {
-            let (command, created) = prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
+            let (command, created) =
+                prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
             match self.raft.propose(command.encode().into()).await? {
                 Outcome::Bool(false) => {}
                 Outcome::Error(text) => return Err(failed(text)),
@@ -128,11 +144,15 @@ impl Server {
     fn peer_addresses(&self) -> Vec<String> {
         let members = self.lan.get().map(|lan| lan.members()).unwrap_or_default();
         let alive = members.iter().filter(|member| status(member.status) == MemberStatus::Alive);
-        let ours =
-            alive.filter(|member| kind(member) == Some(AgentKind::Server) && tag(member, "dc") == self.datacenter);
+        let ours = alive.filter(|member| {
+            kind(member) == Some(AgentKind::Server) && tag(member, "dc") == self.datacenter
+        });
         let address = |port: u16, ip| std::net::SocketAddr::new(ip, port).to_string();
-        let mut addresses: Vec<String> =
-            ours.filter_map(|member| Some(address(tag(member, PEERS_TAG).parse().ok()?, member.addr.ip()))).collect();
+        let mut addresses: Vec<String> = ours
+            .filter_map(|member| {
+                Some(address(tag(member, PEERS_TAG).parse().ok()?, member.addr.ip()))
+            })
+            .collect();
         addresses.sort();
         addresses
     }
@@ -154,7 +174,10 @@ impl Server {
     }
 
     /// Authenticates a message. Returns its peering as stored before, or an error response.
-    async fn admit_peer(&self, call: &PeerCall) -> Result<Result<Arc<Peering>, PeerReply>, ProposeError> {
+    async fn admit_peer(
+        &self,
+        call: &PeerCall,
+    ) -> Result<Result<Arc<Peering>, PeerReply>, ProposeError> {
         for _ in 0..TRIES {
             let (known, command) = {
                 let view = self.raft.reader().load();
@@ -186,9 +209,10 @@ impl Server {
         };
         self.peer_contacts.note(&known.id);
         match &call.message {
-            PeerMessage::Versions => {
-                Ok(PeerReply::Versions(peering::imported_versions(&self.raft.reader().load(), &known)))
-            }
+            PeerMessage::Versions => Ok(PeerReply::Versions(peering::imported_versions(
+                &self.raft.reader().load(),
+                &known,
+            ))),
             PeerMessage::Pull(versions) => Ok(self.wait_for_exports(&known, versions).await),
             PeerMessage::Push(exports) => {
                 self.take_exports(&known.id, exports.clone()).await?;
@@ -201,7 +225,8 @@ impl Server {
         }
     }
 
-    /// Waits for changes of the exported services. Returns no changes if there are none within the heartbeat interval.
+    /// Waits for changes of the exported services. Returns no changes if there are none within the
+    /// heartbeat interval.
     async fn wait_for_exports(&self, peering: &Peering, versions: &ImportedVersions) -> PeerReply {
         let give_up = Instant::now() + PEERING_HEARTBEAT;
         loop {
@@ -210,7 +235,8 @@ impl Server {
                 if let Err(reply) = self.usable_peering(&view, &peering.id) {
                     return reply;
                 }
-                // The watches must be created before the state is read, so that no change is missed.
+                // The watches must be created before the state is read, so that no change is
+                // missed.
                 let watches = peering::watches(&view, &peering.name);
                 (peering::changes(&view, &self.datacenter, &peering.name, versions), watches)
             };
@@ -236,7 +262,8 @@ impl Server {
         Ok(())
     }
 
-    /// Marks a peering as deleted by the other cluster, and removes the services that were imported over it.
+    /// Marks a peering as deleted by the other cluster, and removes the services that were imported
+    /// over it.
     ///
     /// # Errors
     /// Returns an error if this server is no longer the leader or the write failed.
@@ -244,7 +271,8 @@ impl Server {
         for _ in 0..TRIES {
             let command = {
                 let view = self.raft.reader().load();
-                let Some(peering) = view.peering_by_id(id).filter(|known| !known.state.is_over()) else {
+                let Some(peering) = view.peering_by_id(id).filter(|known| !known.state.is_over())
+                else {
                     return Ok(());
                 };
                 peering::put(&view, peering::with_state(peering, PeeringState::Terminated))
@@ -266,16 +294,23 @@ fn replacement(command: &Command) -> Option<&Peering> {
     }
 }
 
-/// Presents the secrets of a peering to the other cluster, which alone knows whether the token is still valid.
+/// Presents the secrets of a peering to the other cluster, which alone knows whether the token is
+/// still valid.
 async fn confirm(peering: &Peering) -> Result<(), RequestError> {
     let ask = async { dial::connect(peering).await?.send(PeerMessage::Versions).await };
-    let used = || (ErrorKind::Denied, "the token was already used or replaced: generate a new one".to_owned());
+    let used = || {
+        (ErrorKind::Denied, "the token was already used or replaced: generate a new one".to_owned())
+    };
     let (kind, cause) = match timeout(limits::CONFIRM_TIMEOUT, Box::pin(ask)).await {
         Ok(Ok(PeerReply::Versions(_))) => return Ok(()),
         Ok(Ok(PeerReply::Terminated | PeerReply::Unknown)) => used(),
         Ok(Ok(PeerReply::Failed(cause))) if cause == WRONG_SECRET => used(),
-        Ok(Ok(PeerReply::Failed(cause)) | Err(cause)) => (ErrorKind::Failed, format!("{cause}; try again")),
-        Ok(Ok(_)) | Err(_) => (ErrorKind::Failed, "no valid response from the other cluster; try again".to_owned()),
+        Ok(Ok(PeerReply::Failed(cause)) | Err(cause)) => {
+            (ErrorKind::Failed, format!("{cause}; try again"))
+        }
+        Ok(Ok(_)) | Err(_) => {
+            (ErrorKind::Failed, "no valid response from the other cluster; try again".to_owned())
+        }
     };
     Err(RequestError::new(kind, format!("the peering {:?} is unchanged: {cause}", peering.name)))
 }

@@ -5,15 +5,16 @@ use rpc::limits;
 use rpc::message::Method;
 use server::endpoint::{self, FailoverDestination};
 use server::request::{
-    Action, Answer, Body, Consistency, ExecuteQuery, Form, Query, ReadOptions, Request, Response, ServeQuery,
+    Action, Answer, Body, Consistency, ExecuteQuery, Form, Query, ReadOptions, Request, Response,
+    ServeQuery,
 };
 use tokio::time::timeout;
 
 use crate::server::Server;
 
 impl Server {
-    /// Executes the failover of a query: returns the first non-empty result of its targets if the local result is
-    /// empty. Unreachable targets are skipped.
+    /// Executes the failover of a query: returns the first non-empty result of its targets if the
+    /// local result is empty. Unreachable targets are skipped.
     pub(super) async fn fail_over(
         &self,
         token: &Token,
@@ -23,7 +24,9 @@ impl Server {
     ) -> QueryExecution {
         let mut nearest = self.datacenters().names();
         nearest.retain(|name| *name != self.datacenter);
-        let Some(plan) = endpoint::fail_over(&self.raft.reader().load(), executed, &nearest) else { return found };
+        let Some(plan) = endpoint::fail_over(&self.raft.reader().load(), executed, &nearest) else {
+            return found;
+        };
         let token = plan.token.as_ref().unwrap_or(token);
         let mut best = found;
         for (asked, destination) in plan.destinations.into_iter().enumerate() {
@@ -56,9 +59,15 @@ impl Server {
         let response = match destination {
             FailoverDestination::Datacenter(datacenter) => {
                 let action = Action::Read(options, Query::ServeQuery(Box::new(wanted)));
-                let request = Request { datacenter: datacenter.clone(), token: token.clone(), action };
-                let asked = timeout(limits::FAILOVER_WAIT, self.datacenters().call(&request, Method::Across));
-                asked.await.map_err(|_| format!("no response within {:?}", limits::FAILOVER_WAIT))?
+                let request =
+                    Request { datacenter: datacenter.clone(), token: token.clone(), action };
+                let asked = timeout(
+                    limits::FAILOVER_WAIT,
+                    self.datacenters().call(&request, Method::Across),
+                );
+                asked
+                    .await
+                    .map_err(|_| format!("no response within {:?}", limits::FAILOVER_WAIT))?
             }
             // Imported services are in the local state.
             FailoverDestination::Peer(peer) => {

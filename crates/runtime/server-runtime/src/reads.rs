@@ -1,4 +1,5 @@
-//! Reads on a server: immediate if possible, otherwise as soon as its view is fresh enough or has changed.
+//! Reads on a server: immediate if possible, otherwise as soon as its view is fresh enough or has
+//! changed.
 
 use std::time::Instant;
 
@@ -6,7 +7,8 @@ use backend::tokens::now;
 use model::{SessionId, Token};
 use server::blocking::{self, Reading, Requester};
 use server::request::{
-    Action, Answer, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Action, Answer, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError,
+    Response,
 };
 use server::{acl, endpoint};
 
@@ -14,8 +16,9 @@ use super::metrics;
 use crate::server::{Attempt, Server};
 
 impl Server {
-    /// Executes a read that does not have to wait or contact other servers, which is the common case. This needs much
-    /// less memory than [`Server::call`]. Returns `None` for all other requests.
+    /// Executes a read that does not have to wait or contact other servers, which is the common
+    /// case. This needs much less memory than [`Server::call`]. Returns `None` for all other
+    /// requests.
     ///
     /// # Errors
     /// See [`Server::call`].
@@ -51,10 +54,17 @@ impl Server {
     /// Returns whether the state of this server is too old for a stale read.
     pub(super) fn is_behind(&self, options: &ReadOptions) -> bool {
         let contact = self.raft.last_contact_ms().unwrap_or(u64::MAX);
-        options.max_stale_ms.is_some_and(|max| contact > max) || self.raft.lacks_state() || !self.has_data_for(options)
+        options.max_stale_ms.is_some_and(|max| contact > max)
+            || self.raft.lacks_state()
+            || !self.has_data_for(options)
     }
 
-    pub(super) async fn try_read(&self, token: &Token, options: &ReadOptions, query: Query) -> Attempt {
+    pub(super) async fn try_read(
+        &self,
+        token: &Token,
+        options: &ReadOptions,
+        query: Query,
+    ) -> Attempt {
         // A stale read gets here if this server is too far behind the leader.
         let consistency = match options.consistency {
             Consistency::Consistent => Consistency::Consistent,
@@ -71,7 +81,8 @@ impl Server {
         if options.min_index == 0 {
             return Attempt::Done(self.read(token, options, query, consistency).await);
         }
-        // A server that lost its leadership may be cut off from changes, so the new leader must be asked instead.
+        // A server that lost its leadership may be cut off from changes, so the new leader must be
+        // asked instead.
         let mut leadership = self.raft.leadership();
         tokio::select! {
             response = self.read(token, options, query, consistency) => Attempt::Done(response),
@@ -87,8 +98,11 @@ impl Server {
         done: Consistency,
     ) -> Result<Response, RequestError> {
         if blocking::is_expensive(options) {
-            return Box::pin(budget::run_expensive(self.trust(token), self.read_here(token, options, query, done)))
-                .await;
+            return Box::pin(budget::run_expensive(
+                self.trust(token),
+                self.read_here(token, options, query, done),
+            ))
+            .await;
         }
         self.read_here(token, options, query, done).await
     }
@@ -104,9 +118,11 @@ impl Server {
         if options.min_index > 0 && !endpoint::never_blocks(&query) {
             return self.read_later(token, options, query, done).await;
         }
-        let executed = if let Query::ExecuteQuery(wanted) = &query { Some(wanted.clone()) } else { None };
+        let executed =
+            if let Query::ExecuteQuery(wanted) = &query { Some(wanted.clone()) } else { None };
         let mut response = self.read_now(token, options, query, done)?;
-        if let (Some(executed), Response::Read(_, Body::Rows(Answer::Execution(found)))) = (executed, &mut response)
+        if let (Some(executed), Response::Read(_, Body::Rows(Answer::Execution(found)))) =
+            (executed, &mut response)
             && found.nodes.is_empty()
         {
             let here = std::mem::take(found);
@@ -127,13 +143,16 @@ impl Server {
         let sleep = tokio::time::sleep;
         let _waiting = metrics::Waiting::new();
         let asked = ReadContext::new(&query);
-        if fault_injection::has(fault_injection::InjectedBug::LostWakeUp) && random.is_multiple_of(4) {
+        if fault_injection::has(fault_injection::InjectedBug::LostWakeUp)
+            && random.is_multiple_of(4)
+        {
             // Fault that the simulation must detect.
             sleep(std::time::Duration::from_millis(options.wait_ms)).await;
         }
         let (reader, requester) = (self.raft.reader(), self.requester(token));
         let options = self.with_limited_wait(token, options);
-        let reading = blocking::read(reader, &self.shared, requester, &options, query, random, sleep).await?;
+        let reading =
+            blocking::read(reader, &self.shared, requester, &options, query, random, sleep).await?;
         Ok(self.response(asked, reading, done))
     }
 
@@ -146,7 +165,13 @@ impl Server {
         done: Consistency,
     ) -> Result<Response, RequestError> {
         let asked = ReadContext::new(&query);
-        let reading = blocking::read_now(self.raft.reader(), &self.shared, self.requester(token), options, query)?;
+        let reading = blocking::read_now(
+            self.raft.reader(),
+            &self.shared,
+            self.requester(token),
+            options,
+            query,
+        )?;
         Ok(self.response(asked, reading, done))
     }
 
@@ -180,7 +205,8 @@ impl Server {
     }
 }
 
-/// Properties of a query that are needed for its response; the query itself is no longer available then.
+/// Properties of a query that are needed for its response; the query itself is no longer available
+/// then.
 struct ReadContext {
     kind: metrics::ReadKind,
     session: Option<SessionId>,

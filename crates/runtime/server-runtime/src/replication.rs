@@ -1,5 +1,5 @@
-//! Interaction with the primary datacenter: forwards changes of global data, resolves unknown tokens, and reports the
-//! replication status.
+//! Interaction with the primary datacenter: forwards changes of global data, resolves unknown
+//! tokens, and reports the replication status.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +16,9 @@ use rpc::message::Method;
 use server::acl::{AclQuery, AclResponse};
 use server::blocking;
 use server::replication::{self, Primary, ReplicatedKind};
-use server::request::{Action, Answer, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response};
+use server::request::{
+    Action, Answer, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response,
+};
 use state::{Command, PutDataId};
 use tokio::time::timeout;
 
@@ -65,11 +67,14 @@ impl Replicator {
         let from_primary = from_primary.into_iter().filter(|(is_wanted, _)| *is_wanted);
         let from_primary = from_primary.map(|(_, of)| (of, config.primary_datacenter.clone()));
         let keys = &config.kv_replication;
-        let prefixes = keys.prefixes.iter().map(|prefix| ReplicatedKind::Keys(Key::from(prefix.as_str())));
+        let prefixes =
+            keys.prefixes.iter().map(|prefix| ReplicatedKind::Keys(Key::from(prefix.as_str())));
         let primary = Primary { datacenter: config.primary_datacenter.clone(), copies_tokens };
         Self {
             primary: is_secondary.then_some(primary),
-            all: from_primary.chain(prefixes.map(|of| (of, keys.source_datacenter.clone()))).collect(),
+            all: from_primary
+                .chain(prefixes.map(|of| (of, keys.source_datacenter.clone())))
+                .collect(),
             token_ttl: config.acl.token_ttl,
             denies_when_down: config.acl.down_policy == DownPolicy::Deny,
             states: Mutex::default(),
@@ -78,7 +83,11 @@ impl Replicator {
         }
     }
 
-    fn change(&self, (of, source): &(ReplicatedKind, String), change: impl FnOnce(&mut ReplicationProgress)) {
+    fn change(
+        &self,
+        (of, source): &(ReplicatedKind, String),
+        change: impl FnOnce(&mut ReplicationProgress),
+    ) {
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || ReplicationProgress {
             name: of.name(),
@@ -94,7 +103,8 @@ impl Replicator {
         self.primary.is_some()
     }
 
-    /// Resets the status at the start of a leadership, and again when the returned guard is dropped.
+    /// Resets the status at the start of a leadership, and again when the returned guard is
+    /// dropped.
     #[must_use = "the leadership ends with it"]
     pub fn begin(&self) -> Leading<'_> {
         self.started.store(now().0, Ordering::Relaxed);
@@ -111,27 +121,36 @@ impl Replicator {
 
     /// Records a replication failure.
     pub fn failed(&self, copy: &(ReplicatedKind, String), error: &str) {
-        self.change(copy, |state| (state.last_error, state.last_error_message) = (now(), error.to_owned()));
+        self.change(copy, |state| {
+            (state.last_error, state.last_error_message) = (now(), error.to_owned())
+        });
     }
 
-    /// Returns the status of each kind of data. Replication is behind if it failed, or has not completed for longer
-    /// than one request waits for changes.
+    /// Returns the status of each kind of data. Replication is behind if it failed, or has not
+    /// completed for longer than one request waits for changes.
     #[must_use]
     pub fn states(&self) -> Vec<ReplicationProgress> {
         let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         let (time, started) = (now().0, self.started.load(Ordering::Relaxed));
         let lag = |state: &ReplicationProgress| {
-            let since = Duration::from_nanos(time.saturating_sub(state.last_success.0.max(started)));
+            let since =
+                Duration::from_nanos(time.saturating_sub(state.last_success.0.max(started)));
             let is_whole = state.last_success > state.last_error && since < limits::COPY_WAIT * 2;
             if is_whole { 0 } else { u64::try_from(since.as_millis()).unwrap_or(u64::MAX) }
         };
-        states.values().map(|state| ReplicationProgress { lag_ms: lag(state), ..state.clone() }).collect()
+        states
+            .values()
+            .map(|state| ReplicationProgress { lag_ms: lag(state), ..state.clone() })
+            .collect()
     }
 }
 
 impl Server {
     /// Forwards a request to the primary datacenter if it must be handled there.
-    pub(super) async fn at_primary(&self, request: &Request) -> Option<Result<Response, RequestError>> {
+    pub(super) async fn at_primary(
+        &self,
+        request: &Request,
+    ) -> Option<Result<Response, RequestError>> {
         let primary = self.replicator().primary.as_ref()?;
         let belongs_there = {
             let view = self.raft.reader().load();
@@ -164,44 +183,63 @@ impl Server {
         view.server_secret() != Some(&secret) && view.acl_token_by_secret(&secret).is_none()
     }
 
-    /// Returns the options of a blocking read, with a shorter wait for a token of the primary datacenter. Changes of
-    /// such a token do not wake the read.
-    pub(super) fn with_limited_wait<'a>(&self, token: &Token, options: &'a ReadOptions) -> Cow<'a, ReadOptions> {
+    /// Returns the options of a blocking read, with a shorter wait for a token of the primary
+    /// datacenter. Changes of such a token do not wake the read.
+    pub(super) fn with_limited_wait<'a>(
+        &self,
+        token: &Token,
+        options: &'a ReadOptions,
+    ) -> Cow<'a, ReadOptions> {
         let longest = self.replicator().token_ttl.max(Duration::from_secs(1));
         if !self.is_remote_token(token) || blocking::wait_time(options.wait_ms, 0) <= longest {
             return Cow::Borrowed(options);
         }
-        Cow::Owned(ReadOptions { wait_ms: u64::try_from(longest.as_millis()).unwrap_or(u64::MAX), ..options.clone() })
+        Cow::Owned(ReadOptions {
+            wait_ms: u64::try_from(longest.as_millis()).unwrap_or(u64::MAX),
+            ..options.clone()
+        })
     }
 
-    /// Resolves an unknown token in the primary datacenter and caches the result, if tokens are not replicated.
+    /// Resolves an unknown token in the primary datacenter and caches the result, if tokens are not
+    /// replicated.
     pub(super) async fn resolve_in_primary(&self, token: &Token) {
         let Some(primary) = self.replicator().primary.as_ref() else { return };
         let secret = or_anonymous(token);
         if !self.is_remote_token(token) || self.guard.has_remote_token(&secret, now()) {
             return;
         }
-        let action =
-            Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, Query::Acl(AclQuery::StoredToken));
-        let request = Request { datacenter: primary.datacenter.clone(), token: token.clone(), action };
-        let asked = timeout(limits::VISITOR_WAIT, self.datacenters().call(&request, Method::ToPrimary)).await;
+        let action = Action::Read(
+            ReadOptions { form: Form::Rows, ..ReadOptions::default() },
+            Query::Acl(AclQuery::StoredToken),
+        );
+        let request =
+            Request { datacenter: primary.datacenter.clone(), token: token.clone(), action };
+        let asked =
+            timeout(limits::VISITOR_WAIT, self.datacenters().call(&request, Method::ToPrimary))
+                .await;
         let until = now().plus(self.replicator().token_ttl);
         match asked {
             Ok(Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::StoredToken(found)))))) => {
                 self.guard.insert_remote_token(&secret, found, until);
             }
-            Ok(Err(error)) if error.kind == ErrorKind::Denied => self.guard.insert_remote_token(&secret, None, until),
+            Ok(Err(error)) if error.kind == ErrorKind::Denied => {
+                self.guard.insert_remote_token(&secret, None, until)
+            }
             // Cached permissions stay valid while the primary datacenter is unreachable.
-            _ if self.replicator().denies_when_down => self.guard.insert_remote_token(&secret, None, until),
+            _ if self.replicator().denies_when_down => {
+                self.guard.insert_remote_token(&secret, None, until)
+            }
             _ => self.guard.extend_remote_token(&secret, until),
         }
     }
 
-    /// Gives the data of this datacenter an identity, before another one replicates it for the first time.
+    /// Gives the data of this datacenter an identity, before another one replicates it for the
+    /// first time.
     pub(super) async fn identify_data(&self) {
         let id = DataId(rand::random_range(1..=u64::MAX));
         if let Err(ProposeError::Failed(error)) = self.record_first_id(&self.datacenter, id).await {
-            // The next request tries again. Replicas that know an identity accept no data without it.
+            // The next request tries again. Replicas that know an identity accept no data without
+            // it.
             tracing::debug!(target: "agent::replication", %error, "failed to record the identity of the data");
         }
     }
@@ -210,21 +248,35 @@ impl Server {
     async fn record_first_id(&self, datacenter: &str, id: DataId) -> Result<(), ProposeError> {
         let known = self.raft.reader().load().data_id(datacenter);
         // While a server is too old to store an identity, data is replicated without one.
-        let is_first = known == DataId::default() && id != known && self.raft.supports(state::Level::CHECKPOINTS).await;
+        let is_first = known == DataId::default()
+            && id != known
+            && self.raft.supports(state::Level::CHECKPOINTS).await;
         if is_first { self.replace_id(datacenter, known, id).await } else { Ok(()) }
     }
 
-    async fn replace_id(&self, datacenter: &str, expected: DataId, id: DataId) -> Result<(), ProposeError> {
-        let command = Command::PutDataId(PutDataId { datacenter: datacenter.to_owned(), id, expected });
+    async fn replace_id(
+        &self,
+        datacenter: &str,
+        expected: DataId,
+        id: DataId,
+    ) -> Result<(), ProposeError> {
+        let command =
+            Command::PutDataId(PutDataId { datacenter: datacenter.to_owned(), id, expected });
         self.raft.propose(command.encode().into()).await.map(drop)
     }
 
-    /// Checks that a source still has the data that was replicated before. The first identity is recorded.
+    /// Checks that a source still has the data that was replicated before. The first identity is
+    /// recorded.
     ///
     /// # Errors
-    /// Returns an error if the source was rebuilt. What it lacks was not deleted, and may only exist here.
+    /// Returns an error if the source was rebuilt. What it lacks was not deleted, and may only
+    /// exist here.
     pub(crate) async fn check_source(&self, source: &str, id: DataId) -> Result<(), ProposeError> {
-        self.replicator().seen_ids.lock().unwrap_or_else(PoisonError::into_inner).insert(source.to_owned(), id);
+        self.replicator()
+            .seen_ids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(source.to_owned(), id);
         self.record_first_id(source, id).await?;
         let known = self.raft.reader().load().data_id(source);
         if known == id || known == DataId::default() {
@@ -239,10 +291,18 @@ impl Server {
 
     /// Accepts the identity that [`Server::check_source`] has last refused.
     pub(super) async fn accept_source(&self, source: &str) -> Result<(), ProposeError> {
-        let seen = self.replicator().seen_ids.lock().unwrap_or_else(PoisonError::into_inner).get(source).copied();
+        let seen = self
+            .replicator()
+            .seen_ids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(source)
+            .copied();
         let known = self.raft.reader().load().data_id(source);
         let Some(id) = seen.filter(|id| *id != known) else {
-            let text = format!("no replication from {source:?} is paused: see `consul operator replication`");
+            let text = format!(
+                "no replication from {source:?} is paused: see `consul operator replication`"
+            );
             return Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)));
         };
         self.replace_id(source, known, id).await
@@ -252,7 +312,8 @@ impl Server {
     pub(super) fn replication(&self, is_of_acls: bool) -> Replication {
         let is_wanted = |state: &ReplicationProgress| !is_of_acls || state.name.starts_with("acl-");
         let copies = self.replicator();
-        let primary = copies.primary.as_ref().map_or(&self.datacenter, |primary| &primary.datacenter);
+        let primary =
+            copies.primary.as_ref().map_or(&self.datacenter, |primary| &primary.datacenter);
         Replication {
             primary_datacenter: primary.clone(),
             copies: copies.states().into_iter().filter(is_wanted).collect(),

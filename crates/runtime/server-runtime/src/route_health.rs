@@ -1,5 +1,5 @@
-//! Health of the routes to the servers of another datacenter, and selection of the next server. The functions are pure:
-//! time and randomness are arguments.
+//! Health of the routes to the servers of another datacenter, and selection of the next server. The
+//! functions are pure: time and randomness are arguments.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 /// Number of consecutive failed checks after which a server is considered unreachable.
 const FAILURES_MAX: u32 = 2;
 
-/// Servers are considered equally near if their round-trip time is at most the best one times this factor, or at most
-/// [`NEAR_EXTRA`] longer.
+/// Servers are considered equally near if their round-trip time is at most the best one times this
+/// factor, or at most [`NEAR_EXTRA`] longer.
 const NEAR_FACTOR: f64 = 1.25;
 /// See [`NEAR_FACTOR`].
 const NEAR_EXTRA: Duration = Duration::from_millis(1);
@@ -36,9 +36,9 @@ pub struct RouteHealth {
 impl RouteHealth {
     /// Records a response with its round-trip time.
     pub fn answered(&mut self, round_trip: Duration, now: Instant) {
-        let average = self
-            .round_trip
-            .map_or(round_trip, |average| average.mul_f64(1.0 - NEWEST_WEIGHT) + round_trip.mul_f64(NEWEST_WEIGHT));
+        let average = self.round_trip.map_or(round_trip, |average| {
+            average.mul_f64(1.0 - NEWEST_WEIGHT) + round_trip.mul_f64(NEWEST_WEIGHT)
+        });
         *self = Self { round_trip: Some(average), last_contact: Some(now), ..Self::default() };
     }
 
@@ -64,9 +64,9 @@ pub struct RemoteServer {
     pub reach: RouteHealth,
 }
 
-/// Selects the server for the next request. Servers in `tried`, servers that have left and unreachable servers are
-/// skipped. The `preferred` server is kept while it is about as near as the best one, so that successive reads do not
-/// go back in time.
+/// Selects the server for the next request. Servers in `tried`, servers that have left and
+/// unreachable servers are skipped. The `preferred` server is kept while it is about as near as the
+/// best one, so that successive reads do not go back in time.
 #[must_use]
 pub fn choose<'a>(
     servers: &'a [RemoteServer],
@@ -75,7 +75,9 @@ pub fn choose<'a>(
     random: &mut impl Rng,
 ) -> Option<&'a KnownServer> {
     let is_usable = |it: &&RemoteServer| {
-        it.server.status != MemberStatus::Left && it.reach.outage().is_none() && !tried.contains(&it.server.id)
+        it.server.status != MemberStatus::Left
+            && it.reach.outage().is_none()
+            && !tried.contains(&it.server.id)
     };
     let mut candidates: Vec<&RemoteServer> = servers.iter().filter(is_usable).collect();
     if candidates.iter().any(|it| it.server.status == MemberStatus::Alive) {
@@ -91,7 +93,8 @@ pub fn choose<'a>(
 
 /// Returns the maximum round-trip time that is considered as good as the best one.
 fn near(best: Duration) -> Duration {
-    let longer = Duration::try_from_secs_f64(best.as_secs_f64() * NEAR_FACTOR).unwrap_or(Duration::MAX);
+    let longer =
+        Duration::try_from_secs_f64(best.as_secs_f64() * NEAR_FACTOR).unwrap_or(Duration::MAX);
     longer.saturating_add(NEAR_EXTRA)
 }
 
@@ -162,6 +165,9 @@ mod tests {
         assert_eq!(lost.reach.outage(), Some("no answer"));
         assert!(chosen(std::slice::from_ref(&lost), None, &[]).is_empty());
         lost.reach.answered(Duration::from_millis(30), Instant::now());
-        assert_eq!((lost.reach.outage(), lost.reach.round_trip), (None, Some(Duration::from_millis(15))));
+        assert_eq!(
+            (lost.reach.outage(), lost.reach.round_trip),
+            (None, Some(Duration::from_millis(15)))
+        );
     }
 }

@@ -31,44 +31,58 @@ impl rpc::calls::Handler for RpcHandler {
         Method::from_byte(method).is_some_and(Method::is_for_servers)
     }
 
-    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> rpc::calls::Answer {
+    fn handle(
+        &self,
+        connection_kind: ConnectionKind,
+        method: u8,
+        payload: Bytes,
+    ) -> rpc::calls::Answer {
         let server = self.0.clone();
         let method = Method::from_byte(method);
         Box::pin(async move {
             match (connection_kind, method) {
-                (ConnectionKind::Requests, Some(Method::Request)) => match message::decode_request(&payload) {
-                    Ok((request, trace)) => {
-                        // A traced payload ends with the caller's span, which must not reach the leader.
-                        let encoded = trace.is_none().then_some(&payload);
-                        let span = Span::of_call(trace, "rpc");
-                        let response = span.run(server.call_encoded(request, encoded)).await;
-                        message::encode(&span.end_with(response))
+                (ConnectionKind::Requests, Some(Method::Request)) => {
+                    match message::decode_request(&payload) {
+                        Ok((request, trace)) => {
+                            // A traced payload ends with the caller's span, which must not reach
+                            // the leader.
+                            let encoded = trace.is_none().then_some(&payload);
+                            let span = Span::of_call(trace, "rpc");
+                            let response = span.run(server.call_encoded(request, encoded)).await;
+                            message::encode(&span.end_with(response))
+                        }
+                        Err(error) => unreadable(&error),
                     }
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Requests, Some(Method::Forwarded)) => match message::decode_request(&payload) {
-                    Ok((request, trace)) => {
-                        let span = Span::of_call(trace, "rpc");
-                        let response = span.run(server.call_forwarded(request)).await;
-                        message::encode(&span.end_with(response))
+                }
+                (ConnectionKind::Requests, Some(Method::Forwarded)) => {
+                    match message::decode_request(&payload) {
+                        Ok((request, trace)) => {
+                            let span = Span::of_call(trace, "rpc");
+                            let response = span.run(server.call_forwarded(request)).await;
+                            message::encode(&span.end_with(response))
+                        }
+                        Err(error) => unreadable(&error),
                     }
-                    Err(error) => unreadable(&error),
-                },
+                }
                 (ConnectionKind::Requests, Some(method @ (Method::Across | Method::ToPrimary))) => {
                     match message::decode_request(&payload) {
                         Ok((request, trace)) => {
                             let span = Span::of_call(trace, "rpc");
-                            let response = span.run(server.call_across(request, method == Method::ToPrimary)).await;
+                            let response = span
+                                .run(server.call_across(request, method == Method::ToPrimary))
+                                .await;
                             message::encode(&span.end_with(response))
                         }
                         Err(error) => unreadable(&error),
                     }
                 }
                 (ConnectionKind::Probes, Some(Method::Ping)) => Bytes::new(),
-                (ConnectionKind::Requests, Some(Method::Offer)) => match message::decode(&payload) {
-                    Ok(offer) => message::encode(&server.handle_offer(&offer).await),
-                    Err(error) => unreadable(&error),
-                },
+                (ConnectionKind::Requests, Some(Method::Offer)) => {
+                    match message::decode(&payload) {
+                        Ok(offer) => message::encode(&server.handle_offer(&offer).await),
+                        Err(error) => unreadable(&error),
+                    }
+                }
                 (ConnectionKind::Requests, Some(Method::Pull)) => match message::decode(&payload) {
                     Ok(pull) => message::encode(&server.pull(pull).await),
                     Err(error) => unreadable(&error),
@@ -77,15 +91,20 @@ impl rpc::calls::Handler for RpcHandler {
                     Ok(push) => message::encode(&server.push(push).await),
                     Err(error) => unreadable(&error),
                 },
-                (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => match message::decode(&payload) {
-                    Ok(auto_config_request) => {
-                        message::encode(&Box::pin(server.configure_client(auto_config_request)).await)
+                (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => {
+                    match message::decode(&payload) {
+                        Ok(auto_config_request) => message::encode(
+                            &Box::pin(server.configure_client(auto_config_request)).await,
+                        ),
+                        Err(error) => unreadable(&error),
                     }
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Entries | ConnectionKind::Heartbeats | ConnectionKind::Snapshots, Some(method)) => {
-                    server.raft().inbound().handle(method, payload).await
                 }
+                (
+                    ConnectionKind::Entries
+                    | ConnectionKind::Heartbeats
+                    | ConnectionKind::Snapshots,
+                    Some(method),
+                ) => server.raft().inbound().handle(method, payload).await,
                 (_, _) => unreadable(&"unknown RPC method"),
             }
         })

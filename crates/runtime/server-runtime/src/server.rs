@@ -1,5 +1,5 @@
-//! Request handling of a server: executes requests that this server can handle, forwards others to the leader, and
-//! retries them while there is no leader.
+//! Request handling of a server: executes requests that this server can handle, forwards others to
+//! the leader, and retries them while there is no leader.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -27,7 +27,9 @@ use server::Shared;
 use server::acl::{self, AclSettings, Caller, Guard, rows, table};
 use server::endpoint::{self, Prepared};
 use server::leader::coordinates::CoordinateBatch;
-use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write};
+use server::request::{
+    Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write,
+};
 use state::{Outcome, View};
 use telemetry::traces::{Kind, Span};
 use tokio::time::Instant;
@@ -126,13 +128,23 @@ impl From<ProposeError> for Attempt {
 impl Server {
     /// Creates a server for a Raft node.
     #[must_use]
-    pub fn new(datacenter: impl Into<String>, raft: RaftNode, pool: ConnectionPool, directory: Directory) -> Self {
-        let (offer, transfers, coordinates) = (Mutex::default(), Transfers::default(), Mutex::default());
+    pub fn new(
+        datacenter: impl Into<String>,
+        raft: RaftNode,
+        pool: ConnectionPool,
+        directory: Directory,
+    ) -> Self {
+        let (offer, transfers, coordinates) =
+            (Mutex::default(), Transfers::default(), Mutex::default());
         let (datacenter, sessions) = (datacenter.into(), SessionClocks::default());
         let (guard, bootstrap_reset) = (Guard::new(AclSettings::off()), None);
         let (shared, authority) = (Shared::new(datacenter.clone()), ConnectCa::default());
-        let datacenters =
-            Datacenters::new(datacenter.clone(), Default::default(), AgentTls::off(), limits::HOLD_TIMEOUT);
+        let datacenters = Datacenters::new(
+            datacenter.clone(),
+            Default::default(),
+            AgentTls::off(),
+            limits::HOLD_TIMEOUT,
+        );
         Self {
             datacenter,
             datacenters: Arc::new(datacenters),
@@ -164,7 +176,8 @@ impl Server {
         Self { sessions, ..self }
     }
 
-    /// Sets the time for which requests are retried while there is no leader (`performance.rpc_hold_timeout`).
+    /// Sets the time for which requests are retried while there is no leader
+    /// (`performance.rpc_hold_timeout`).
     #[must_use]
     pub fn with_hold(self, hold: Duration) -> Self {
         Self { hold, ..self }
@@ -212,7 +225,8 @@ impl Server {
         &self.sessions
     }
 
-    /// Sets the ACL settings. `bootstrap_reset` is the file with which an operator resets the ACL bootstrap.
+    /// Sets the ACL settings. `bootstrap_reset` is the file with which an operator resets the ACL
+    /// bootstrap.
     #[must_use]
     pub fn with_acls(self, guard: Guard, bootstrap_reset: Option<PathBuf>) -> Self {
         Self { guard, bootstrap_reset, ..self }
@@ -221,7 +235,10 @@ impl Server {
     /// Sets whether this server runs the Connect CA, and its configuration.
     #[must_use]
     pub fn with_mesh(self, mesh: &config::Connect) -> Self {
-        Self { authority: ConnectCa::new(mesh.enabled).configured(&mesh.ca_config.clone().into()), ..self }
+        Self {
+            authority: ConnectCa::new(mesh.enabled).configured(&mesh.ca_config.clone().into()),
+            ..self
+        }
     }
 
     /// Sets the handler for `auto_encrypt` and `auto_config`, if enabled.
@@ -261,11 +278,12 @@ impl Server {
         self.route(request, None).await
     }
 
-    /// Executes an internal request of the leader's tasks. It is never forwarded, because the decision of a former
-    /// leader, such as the expiration of a session, may be outdated.
+    /// Executes an internal request of the leader's tasks. It is never forwarded, because the
+    /// decision of a former leader, such as the expiration of a session, may be outdated.
     ///
     /// # Errors
-    /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] if this server is no longer the leader.
+    /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] if this server is no longer the
+    /// leader.
     pub async fn call_as_leader(&self, mut request: Request) -> Result<Response, RequestError> {
         let give_up = Instant::now() + self.hold;
         let mut tries = 0;
@@ -273,7 +291,9 @@ impl Server {
             request.token = self.own_token();
             match Box::pin(self.call_forwarded(request.clone())).await {
                 // A new leader cannot confirm its leadership immediately.
-                Err(error) if error.kind == ErrorKind::NoLeader && self.leading_term().is_some() => {
+                Err(error)
+                    if error.kind == ErrorKind::NoLeader && self.leading_term().is_some() =>
+                {
                     if Instant::now() >= give_up {
                         return Err(error);
                     }
@@ -335,8 +355,8 @@ impl Server {
         &self.raft
     }
 
-    /// Executes a request, on the leader if necessary. While there is no leader, the request is retried for up to seven
-    /// seconds by default.
+    /// Executes a request, on the leader if necessary. While there is no leader, the request is
+    /// retried for up to seven seconds by default.
     ///
     /// # Errors
     /// Returns the error with the exact text for the client.
@@ -344,7 +364,8 @@ impl Server {
         self.call_encoded(request, None)
     }
 
-    /// Like [`Server::call`]. A follower sends `encoded` to the leader instead of encoding the request again.
+    /// Like [`Server::call`]. A follower sends `encoded` to the leader instead of encoding the
+    /// request again.
     pub(super) async fn call_encoded(
         &self,
         request: Request,
@@ -355,11 +376,18 @@ impl Server {
     }
 
     /// Executes a request without rate limits: locally, on the leader or in another datacenter.
-    pub(super) async fn route(&self, request: Request, encoded: Option<&Bytes>) -> Result<Response, RequestError> {
+    pub(super) async fn route(
+        &self,
+        request: Request,
+        encoded: Option<&Bytes>,
+    ) -> Result<Response, RequestError> {
         metrics::received(&request);
         acl::check_enabled(self.guard.settings(), &request.action)?;
         if !self.is_for_us(&request) {
-            return Box::pin(self.datacenters.call(&self.for_remote_datacenter(request), Method::Across)).await;
+            return Box::pin(
+                self.datacenters.call(&self.for_remote_datacenter(request), Method::Across),
+            )
+            .await;
         }
         if self.replicator.primary.is_some() {
             if let Some(response) = Box::pin(self.at_primary(&request)).await {
@@ -393,11 +421,13 @@ impl Server {
         }
     }
 
-    /// Executes a request that another server forwarded to this one as the leader. It is not forwarded again, because
-    /// two servers that disagree about the leader would forward it back and forth.
+    /// Executes a request that another server forwarded to this one as the leader. It is not
+    /// forwarded again, because two servers that disagree about the leader would forward it back
+    /// and forth.
     ///
     /// # Errors
-    /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] immediately if this server is not the leader.
+    /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] immediately if this server is not the
+    /// leader.
     pub async fn call_forwarded(&self, request: Request) -> Result<Response, RequestError> {
         metrics::received(&request);
         self.check_datacenter(&request)?;
@@ -422,11 +452,16 @@ impl Server {
         request.datacenter.is_empty() || request.datacenter == self.datacenter
     }
 
-    /// Executes a request from a server of another datacenter, which may consider this datacenter the primary one.
+    /// Executes a request from a server of another datacenter, which may consider this datacenter
+    /// the primary one.
     ///
     /// # Errors
     /// See [`Server::call`]. Returns an error immediately if the request is for another datacenter.
-    pub async fn call_across(&self, request: Request, is_for_primary: bool) -> Result<Response, RequestError> {
+    pub async fn call_across(
+        &self,
+        request: Request,
+        is_for_primary: bool,
+    ) -> Result<Response, RequestError> {
         if let Some(primary) = self.replicator.primary.as_ref().filter(|_| is_for_primary) {
             let (own, other) = (&self.datacenter, &primary.datacenter);
             let text = format!(
@@ -435,23 +470,31 @@ impl Server {
             return Err(RequestError::new(ErrorKind::Failed, text));
         }
         if !self.is_for_us(&request) {
-            let text = format!("No path to datacenter {}: this server is in {}", request.datacenter, self.datacenter);
+            let text = format!(
+                "No path to datacenter {}: this server is in {}",
+                request.datacenter, self.datacenter
+            );
             return Err(RequestError::new(ErrorKind::Failed, text));
         }
         Box::pin(self.call(request)).await
     }
 
     /// Returns the response if any server can provide it.
-    async fn handle_on_any_server(&self, request: &Request) -> Option<Result<Response, RequestError>> {
+    async fn handle_on_any_server(
+        &self,
+        request: &Request,
+    ) -> Option<Result<Response, RequestError>> {
         match &request.action {
             Action::Read(options, query) if options.consistency == Consistency::Stale => {
                 if self.is_behind(options) {
                     return None;
                 }
                 match self.read(&request.token, options, query.clone(), Consistency::Stale).await {
-                    // The token may be newer than the state of this server, but the leader knows it.
+                    // The token may be newer than the state of this server, but the leader knows
+                    // it.
                     Err(error)
-                        if error == acl::not_found() && !(self.raft.leadership().is_local() && self.owns_data()) =>
+                        if error == acl::not_found()
+                            && !(self.raft.leadership().is_local() && self.owns_data()) =>
                     {
                         None
                     }
@@ -462,10 +505,13 @@ impl Server {
             Action::Cluster(cluster) => match cluster {
                 Cluster::Leader => {
                     let leader = self.raft.leadership().current().leader;
-                    Some(Ok(Response::Leader(leader.map(|(_, address)| address.to_string()).unwrap_or_default())))
+                    Some(Ok(Response::Leader(
+                        leader.map(|(_, address)| address.to_string()).unwrap_or_default(),
+                    )))
                 }
                 Cluster::Peers => {
-                    let servers = self.raft.configuration().servers.into_iter().filter(|server| server.voter);
+                    let servers =
+                        self.raft.configuration().servers.into_iter().filter(|server| server.voter);
                     Some(Ok(Response::Names(servers.map(|server| server.address).collect())))
                 }
                 Cluster::RaftConfiguration { stale: true } => {
@@ -498,8 +544,15 @@ impl Server {
                 | Cluster::AutopilotHealth
                 | Cluster::AutopilotState => None,
                 Cluster::DatacenterCoordinates => {
-                    let here = || endpoint::datacenter_coordinates(&self.raft.reader().load(), &self.datacenter);
-                    Some(Ok(Response::DatacenterCoordinates(self.datacenters.coordinates().unwrap_or_else(here))))
+                    let here = || {
+                        endpoint::datacenter_coordinates(
+                            &self.raft.reader().load(),
+                            &self.datacenter,
+                        )
+                    };
+                    Some(Ok(Response::DatacenterCoordinates(
+                        self.datacenters.coordinates().unwrap_or_else(here),
+                    )))
                 }
                 Cluster::SaveSnapshot { stale: false }
                 | Cluster::RestoreSnapshot
@@ -522,22 +575,30 @@ impl Server {
             return attempt;
         }
         match &request.action {
-            Action::Read(options, query) => self.try_read(&request.token, options, query.clone()).await,
+            Action::Read(options, query) => {
+                self.try_read(&request.token, options, query.clone()).await
+            }
             Action::Write(write) => self.try_write(&request.token, write).await,
-            Action::Cluster(cluster) => match Box::pin(self.change_cluster(&request.token, cluster)).await {
-                Ok(response) => Attempt::Done(Ok(response)),
-                Err(error) => error.into(),
-            },
+            Action::Cluster(cluster) => {
+                match Box::pin(self.change_cluster(&request.token, cluster)).await {
+                    Ok(response) => Attempt::Done(Ok(response)),
+                    Err(error) => error.into(),
+                }
+            }
         }
     }
 
     /// Returns the commands for the coordinates received since the last call.
     pub fn take_coordinates(&self) -> Vec<state::Command> {
-        self.coordinates.lock().unwrap_or_else(PoisonError::into_inner).take(&self.raft.reader().load())
+        self.coordinates
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take(&self.raft.reader().load())
     }
 
     async fn try_write(&self, token: &Token, write: &Write) -> Attempt {
-        // The decision is based on this state. Relevant conditions are checked again when the command is applied.
+        // The decision is based on this state. Relevant conditions are checked again when the
+        // command is applied.
         if let Write::Acl(write) = write {
             return Box::pin(self.try_acl_write(token, write)).await;
         }
@@ -558,7 +619,8 @@ impl Server {
         let leading = self.sessions.leading(&self.datacenter);
         let prepare = |view: &View| {
             let caller = self.resolve(view, token)?;
-            endpoint::prepare_write(view, &caller, write, &leading).map(|prepared| (caller, prepared))
+            endpoint::prepare_write(view, &caller, write, &leading)
+                .map(|prepared| (caller, prepared))
         };
         let prepared = prepare(&self.raft.reader().load());
         let (caller, command) = match prepared {
@@ -568,7 +630,10 @@ impl Server {
         };
         if let Write::Coordinate(coordinate) = write {
             // Validated like any write, but proposed later in a batch with those of other nodes.
-            self.coordinates.lock().unwrap_or_else(PoisonError::into_inner).push(coordinate.clone());
+            self.coordinates
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(coordinate.clone());
             return Attempt::Done(Ok(Response::Written(true)));
         }
         let started = std::time::Instant::now();
@@ -581,7 +646,9 @@ impl Server {
                 if let Ok(Response::Txn(reply)) = &mut finished {
                     rows::retain_visible_results(&caller, reply);
                 }
-                if let (Ok(_), Write::SessionCreate(session), Some(term)) = (&finished, write, self.leading_term()) {
+                if let (Ok(_), Write::SessionCreate(session), Some(term)) =
+                    (&finished, write, self.leading_term())
+                {
                     self.sessions.renew(term, session);
                 }
                 Attempt::Done(finished)
@@ -615,12 +682,20 @@ impl Server {
         Ok(Response::Renewed(renewed))
     }
 
-    pub(super) fn check_cluster(&self, token: &Token, cluster: &Cluster) -> Result<(), RequestError> {
+    pub(super) fn check_cluster(
+        &self,
+        token: &Token,
+        cluster: &Cluster,
+    ) -> Result<(), RequestError> {
         let view = self.raft.reader().load();
         table::check_cluster(&view, &self.resolve(&view, token)?, cluster)
     }
 
-    async fn change_cluster(&self, token: &Token, cluster: &Cluster) -> Result<Response, ProposeError> {
+    async fn change_cluster(
+        &self,
+        token: &Token,
+        cluster: &Cluster,
+    ) -> Result<Response, ProposeError> {
         // A new leader must know all tokens before it checks one.
         self.raft.ready_to_read(Consistency::Default).await?;
         if matches!(cluster, Cluster::Replication { is_of_acls: true }) {
@@ -629,19 +704,31 @@ impl Server {
         }
         self.check_cluster(token, cluster).map_err(ProposeError::Failed)?;
         match cluster {
-            Cluster::RaftConfiguration { .. } => Ok(Response::RaftConfiguration(self.raft.configuration())),
+            Cluster::RaftConfiguration { .. } => {
+                Ok(Response::RaftConfiguration(self.raft.configuration()))
+            }
             Cluster::RemovePeer { id, address } => {
                 let id = self.find_peer(id, address).map_err(ProposeError::Failed)?;
                 self.raft.remove(id).await.map(|()| Response::Done)
             }
             Cluster::TransferLeader { id } => {
-                let to = if id.is_empty() { None } else { Some(parse_id(id).map_err(ProposeError::Failed)?) };
+                let to = if id.is_empty() {
+                    None
+                } else {
+                    Some(parse_id(id).map_err(ProposeError::Failed)?)
+                };
                 self.raft.transfer_leader(to).await.map(|()| Response::Done)
             }
             Cluster::RenewSession { id } => self.renew_session(id).await,
-            Cluster::Replication { is_of_acls } => Ok(Response::Replication(self.replication(*is_of_acls))),
-            Cluster::AcceptSource { source } => self.accept_source(source).await.map(|()| Response::Done),
-            Cluster::SignCertificate { request } => Box::pin(self.sign(request)).await.map_err(ProposeError::Failed),
+            Cluster::Replication { is_of_acls } => {
+                Ok(Response::Replication(self.replication(*is_of_acls)))
+            }
+            Cluster::AcceptSource { source } => {
+                self.accept_source(source).await.map(|()| Response::Done)
+            }
+            Cluster::SignCertificate { request } => {
+                Box::pin(self.sign(request)).await.map_err(ProposeError::Failed)
+            }
             Cluster::SignIntermediate { request } => {
                 Box::pin(self.sign_intermediate(request)).await.map_err(ProposeError::Failed)
             }
@@ -674,19 +761,20 @@ impl Server {
     /// Returns the member of the Raft configuration with this ID or address.
     fn find_peer(&self, id: &ServerId, address: &str) -> Result<Uuid, RequestError> {
         let servers = self.raft.configuration().servers;
-        let found =
-            servers.iter().find(|server| if id.is_empty() { server.address == address } else { server.id == *id });
+        let found = servers.iter().find(|server| {
+            if id.is_empty() { server.address == address } else { server.id == *id }
+        });
         match found {
             Some(server) => parse_id(&server.id),
-            None if id.is_empty() => {
-                Err(failed(format!("address \"{address}\" was not found in the Raft configuration")))
-            }
+            None if id.is_empty() => Err(failed(format!(
+                "address \"{address}\" was not found in the Raft configuration"
+            ))),
             None => Err(failed(format!("id \"{id}\" was not found in the Raft configuration"))),
         }
     }
 
-    /// Waits until a request to a leader should be given up, because another server leads. A stalled leader never
-    /// responds. One that works still answers its pending writes.
+    /// Waits until a request to a leader should be given up, because another server leads. A
+    /// stalled leader never responds. One that works still answers its pending writes.
     async fn replacement_of(&self, leader: &ServerId, may_repeat: bool) {
         let mut leadership = self.raft.leadership();
         while leadership.current().leader.is_none_or(|(current, _)| current == *leader) {
@@ -699,14 +787,25 @@ impl Server {
         }
     }
 
-    async fn try_at_leader(&self, leader: &ServerId, request: &Request, encoded: Option<&Bytes>) -> Attempt {
+    async fn try_at_leader(
+        &self,
+        leader: &ServerId,
+        request: &Request,
+        encoded: Option<&Bytes>,
+    ) -> Attempt {
         let Some(address) = self.directory.address(leader) else { return Attempt::Retry };
-        let target =
-            Target { address, server: Uuid::parse_str(leader).ok(), connection_kind: ConnectionKind::Requests };
+        let target = Target {
+            address,
+            server: Uuid::parse_str(leader).ok(),
+            connection_kind: ConnectionKind::Requests,
+        };
         let (limit, may_repeat) = (message::time_limit(request), message::is_read(request));
         let span = Span::part("rpc", Kind::Client);
-        let payload =
-            span.run(async { message::with_trace(encoded.cloned().unwrap_or_else(|| message::encode(request))) }).await;
+        let payload = span
+            .run(async {
+                message::with_trace(encoded.cloned().unwrap_or_else(|| message::encode(request)))
+            })
+            .await;
         let reply = tokio::select! {
             biased;
             reply = self.pool.call(target, Method::Forwarded as u8, payload, limit) => reply,
@@ -725,8 +824,15 @@ impl Server {
 }
 
 /// Waits for a new leader. If there is one, it may not be ready yet, so the wait is short.
-async fn wait_for_change(leadership: &mut Leadership, has_leader: bool, tries: u32, give_up: Instant) {
-    let pause = async { if has_leader { pause(tries).await } else { tokio::time::sleep_until(give_up).await } };
+async fn wait_for_change(
+    leadership: &mut Leadership,
+    has_leader: bool,
+    tries: u32,
+    give_up: Instant,
+) {
+    let pause = async {
+        if has_leader { pause(tries).await } else { tokio::time::sleep_until(give_up).await }
+    };
     tokio::select! {
         () = pause => {}
         // If the sender was dropped, Raft has stopped. The delay prevents this loop from spinning.
@@ -735,7 +841,8 @@ async fn wait_for_change(leadership: &mut Leadership, has_leader: bool, tries: u
 }
 
 fn parse_id(id: &str) -> Result<Uuid, RequestError> {
-    Uuid::parse_str(id).map_err(|_| failed(format!("invalid server ID \"{id}\": it must be a UUID")))
+    Uuid::parse_str(id)
+        .map_err(|_| failed(format!("invalid server ID \"{id}\": it must be a UUID")))
 }
 
 fn failed(text: String) -> RequestError {

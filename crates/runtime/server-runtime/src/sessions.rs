@@ -1,4 +1,5 @@
-//! Timers for sessions and locks. Each server tracks lock-delays, and the leader destroys expired sessions.
+//! Timers for sessions and locks. Each server tracks lock-delays, and the leader destroys expired
+//! sessions.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::server::Server;
 
-/// Interval at which the leader compares its timers with the sessions and removes expired lock-delays.
+/// Interval at which the leader compares its timers with the sessions and removes expired
+/// lock-delays.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Delay before retrying a failed operation, most likely caused by a missing majority.
@@ -53,8 +55,13 @@ impl SessionClocks {
     /// Returns the leader's context for validating writes in this datacenter.
     #[must_use]
     pub fn leading<'a>(&'a self, datacenter: &'a str) -> Leading<'a> {
-        let leading =
-            Leading { datacenter, session_ttl_min: self.ttl_min, locks: &self.locks, now: self.now(), time: now() };
+        let leading = Leading {
+            datacenter,
+            session_ttl_min: self.ttl_min,
+            locks: &self.locks,
+            now: self.now(),
+            time: now(),
+        };
         if fault_injection::has(fault_injection::InjectedBug::NoLockDelay) {
             return Leading { now: self.now() + Duration::from_secs(3600), ..leading };
         }
@@ -71,8 +78,8 @@ impl SessionClocks {
         is_renewed
     }
 
-    /// Returns the minimum remaining lifetime of a session without a renewal, in milliseconds. `None` if the session
-    /// does not expire or this server does not track it.
+    /// Returns the minimum remaining lifetime of a session without a renewal, in milliseconds.
+    /// `None` if the session does not expire or this server does not track it.
     #[must_use]
     pub fn remaining_ms(&self, term: u64, id: &SessionId) -> Option<u64> {
         let remaining = self.timers.remaining(term, self.now(), id)?;
@@ -98,20 +105,25 @@ impl SessionClocks {
         }
     }
 
-    /// Destroys expired sessions. The caller must cancel this future when the server loses its leadership.
+    /// Destroys expired sessions. The caller must cancel this future when the server loses its
+    /// leadership.
     pub async fn expire(&self, server: &Server) {
         let raft = server.raft();
         let mut leadership = raft.leadership();
         let mut next_comparison = Instant::now() + COMPARE_INTERVAL;
         loop {
-            // A server can lose its leadership and regain it before this task runs. Only the term shows this.
+            // A server can lose its leadership and regain it before this task runs. Only the term
+            // shows this.
             let term = leadership.current().term;
             // Wait for the writes of earlier leaders, so that no session is missed.
             while raft.ready_to_read(Consistency::Consistent).await.is_err() {
                 sleep(RETRY_INTERVAL).await;
             }
             self.timers.begin(term, self.now(), &raft.reader().load());
-            let next = self.timers.next().map_or(next_comparison, |next| (self.started + next).min(next_comparison));
+            let next = self
+                .timers
+                .next()
+                .map_or(next_comparison, |next| (self.started + next).min(next_comparison));
             tokio::select! {
                 () = sleep_until(next) => {}
                 () = self.earlier.notified() => continue,
@@ -148,11 +160,14 @@ impl SessionClocks {
             return true;
         }
         let expired = self.timers.expired(term, self.now(), &raft.reader().load());
-        let destroyed = futures::future::join_all(expired.iter().map(|id| destroy(server, id))).await;
+        let destroyed =
+            futures::future::join_all(expired.iter().map(|id| destroy(server, id))).await;
         let mut is_done = true;
         for (id, result) in expired.iter().zip(destroyed) {
             match result {
-                Ok(()) => tracing::debug!(target: "agent::leader", session = %id, "session has expired"),
+                Ok(()) => {
+                    tracing::debug!(target: "agent::leader", session = %id, "session has expired")
+                }
                 Err(error) => {
                     tracing::warn!(target: "agent::leader", session = %id, %error, "failed to destroy an expired session, will retry");
                     is_done = false;
@@ -165,5 +180,8 @@ impl SessionClocks {
 
 async fn destroy(server: &Server, id: &SessionId) -> Result<(), RequestError> {
     let action = Action::Write(Write::SessionDestroy(id.clone()));
-    server.call_as_leader(Request { datacenter: String::new(), token: Token::default(), action }).await.map(drop)
+    server
+        .call_as_leader(Request { datacenter: String::new(), token: Token::default(), action })
+        .await
+        .map(drop)
 }

@@ -1,5 +1,5 @@
-//! Saving and restoring snapshots. Any agent forwards the data; the server that received the request creates or
-//! restores the snapshot.
+//! Saving and restoring snapshots. Any agent forwards the data; the server that received the
+//! request creates or restores the snapshot.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -19,7 +19,9 @@ impl Server {
         let meta = self.read_meta(state.index(), consistency);
         let transfer = self.transfers().send(move |mut out| {
             let written = archive::write(&mut out, &info, &state).and_then(|_| out.flush());
-            written.inspect_err(|error| tracing::debug!(%error, "failed to save a snapshot completely"))
+            written.inspect_err(
+                |error| tracing::debug!(%error, "failed to save a snapshot completely"),
+            )
         })?;
         Ok(Response::Transfer { server: self.raft().id(), transfer, meta })
     }
@@ -36,7 +38,9 @@ impl Server {
     /// Accepts a chunk of a snapshot to restore, if the caller is still authorized.
     pub(super) async fn push(&self, mut push: Push) -> Result<(), RequestError> {
         if let Some(to) = push.elsewhere.take() {
-            return self.relay(&to, Method::Push, message::encode(&push), push_timeout(&push)).await;
+            return self
+                .relay(&to, Method::Push, message::encode(&push), push_timeout(&push))
+                .await;
         }
         self.check_cluster(&push.token, &Cluster::RestoreSnapshot)?;
         self.transfers().push(push).await
@@ -50,14 +54,18 @@ impl Server {
         payload: bytes::Bytes,
         limit: Duration,
     ) -> Result<T, RequestError> {
-        let response = self.datacenters().call_server(&to.datacenter, &to.server, method, payload, limit).await?;
+        let response = self
+            .datacenters()
+            .call_server(&to.datacenter, &to.server, method, payload, limit)
+            .await?;
         decode(&response)
     }
 
     /// Starts a transfer for a snapshot to restore.
     pub(super) fn begin_restore(&self) -> Result<Response, RequestError> {
         let raft = self.raft().clone();
-        let transfer = self.transfers().receive(|pieces| async move { restore(&raft, pieces).await })?;
+        let transfer =
+            self.transfers().receive(|pieces| async move { restore(&raft, pieces).await })?;
         Ok(Response::Transfer { server: self.raft().id(), transfer, meta: ReadMeta::default() })
     }
 }
@@ -65,7 +73,9 @@ impl Server {
 async fn restore(raft: &raft::RaftNode, pieces: PieceReader) -> Result<(), RequestError> {
     let failed = |text: String| RequestError::new(ErrorKind::Failed, text);
     let opened = tokio::task::spawn_blocking(move || archive::read(pieces)).await;
-    let opened = opened.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+    let opened = opened
+        .map_err(|error| failed(error.to_string()))?
+        .map_err(|error| failed(error.to_string()))?;
     for (name, row) in opened.inventory.rows.iter().filter(|(_, row)| row.is_left_out) {
         tracing::warn!(
             target: "agent::server", records = row.count, kind = name,

@@ -27,12 +27,15 @@ pub struct BackgroundWriter<T> {
 }
 
 impl<T: Send + 'static> BackgroundWriter<T> {
-    /// Starts the thread. `work` is called with each item, or with `None` for a flush, and with the number of
-    /// previously lost items. It returns the number of items that are still lost.
+    /// Starts the thread. `work` is called with each item, or with `None` for a flush, and with the
+    /// number of previously lost items. It returns the number of items that are still lost.
     ///
     /// # Errors
     /// If the system cannot create a thread.
-    pub fn start(name: &str, mut work: impl FnMut(Option<T>, u64) -> u64 + Send + 'static) -> io::Result<Self> {
+    pub fn start(
+        name: &str,
+        mut work: impl FnMut(Option<T>, u64) -> u64 + Send + 'static,
+    ) -> io::Result<Self> {
         let (jobs, queue) = channel();
         let counts = Arc::new(Counts::default());
         let counted = counts.clone();

@@ -16,7 +16,11 @@ pub fn json(registry: &Registry, now: SystemTime) -> Json {
     let rows = |kind: Kind| -> Vec<Json> {
         let series = registry.all_series();
         let wanted = series.iter().filter(|series| series.kind == kind);
-        wanted.filter_map(|series| series.summary(interval).map(|summary| row(registry, series, &summary))).collect()
+        wanted
+            .filter_map(|series| {
+                series.summary(interval).map(|summary| row(registry, series, &summary))
+            })
+            .collect()
     };
     let gauges: Vec<Json> = registry
         .gauges()
@@ -50,7 +54,9 @@ fn row(registry: &Registry, series: &Series, summary: &Summary) -> Json {
 }
 
 fn labels(labels: &[(&'static str, String)]) -> Json {
-    Json::Object(labels.iter().map(|(key, value)| ((*key).to_owned(), json!(value))).collect::<Map<_, _>>())
+    Json::Object(
+        labels.iter().map(|(key, value)| ((*key).to_owned(), json!(value))).collect::<Map<_, _>>(),
+    )
 }
 
 /// Formats a time like Go: `2026-11-22 13:34:00 +0000 UTC`.
@@ -67,12 +73,19 @@ mod tests {
 
     #[test]
     fn the_last_complete_interval_is_returned() {
-        let registry = Registry::new(Naming { hostname: "vm".to_owned(), ..Naming::default() }, Duration::ZERO);
+        let registry = Registry::new(
+            Naming { hostname: "vm".to_owned(), ..Naming::default() },
+            Duration::ZERO,
+        );
         registry.add_source(Box::new(|gauges| gauges.push(Gauge::new("raft.applied_index", 13.0))));
         let series = registry.series(Kind::Counter, "rpc.request", &[]).unwrap();
         let first = UNIX_EPOCH + Duration::from_secs(1_795_375_430);
         series.record(1.0, first);
-        assert_eq!(json(&registry, first)["Counters"], json!([]), "the interval under way is not shown");
+        assert_eq!(
+            json(&registry, first)["Counters"],
+            json!([]),
+            "the interval under way is not shown"
+        );
         let rendered = json(&registry, first + INTERVAL);
         assert_eq!(rendered["Timestamp"], "2026-11-22 19:23:50 +0000 UTC");
         assert_eq!(rendered["Counters"][0]["Name"], "consul.rpc.request");

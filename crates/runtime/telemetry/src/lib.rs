@@ -1,9 +1,11 @@
-//! Metrics of the agent, with Consul's names. Logs, the audit log, traces and profiles have their own modules.
+//! Metrics of the agent, with Consul's names. Logs, the audit log, traces and profiles have their
+//! own modules.
 //!
-//! A [`Series`] is created once for a name and its labels; recording a value then takes one lock. Values are stored for
-//! the current and the previous interval (`/v1/agent/metrics`), and in total since the start (Prometheus). Values that
-//! can be read at any time, such as memory use or the Raft index, are not recorded but collected for each request
-//! ([`collect`]). Nothing is recorded before [`start`].
+//! A [`Series`] is created once for a name and its labels; recording a value then takes one lock.
+//! Values are stored for the current and the previous interval (`/v1/agent/metrics`), and in total
+//! since the start (Prometheus). Values that can be read at any time, such as memory use or the
+//! Raft index, are not recorded but collected for each request ([`collect`]). Nothing is recorded
+//! before [`start`].
 
 pub mod audit;
 pub mod background_writer;
@@ -82,7 +84,8 @@ fn milliseconds(took: Duration) -> f64 {
     took.as_secs_f64() * 1000.0
 }
 
-/// Counter with a fixed name and no labels, for hot paths: `static WRITES: Counter = Counter::new("raft.apply")`.
+/// Counter with a fixed name and no labels, for hot paths:
+/// `static WRITES: Counter = Counter::new("raft.apply")`.
 pub struct Counter(Named);
 
 impl Counter {
@@ -117,7 +120,10 @@ impl Timer {
 
     /// Creates a timer with this name and labels.
     #[must_use]
-    pub const fn with_labels(name: &'static str, labels: &'static [(&'static str, &'static str)]) -> Self {
+    pub const fn with_labels(
+        name: &'static str,
+        labels: &'static [(&'static str, &'static str)],
+    ) -> Self {
         Self(Named { name, labels, kind: Kind::Sample, series: OnceLock::new() })
     }
 

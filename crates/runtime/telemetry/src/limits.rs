@@ -6,7 +6,8 @@ use std::time::Duration;
 pub const INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of series; values of further ones are dropped and counted.
 pub const SERIES_MAX: usize = 4096;
-/// Maximum number of values stored per series and interval for quantiles; later ones replace random ones.
+/// Maximum number of values stored per series and interval for quantiles; later ones replace random
+/// ones.
 pub const VALUES_MAX: usize = 256;
 /// Maximum length of a label value in characters; longer ones are truncated.
 pub const LABEL_CHARS_MAX: usize = 256;

@@ -13,7 +13,11 @@ pub struct Naming {
 
 impl Default for Naming {
     fn default() -> Self {
-        Self { prefix: "consul".to_owned(), hostname: String::new(), filter: PrefixFilter::default() }
+        Self {
+            prefix: "consul".to_owned(),
+            hostname: String::new(),
+            filter: PrefixFilter::default(),
+        }
     }
 }
 
@@ -43,7 +47,8 @@ impl Default for PrefixFilter {
 }
 
 impl PrefixFilter {
-    /// Parses rules such as `+consul.raft` and `-consul.http`. Also returns the rules that start with neither sign.
+    /// Parses rules such as `+consul.raft` and `-consul.http`. Also returns the rules that start
+    /// with neither sign.
     #[must_use]
     pub fn parse(rules: &[String], default: bool) -> (Self, Vec<String>) {
         let (mut good, mut bad) = (Vec::new(), Vec::new());
@@ -57,11 +62,14 @@ impl PrefixFilter {
         (Self { rules: good, default }, bad)
     }
 
-    /// Returns whether a metric is recorded. Rules match the name with the prefix and without the hostname.
+    /// Returns whether a metric is recorded. Rules match the name with the prefix and without the
+    /// hostname.
     #[must_use]
     pub fn admits(&self, name: &str) -> bool {
         let fitting = self.rules.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        fitting.max_by_key(|(prefix, _)| prefix.len()).map_or(self.default, |(_, admitted)| *admitted)
+        fitting
+            .max_by_key(|(prefix, _)| prefix.len())
+            .map_or(self.default, |(_, admitted)| *admitted)
     }
 }
 
@@ -78,7 +86,8 @@ mod tests {
 
     #[test]
     fn the_longest_rule_decides() {
-        let rules = ["-consul.http".to_owned(), "+consul.http.GET".to_owned(), "consul.dns".to_owned()];
+        let rules =
+            ["-consul.http".to_owned(), "+consul.http.GET".to_owned(), "consul.dns".to_owned()];
         let (filter, bad) = PrefixFilter::parse(&rules, true);
         assert_eq!(bad, ["consul.dns"]);
         assert!(filter.admits("consul.http.GET.v1.kv._") && filter.admits("consul.raft.apply"));

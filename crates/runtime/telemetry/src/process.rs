@@ -18,7 +18,8 @@ pub fn collect_process(gauges: &mut Vec<Gauge>) {
         gauges.push(Gauge::new("process.virtual_memory_bytes", virtual_bytes));
     }
     if let Ok(handle) = tokio::runtime::Handle::try_current() {
-        gauges.push(Gauge::new("runtime.num_goroutines", handle.metrics().num_alive_tasks() as f64));
+        gauges
+            .push(Gauge::new("runtime.num_goroutines", handle.metrics().num_alive_tasks() as f64));
     }
     if let Some(open) = fs::read_dir("/proc/self/fd").ok().map(Iterator::count) {
         gauges.push(Gauge::new("process.open_fds", open as f64));
@@ -36,15 +37,18 @@ pub fn collect_process(gauges: &mut Vec<Gauge>) {
     }
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
         let seconds = [usage.user_time(), usage.system_time()];
-        let total = seconds.iter().map(|time| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6).sum();
+        let total =
+            seconds.iter().map(|time| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6).sum();
         gauges.push(Gauge::new("process.cpu_seconds_total", total));
     }
 }
 
-/// Returns the start time of this process in seconds since 1970. The system reports it relative to the boot time.
+/// Returns the start time of this process in seconds since 1970. The system reports it relative to
+/// the boot time.
 fn started() -> Option<f64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The program name may contain spaces. It ends with the last parenthesis, and the start time is 20 fields later.
+    // The program name may contain spaces. It ends with the last parenthesis, and the start time is
+    // 20 fields later.
     let ticks: f64 = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
     let system = fs::read_to_string("/proc/stat").ok()?;
     let boot: f64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
@@ -70,11 +74,15 @@ mod tests {
     fn a_process_has_memory_and_descriptors() {
         let mut gauges = Vec::new();
         collect_process(&mut gauges);
-        let value = |name: &str| gauges.iter().find(|gauge| gauge.name == name).map(|gauge| gauge.value);
+        let value =
+            |name: &str| gauges.iter().find(|gauge| gauge.name == name).map(|gauge| gauge.value);
         assert!(value("runtime.alloc_bytes").is_some_and(|bytes| bytes > 1e6));
         assert!(value("process.open_fds").is_some_and(|open| open >= 3.0));
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
-        assert!(value("process.start_time_seconds").is_some_and(|started| (now - started).abs() < 86_400.0));
+        assert!(
+            value("process.start_time_seconds")
+                .is_some_and(|started| (now - started).abs() < 86_400.0)
+        );
         assert!(value("process.max_fds").is_some_and(|most| most > 3.0));
     }
 }

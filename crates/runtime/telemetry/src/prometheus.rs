@@ -1,6 +1,7 @@
 //! Prometheus text format 0.0.4 for `/v1/agent/metrics?format=prometheus`.
 //!
-//! Samples are exported as summaries: the quantiles cover the last seconds, sum and count everything since the start.
+//! Samples are exported as summaries: the quantiles cover the last seconds, sum and count
+//! everything since the start.
 
 use std::fmt::Write as _;
 use std::time::SystemTime;
@@ -19,7 +20,8 @@ const QUANTILES: [(f64, &str); 3] = [(0.5, "0.5"), (0.9, "0.9"), (0.99, "0.99")]
 pub fn text(registry: &Registry, now: SystemTime) -> String {
     let mut out = String::new();
     let mut last = String::new();
-    let oldest = interval_of(now).saturating_sub(registry.retention().as_secs() / INTERVAL.as_secs() + 1);
+    let oldest =
+        interval_of(now).saturating_sub(registry.retention().as_secs() / INTERVAL.as_secs() + 1);
     for series in registry.all_series().iter().filter(|series| series.last_interval() >= oldest) {
         let name = metric_name(&registry.naming().full(&series.name, false));
         let total = series.total();
@@ -61,9 +63,17 @@ fn head(out: &mut String, last: &mut String, name: &str, kind: &str) {
     }
 }
 
-fn line(out: &mut String, name: &str, labels: &[(&'static str, String)], quantile: Option<&str>, value: f64) {
-    let mut pairs: Vec<String> =
-        labels.iter().map(|(key, value)| format!("{}=\"{}\"", metric_name(key), escaped(value))).collect();
+fn line(
+    out: &mut String,
+    name: &str,
+    labels: &[(&'static str, String)],
+    quantile: Option<&str>,
+    value: f64,
+) {
+    let mut pairs: Vec<String> = labels
+        .iter()
+        .map(|(key, value)| format!("{}=\"{}\"", metric_name(key), escaped(value)))
+        .collect();
     pairs.extend(quantile.map(|quantile| format!("quantile=\"{quantile}\"")));
     let braces = if pairs.is_empty() { String::new() } else { format!("{{{}}}", pairs.join(",")) };
     // Writing to a string cannot fail.
@@ -89,8 +99,10 @@ mod tests {
 
     #[test]
     fn the_text_is_as_prometheus_reads_it() {
-        let registry =
-            Registry::new(Naming { hostname: "vm-1".to_owned(), ..Naming::default() }, Duration::from_secs(60));
+        let registry = Registry::new(
+            Naming { hostname: "vm-1".to_owned(), ..Naming::default() },
+            Duration::from_secs(60),
+        );
         registry.add_source(Box::new(|gauges| gauges.push(Gauge::new("autopilot.healthy", 1.0))));
         let now = UNIX_EPOCH + Duration::from_secs(1000);
         for took in [1.0, 3.0] {

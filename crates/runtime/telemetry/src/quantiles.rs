@@ -1,4 +1,5 @@
-//! Reservoir sampling for quantiles (algorithm R in Vitter, "Random sampling with a reservoir", 1985).
+//! Reservoir sampling for quantiles (algorithm R in Vitter, "Random sampling with a reservoir",
+//! 1985).
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -28,7 +29,9 @@ impl Reservoir {
             return;
         }
         let position = self.random.random_range(0..self.seen);
-        if let Some(slot) = usize::try_from(position).ok().and_then(|position| self.values.get_mut(position)) {
+        if let Some(slot) =
+            usize::try_from(position).ok().and_then(|position| self.values.get_mut(position))
+        {
             *slot = value;
         }
     }
@@ -53,7 +56,10 @@ mod tests {
         let mut values = Reservoir::new(1);
         assert!(values.quantile(0.5).is_nan());
         (1..=100).rev().for_each(|value| values.add(f64::from(value)));
-        assert_eq!((values.quantile(0.5), values.quantile(0.9), values.quantile(0.99)), (50.0, 90.0, 99.0));
+        assert_eq!(
+            (values.quantile(0.5), values.quantile(0.9), values.quantile(0.99)),
+            (50.0, 90.0, 99.0)
+        );
     }
 
     #[test]

@@ -48,8 +48,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Creates an empty registry. `retention` is the time for which series without new values are exported to
-    /// Prometheus; zero disables the format.
+    /// Creates an empty registry. `retention` is the time for which series without new values are
+    /// exported to Prometheus; zero disables the format.
     #[must_use]
     pub fn new(naming: Naming, retention: Duration) -> Self {
         Self {
@@ -69,7 +69,8 @@ impl Registry {
         &self.naming
     }
 
-    /// Returns the time for which series without new values are exported to Prometheus; zero if the format is disabled.
+    /// Returns the time for which series without new values are exported to Prometheus; zero if the
+    /// format is disabled.
     #[must_use]
     pub fn retention(&self) -> Duration {
         self.retention
@@ -96,8 +97,14 @@ impl Registry {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner).push(source);
     }
 
-    /// Returns the series for a name and labels, or `None` if it is filtered out or the limit is reached.
-    pub fn series(&self, kind: Kind, name: &str, labels: &[(&'static str, &str)]) -> Option<Arc<Series>> {
+    /// Returns the series for a name and labels, or `None` if it is filtered out or the limit is
+    /// reached.
+    pub fn series(
+        &self,
+        kind: Kind,
+        name: &str,
+        labels: &[(&'static str, &str)],
+    ) -> Option<Arc<Series>> {
         let labels = labels.iter().map(|(key, value)| (*key, cut(value))).collect::<Vec<_>>();
         let key = (kind, name.to_owned(), labels);
         if let Some(series) = self.series.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
@@ -119,7 +126,8 @@ impl Registry {
     #[must_use]
     pub fn all_series(&self) -> Vec<Arc<Series>> {
         let all = self.series.read().unwrap_or_else(PoisonError::into_inner);
-        let mut list: Vec<_> = all.values().filter(|series| series.is_admitted()).cloned().collect();
+        let mut list: Vec<_> =
+            all.values().filter(|series| series.is_admitted()).cloned().collect();
         drop(all);
         list.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
         list
@@ -156,10 +164,13 @@ mod tests {
     fn one_series_for_one_name_and_labels() {
         let registry = Registry::new(Naming::default(), Duration::ZERO);
         for service in ["a", "b", "a"] {
-            let series = registry.series(Kind::Counter, "health.service.query", &[("service", service)]).unwrap();
+            let series = registry
+                .series(Kind::Counter, "health.service.query", &[("service", service)])
+                .unwrap();
             series.record(1.0, SystemTime::now());
         }
-        let totals: Vec<u64> = registry.all_series().iter().map(|series| series.total().count).collect();
+        let totals: Vec<u64> =
+            registry.all_series().iter().map(|series| series.total().count).collect();
         assert_eq!(totals, [2, 1]);
     }
 
@@ -170,7 +181,10 @@ mod tests {
         series.record(1.0, SystemTime::now());
         registry.set_filter(PrefixFilter::parse(&["-consul.raft".to_owned()], true).0);
         series.record(1.0, SystemTime::now());
-        assert!(registry.all_series().is_empty() && registry.series(Kind::Counter, "raft.x", &[]).is_none());
+        assert!(
+            registry.all_series().is_empty()
+                && registry.series(Kind::Counter, "raft.x", &[]).is_none()
+        );
         registry.set_filter(PrefixFilter::default());
         assert_eq!(registry.all_series()[0].total().count, 1);
     }

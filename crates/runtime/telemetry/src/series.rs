@@ -69,7 +69,8 @@ impl Summary {
             return 0.0;
         }
         let count = self.count as f64;
-        let variance = (count * self.sum_of_squares - self.sum * self.sum) / (count * (count - 1.0));
+        let variance =
+            (count * self.sum_of_squares - self.sum * self.sum) / (count * (count - 1.0));
         variance.max(0.0).sqrt()
     }
 }
@@ -101,9 +102,21 @@ pub fn interval_of(now: SystemTime) -> u64 {
 }
 
 impl Series {
-    pub(super) fn new(kind: Kind, name: &str, labels: Vec<(&'static str, String)>, sinks: Sender) -> Self {
+    pub(super) fn new(
+        kind: Kind,
+        name: &str,
+        labels: Vec<(&'static str, String)>,
+        sinks: Sender,
+    ) -> Self {
         let values = Values { total: Summary::NONE, window: Window::new(0), before: None };
-        Self { kind, name: name.to_owned(), labels, values: Mutex::new(values), admitted: AtomicBool::new(true), sinks }
+        Self {
+            kind,
+            name: name.to_owned(),
+            labels,
+            values: Mutex::new(values),
+            admitted: AtomicBool::new(true),
+            sinks,
+        }
     }
 
     /// Returns whether the filter allows this series.
@@ -150,15 +163,18 @@ impl Series {
         self.values.lock().unwrap_or_else(PoisonError::into_inner).total
     }
 
-    /// Returns quantiles of the current interval, or of the previous one if it has no values yet; NaN if both are
-    /// empty.
+    /// Returns quantiles of the current interval, or of the previous one if it has no values yet;
+    /// NaN if both are empty.
     #[must_use]
     pub fn quantiles(&self, shares: &[f64], now: SystemTime) -> Vec<f64> {
         let interval = interval_of(now);
         let values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = [Some(&values.window), values.before.as_ref()];
         let window = recent.into_iter().flatten().find(|window| window.interval + 1 >= interval);
-        shares.iter().map(|share| window.map_or(f64::NAN, |window| window.values.quantile(*share))).collect()
+        shares
+            .iter()
+            .map(|share| window.map_or(f64::NAN, |window| window.values.quantile(*share)))
+            .collect()
     }
 
     /// Returns the interval of the last value.
@@ -185,7 +201,10 @@ mod tests {
             series.record(value, at(second));
         }
         let first = series.summary(10).unwrap();
-        assert_eq!((first.count, first.sum, first.min, first.max, first.mean()), (2, 4.0, 1.0, 3.0, 2.0));
+        assert_eq!(
+            (first.count, first.sum, first.min, first.max, first.mean()),
+            (2, 4.0, 1.0, 3.0, 2.0)
+        );
         assert!((first.deviation() - std::f64::consts::SQRT_2).abs() < 1e-9);
         assert_eq!(series.summary(11).unwrap().count, 1);
         assert_eq!((series.summary(12), series.total().count), (None, 3));

@@ -1,7 +1,7 @@
 //! Export of metrics to statsd, statsite and DogStatsD in their line formats.
 //!
-//! Each value is sent as it is recorded, with several values per packet. Gauges are sent once per interval. Metrics for
-//! an unreachable sink are dropped; a sink never slows down the agent.
+//! Each value is sent as it is recorded, with several values per packet. Gauges are sent once per
+//! interval. Metrics for an unreachable sink are dropped; a sink never slows down the agent.
 
 use std::fmt::Write as _;
 use std::io;
@@ -143,7 +143,13 @@ async fn add(packet: &mut String, line: &str, transport: &mut Transport) -> io::
 }
 
 /// Formats one line: `name:value|kind`, and for DogStatsD `|#tag:value,…`.
-fn render(sink: &Sink, name: &str, labels: &[(&'static str, String)], value: f64, kind: &str) -> String {
+fn render(
+    sink: &Sink,
+    name: &str,
+    labels: &[(&'static str, String)],
+    value: f64,
+    kind: &str,
+) -> String {
     let mut line = clean(name);
     let mut tags = Vec::new();
     match &sink.protocol {
@@ -169,7 +175,11 @@ fn render(sink: &Sink, name: &str, labels: &[(&'static str, String)], value: f64
 
 /// Replaces characters with a special meaning in the line format.
 fn clean(text: &str) -> String {
-    text.chars().map(|c| if matches!(c, ':' | '|' | '@' | '#' | ',') || c.is_whitespace() { '_' } else { c }).collect()
+    text.chars()
+        .map(
+            |c| if matches!(c, ':' | '|' | '@' | '#' | ',') || c.is_whitespace() { '_' } else { c },
+        )
+        .collect()
 }
 
 enum Transport {
@@ -182,7 +192,8 @@ impl Transport {
         if sink.protocol == Protocol::Statsite {
             return Ok(Self::Tcp(TcpStream::connect(&sink.address).await?));
         }
-        let target = tokio::net::lookup_host(&sink.address).await?.next().ok_or(io::ErrorKind::NotFound)?;
+        let target =
+            tokio::net::lookup_host(&sink.address).await?.next().ok_or(io::ErrorKind::NotFound)?;
         let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).await?;
         socket.connect(target).await?;
@@ -216,21 +227,30 @@ mod tests {
     fn lines_are_as_each_sink_reads_them() {
         let labels = [("node", "a b".to_owned())];
         let statsd = sink(Protocol::Statsd, String::new());
-        assert_eq!(render(&statsd, "consul.client.rpc", &labels, 1.0, "c"), "consul.client.rpc.a_b:1|c\n");
+        assert_eq!(
+            render(&statsd, "consul.client.rpc", &labels, 1.0, "c"),
+            "consul.client.rpc.a_b:1|c\n"
+        );
         let dog = sink(Protocol::Dogstatsd { tags: vec!["env:x".to_owned()] }, String::new());
-        assert_eq!(render(&dog, "consul.client.rpc", &labels, 0.5, "ms"), "consul.client.rpc:0.5|ms|#env:x,node:a_b\n");
+        assert_eq!(
+            render(&dog, "consul.client.rpc", &labels, 0.5, "ms"),
+            "consul.client.rpc:0.5|ms|#env:x,node:a_b\n"
+        );
     }
 
     #[tokio::test]
     async fn values_and_gauges_arrive() {
         let listener = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let registry: &'static Registry = Box::leak(Box::new(Registry::new(Naming::default(), Duration::ZERO)));
+        let registry: &'static Registry =
+            Box::leak(Box::new(Registry::new(Naming::default(), Duration::ZERO)));
         registry.add_source(Box::new(|gauges| gauges.push(Gauge::new("autopilot.healthy", 1.0))));
         let target = sink(Protocol::Statsd, listener.local_addr().unwrap().to_string());
         let task = tokio::spawn(run_sink(registry, target));
         let mut got = String::new();
         let mut bytes = [0; 2048];
-        while !(got.contains("consul.autopilot.healthy:1|g\n") && got.contains("consul.raft.apply:1|c\n")) {
+        while !(got.contains("consul.autopilot.healthy:1|g\n")
+            && got.contains("consul.raft.apply:1|c\n"))
+        {
             if let Some(series) = registry.series(Kind::Counter, "raft.apply", &[]) {
                 series.record(1.0, SystemTime::now());
             }

@@ -1,8 +1,9 @@
 //! A concurrent cache with a size limit, based on `quick_cache`.
 //!
-//! A full cache evicts entries that were never read first, so that a flood of new keys does not displace those in use.
-//! Entries do not expire: callers store a time with the value. An empty cache reserves no memory for entries.
-//! Callers choose many keys, so a key above [`KEY_BYTES_MAX`] is never stored.
+//! A full cache evicts entries that were never read first, so that a flood of new keys does not
+//! displace those in use. Entries do not expire: callers store a time with the value. An empty
+//! cache reserves no memory for entries. Callers choose many keys, so a key above [`KEY_BYTES_MAX`]
+//! is never stored.
 
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher, RandomState};
@@ -16,7 +17,8 @@ pub const KEY_BYTES_MAX: usize = 4096;
 /// Bytes that each part of a key needs in addition to its content.
 const PART_BYTES: usize = 16;
 
-/// Returns the approximate memory of a key, in bytes. It counts what the key hashes, so no field can be forgotten.
+/// Returns the approximate memory of a key, in bytes. It counts what the key hashes, so no field
+/// can be forgotten.
 pub fn key_bytes(key: &impl Hash) -> usize {
     struct ByteCount(usize);
     impl Hasher for ByteCount {
@@ -53,14 +55,19 @@ impl<K: Eq + Hash + Clone, V: Clone> BoundedCache<K, V> {
         Self::weighted(entries_max, |_| 1)
     }
 
-    /// Creates a cache whose values weigh at most `weight_max` in total. Each value weighs at least 1, and its weight
-    /// must not change. A value above 97 % of the limit is not cached.
+    /// Creates a cache whose values weigh at most `weight_max` in total. Each value weighs at least
+    /// 1, and its weight must not change. A value above 97 % of the limit is not cached.
     #[must_use]
     pub fn weighted(weight_max: usize, weight: fn(&V) -> usize) -> Self {
         // With more shards, the largest value would depend on the number of cores.
         let options = OptionsBuilder::new().shards(1).weight_capacity(weight_max as u64).build();
         let options = options.expect("the capacity is set");
-        Self(Cache::with_options(options, ValueWeight(weight), RandomState::new(), DefaultLifecycle::default()))
+        Self(Cache::with_options(
+            options,
+            ValueWeight(weight),
+            RandomState::new(),
+            DefaultLifecycle::default(),
+        ))
     }
 
     /// Returns the value of a key.
@@ -68,7 +75,8 @@ impl<K: Eq + Hash + Clone, V: Clone> BoundedCache<K, V> {
         self.0.get(key)
     }
 
-    /// Returns the value of a key, and creates it if it is missing. Concurrent callers get the same value.
+    /// Returns the value of a key, and creates it if it is missing. Concurrent callers get the same
+    /// value.
     pub fn get_or_insert_with(&self, key: &K, create: impl FnOnce() -> V) -> V {
         if key_bytes(key) > KEY_BYTES_MAX {
             return create();
@@ -108,7 +116,10 @@ mod tests {
         for key in 1..10_000 {
             cache.insert(key, "flood");
         }
-        assert_eq!((cache.get(&0), cache.get(&9_999), cache.weight()), (Some("in use"), Some("flood"), 100));
+        assert_eq!(
+            (cache.get(&0), cache.get(&9_999), cache.weight()),
+            (Some("in use"), Some("flood"), 100)
+        );
     }
 
     #[test]

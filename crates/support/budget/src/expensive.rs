@@ -1,5 +1,5 @@
-//! Expensive requests, such as those with regular expressions. They run outside of the threads that serve other
-//! requests, and only few at a time.
+//! Expensive requests, such as those with regular expressions. They run outside of the threads that
+//! serve other requests, and only few at a time.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -31,10 +31,12 @@ tokio::task_local! {
     static HAS_TURN: ();
 }
 
-/// Runs a future whose steps can take long. Each step waits for its turn; between steps, the future holds no turn, so
-/// it can wait for minutes. A nested call is part of the outer step.
+/// Runs a future whose steps can take long. Each step waits for its turn; between steps, the future
+/// holds no turn, so it can wait for minutes. A nested call is part of the outer step.
 pub async fn run_expensive<F: Future>(trust: Trust, work: F) -> F::Output {
-    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread || HAS_TURN.try_with(|()| ()).is_ok() {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
+        || HAS_TURN.try_with(|()| ()).is_ok()
+    {
         // Simulations have one thread and a simulated clock.
         return work.await;
     }
@@ -47,10 +49,14 @@ pub async fn run_expensive<F: Future>(trust: Trust, work: F) -> F::Output {
             sleep_until(next).await;
         }
         let started = Instant::now();
-        let step = poll_fn(|cx| Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(cx)))).await;
+        let step =
+            poll_fn(|cx| Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(cx)))).await;
         if is_limited {
             let mut paid = PAID_UNTIL.lock().unwrap_or_else(PoisonError::into_inner);
-            *paid = Some(paid.map_or(started, |paid| paid.max(started)) + started.elapsed() * EXPENSIVE_CORE_PART);
+            *paid = Some(
+                paid.map_or(started, |paid| paid.max(started))
+                    + started.elapsed() * EXPENSIVE_CORE_PART,
+            );
         }
         drop(turn);
         if let Poll::Ready(output) = step {
@@ -58,7 +64,10 @@ pub async fn run_expensive<F: Future>(trust: Trust, work: F) -> F::Output {
         }
         // The work has registered the waker of this task.
         let mut is_woken = false;
-        poll_fn(|_| if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|_| {
+            if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 }
 
@@ -83,7 +92,9 @@ mod tests {
             blocked.recv().unwrap()
         }));
         is_running.await.unwrap();
-        tokio::spawn(run_expensive(Trust::Authenticated, async move { release.send(7).unwrap() })).await.unwrap();
+        tokio::spawn(run_expensive(Trust::Authenticated, async move { release.send(7).unwrap() }))
+            .await
+            .unwrap();
         assert_eq!(long.await.unwrap(), 7);
     }
 

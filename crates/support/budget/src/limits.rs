@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::NewcomerLimits;
 
-/// Maximum size of an HTTP body or RPC request of an unauthenticated caller, in bytes. Such a caller can only read and
-/// log in.
+/// Maximum size of an HTTP body or RPC request of an unauthenticated caller, in bytes. Such a
+/// caller can only read and log in.
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of list elements and fields in such a request.

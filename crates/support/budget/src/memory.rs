@@ -5,8 +5,8 @@ use std::collections::hash_map::Entry;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Limits on the bytes that callers can hold. A charge succeeds while both limits are not yet reached, so a single
-/// large item always fits into an unused budget.
+/// Limits on the bytes that callers can hold. A charge succeeds while both limits are not yet
+/// reached, so a single large item always fits into an unused budget.
 #[derive(Debug)]
 pub struct MemoryBudget {
     per_address_max: usize,
@@ -47,7 +47,8 @@ impl Charge {
     #[must_use]
     pub fn add(&mut self, bytes: usize) -> bool {
         let mut used = self.budget.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let of_address = self.address.and_then(|address| used.by_address.get(&address)).copied().unwrap_or(0);
+        let of_address =
+            self.address.and_then(|address| used.by_address.get(&address)).copied().unwrap_or(0);
         if used.total >= self.budget.total_max || of_address >= self.budget.per_address_max {
             return false;
         }
@@ -64,7 +65,9 @@ impl Drop for Charge {
     fn drop(&mut self) {
         let mut used = self.budget.used.lock().unwrap_or_else(PoisonError::into_inner);
         used.total -= self.bytes;
-        if let Some(Entry::Occupied(mut entry)) = self.address.map(|address| used.by_address.entry(address)) {
+        if let Some(Entry::Occupied(mut entry)) =
+            self.address.map(|address| used.by_address.entry(address))
+        {
             *entry.get_mut() -= self.bytes;
             if *entry.get() == 0 {
                 entry.remove();
@@ -80,7 +83,8 @@ mod tests {
     #[test]
     fn an_address_cannot_use_the_share_of_others() {
         let budget = MemoryBudget::new(100, 250);
-        let [mut one, mut two, mut three] = [1, 2, 3].map(|last| budget.open(Some([10, 0, 0, last].into())));
+        let [mut one, mut two, mut three] =
+            [1, 2, 3].map(|last| budget.open(Some([10, 0, 0, last].into())));
         assert!(one.add(150) && !one.add(1), "one item may exceed the limit");
         assert!(two.add(100) && !three.add(1) && !budget.open(None).add(1));
         drop(one);

@@ -1,7 +1,7 @@
 //! Connections that have not authenticated yet.
 //!
-//! A new connection is never refused, because an attacker could then keep everybody out by holding connections open.
-//! It replaces the oldest connection of the address that has the most.
+//! A new connection is never refused, because an attacker could then keep everybody out by holding
+//! connections open. It replaces the oldest connection of the address that has the most.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -54,7 +54,10 @@ impl Open {
         let (address, connections) = match self.by_address.get_key_value(&address) {
             Some(own) if own.1.len() >= limits.per_address => own,
             _ if self.total < limits.total => return None,
-            _ => self.by_address.iter().max_by_key(|(_, open)| (open.len(), Reverse(open.keys().next())))?,
+            _ => self
+                .by_address
+                .iter()
+                .max_by_key(|(_, open)| (open.len(), Reverse(open.keys().next())))?,
         };
         Some((*address, *connections.keys().next()?))
     }
@@ -92,7 +95,14 @@ impl Newcomers {
         let (number, replaced) = (open.last_number, CancellationToken::new());
         open.by_address.entry(address).or_default().insert(number, replaced.clone());
         let (all, deadline) = (Arc::clone(self), Instant::now() + self.limits.time);
-        Newcomer { all, address, number, deadline, replaced, is_authenticated: AtomicBool::new(false) }
+        Newcomer {
+            all,
+            address,
+            number,
+            deadline,
+            replaced,
+            is_authenticated: AtomicBool::new(false),
+        }
     }
 }
 
@@ -110,7 +120,8 @@ impl Newcomer {
         self.is_authenticated.load(Ordering::Relaxed)
     }
 
-    /// Waits until the time is over or a newer connection replaces this one. Never returns once it has authenticated.
+    /// Waits until the time is over or a newer connection replaces this one. Never returns once it
+    /// has authenticated.
     pub async fn dismissed(&self) {
         // Both causes have the same effect.
         let _ = timeout_at(self.deadline, self.replaced.cancelled()).await;
@@ -120,7 +131,11 @@ impl Newcomer {
     }
 
     fn leave(&self) {
-        self.all.open.lock().unwrap_or_else(PoisonError::into_inner).remove(self.address, self.number);
+        self.all
+            .open
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(self.address, self.number);
     }
 }
 
@@ -136,7 +151,11 @@ mod tests {
 
     #[test]
     fn a_flood_only_replaces_its_own_connections() {
-        let all = Newcomers::new(NewcomerLimits { per_address: 3, total: 5, time: Duration::from_secs(60) });
+        let all = Newcomers::new(NewcomerLimits {
+            per_address: 3,
+            total: 5,
+            time: Duration::from_secs(60),
+        });
         let from = |last: u8| all.admit([10, 0, 0, last].into());
         let (honest, authenticated) = (from(1), from(2));
         authenticated.authenticate();

@@ -1,5 +1,5 @@
-//! Threads that only serve Raft or gossip. All requests run on other threads, so no amount of them delays a heartbeat
-//! or a probe by more than the scheduler of the operating system does.
+//! Threads that only serve Raft or gossip. All requests run on other threads, so no amount of them
+//! delays a heartbeat or a probe by more than the scheduler of the operating system does.
 //!
 //! Tests and simulations do not reserve threads; everything then runs on the caller's runtime.
 
@@ -33,10 +33,15 @@ impl Protocol {
             Self::Gossip => ("gossip", GOSSIP_THREADS),
         };
         let mut builder = Builder::new_multi_thread();
-        let runtime =
-            builder.thread_name(name).worker_threads(threads).thread_stack_size(stack_bytes).enable_all().build()?;
+        let runtime = builder
+            .thread_name(name)
+            .worker_threads(threads)
+            .thread_stack_size(stack_bytes)
+            .enable_all()
+            .build()?;
         let reserved = self.reserved().set(runtime.handle().clone());
-        reserved.map_err(|_| io::Error::other(format!("the threads for {name} are already running")))?;
+        reserved
+            .map_err(|_| io::Error::other(format!("the threads for {name} are already running")))?;
         Ok(runtime)
     }
 

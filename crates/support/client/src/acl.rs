@@ -19,34 +19,61 @@ impl Client {
         pairs: &[(&str, &str)],
         options: &QueryOptions,
     ) -> Result<Json, Error> {
-        let target = pairs.iter().fold(target(below), |target, (key, value)| target.pair(key, value));
+        let target =
+            pairs.iter().fold(target(below), |target, (key, value)| target.pair(key, value));
         Ok(self.get_json(target, options).await?.rows)
     }
 
-    /// Returns the effect of a change without applying it. Without a body, the change is a deletion.
-    pub async fn acl_dry_run(&self, below: &[&str], body: Option<&Json>, datacenter: &str) -> Result<Json, Error> {
+    /// Returns the effect of a change without applying it. Without a body, the change is a
+    /// deletion.
+    pub async fn acl_dry_run(
+        &self,
+        below: &[&str],
+        body: Option<&Json>,
+        datacenter: &str,
+    ) -> Result<Json, Error> {
         let to = target(below).optional("dc", datacenter).pair("dry-run", "");
-        let (method, body) = body.map_or((Method::Delete, String::new()), |body| (Method::Put, body.to_string()));
+        let (method, body) =
+            body.map_or((Method::Delete, String::new()), |body| (Method::Put, body.to_string()));
         let reply = self.send(method, &to.text(), body).await?.ok()?;
-        serde_json::from_slice(&reply.body).map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
+        serde_json::from_slice(&reply.body)
+            .map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
     }
 
     /// Creates or replaces an object. Returns the new object.
-    pub async fn acl_put(&self, below: &[&str], body: &Json, datacenter: &str) -> Result<Json, Error> {
+    pub async fn acl_put(
+        &self,
+        below: &[&str],
+        body: &Json,
+        datacenter: &str,
+    ) -> Result<Json, Error> {
         let to = target(below).optional("dc", datacenter);
         let reply = self.put(&to, body.to_string()).await?;
-        serde_json::from_slice(&reply.body).map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
+        serde_json::from_slice(&reply.body)
+            .map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
     }
 
     /// Sends a `POST` request below `/v1/acl` and returns the JSON response. Used for logins.
-    pub async fn acl_post(&self, below: &[&str], body: &Json, datacenter: &str) -> Result<Json, Error> {
+    pub async fn acl_post(
+        &self,
+        below: &[&str],
+        body: &Json,
+        datacenter: &str,
+    ) -> Result<Json, Error> {
         let to = target(below).optional("dc", datacenter);
         let reply = self.send(Method::Post, &to.text(), body.to_string()).await?.ok()?;
-        serde_json::from_slice(&reply.body).map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
+        serde_json::from_slice(&reply.body)
+            .map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
     }
 
     /// Exchanges a credential, such as a JWT, for a new token. Returns the token.
-    pub async fn login(&self, method: &str, bearer: &str, meta: &Json, datacenter: &str) -> Result<Json, Error> {
+    pub async fn login(
+        &self,
+        method: &str,
+        bearer: &str,
+        meta: &Json,
+        datacenter: &str,
+    ) -> Result<Json, Error> {
         let body = serde_json::json!({"AuthMethod": method, "BearerToken": bearer, "Meta": meta});
         self.acl_post(&["login"], &body, datacenter).await
     }

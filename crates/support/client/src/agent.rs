@@ -36,10 +36,17 @@ impl Client {
     }
 
     /// Returns the members of one network segment; `_all` for all.
-    pub async fn members_in(&self, wan: bool, segment: &str, filter: &str) -> Result<Vec<AgentMember>, Error> {
-        let to = Target::new("/v1/agent/members").pair("segment", segment).optional("filter", filter);
+    pub async fn members_in(
+        &self,
+        wan: bool,
+        segment: &str,
+        filter: &str,
+    ) -> Result<Vec<AgentMember>, Error> {
+        let to =
+            Target::new("/v1/agent/members").pair("segment", segment).optional("filter", filter);
         let to = if wan { to.pair("wan", "1") } else { to };
-        let found: Option<Vec<AgentMember>> = self.get_json(to, &QueryOptions::default()).await?.rows;
+        let found: Option<Vec<AgentMember>> =
+            self.get_json(to, &QueryOptions::default()).await?.rows;
         Ok(found.unwrap_or_default())
     }
 
@@ -68,8 +75,12 @@ impl Client {
 
     /// Sends a user event to all agents of a datacenter. Returns its ID.
     pub async fn fire_event(&self, event: &EventToFire, datacenter: &str) -> Result<String, Error> {
-        let to = Target::new("/v1/event/fire").below(event.name.as_bytes()).optional("dc", datacenter);
-        let to = to.optional("node", &event.node).optional("service", &event.service).optional("tag", &event.tag);
+        let to =
+            Target::new("/v1/event/fire").below(event.name.as_bytes()).optional("dc", datacenter);
+        let to = to
+            .optional("node", &event.node)
+            .optional("service", &event.service)
+            .optional("tag", &event.tag);
         let path = to.text();
         let reply = self.send(Method::Put, &path, event.payload.clone()).await?.ok()?;
         let fired: Json = decode_response(&path, &reply)?.rows;
@@ -99,7 +110,12 @@ impl Client {
     }
 
     /// Enables or disables maintenance mode for a service of this agent.
-    pub async fn service_maintenance(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error> {
+    pub async fn service_maintenance(
+        &self,
+        id: &str,
+        enable: bool,
+        reason: &str,
+    ) -> Result<(), Error> {
         let to = agent("service/maintenance").below(id.as_bytes());
         self.command(maintenance(to, enable, reason)).await
     }

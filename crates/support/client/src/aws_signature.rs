@@ -1,6 +1,7 @@
 //! AWS Signature Version 4, required by Amazon's services and by S3-compatible storage.
 //!
-//! This module is pure: it computes the value of the `Authorization` header from the request and the time.
+//! This module is pure: it computes the value of the `Authorization` header from the request and
+//! the time.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -40,7 +41,8 @@ impl Stamp {
     /// Formats a time.
     pub fn of(time: SystemTime) -> Self {
         let text = humantime::format_rfc3339_seconds(time).to_string();
-        let full: String = text.chars().filter(|character| !matches!(character, '-' | ':')).collect();
+        let full: String =
+            text.chars().filter(|character| !matches!(character, '-' | ':')).collect();
         let day = full.get(..8).unwrap_or_default().to_owned();
         Self { full, day }
     }
@@ -70,11 +72,13 @@ pub fn authorization(
 ) -> String {
     let Signed { method, path, query, headers, sum } = request;
     let names = headers.keys().copied().collect::<Vec<_>>().join(";");
-    let lines: String = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.trim())).collect();
+    let lines: String =
+        headers.iter().map(|(name, value)| format!("{name}:{}\n", value.trim())).collect();
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{sum}");
     let scope = format!("{}/{region}/{service}/aws4_request", time.day);
     let text = format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{}", time.full, hex(sha256(canonical)));
-    let signature = hex(sign(signing_key(&credentials.secret_key, &time.day, region, service), &text));
+    let signature =
+        hex(sign(signing_key(&credentials.secret_key, &time.day, region, service), &text));
     let key = &credentials.access_key;
     format!("AWS4-HMAC-SHA256 Credential={key}/{scope},SignedHeaders={names},Signature={signature}")
 }
@@ -92,7 +96,8 @@ fn sign(key: impl AsRef<[u8]>, text: &str) -> hmac::Tag {
 pub fn escape(text: &str, keeps_slash: bool) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) || (keeps_slash && byte == b'/') {
+        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) || (keeps_slash && byte == b'/')
+        {
             escaped.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.
@@ -110,7 +115,13 @@ mod tests {
 
     const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-    fn signature(method: &str, path: &str, query: &str, sum: &str, more: &[(&'static str, &str)]) -> String {
+    fn signature(
+        method: &str,
+        path: &str,
+        query: &str,
+        sum: &str,
+        more: &[(&'static str, &str)],
+    ) -> String {
         // Credentials, bucket and time of the examples in Amazon's documentation.
         let credentials = Credentials {
             access_key: "AKIAIOSFODNN7EXAMPLE".to_owned(),
@@ -139,7 +150,10 @@ mod tests {
             signature("GET", "/test.txt", "", EMPTY, &[range]),
             "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"
         );
-        let (date, class) = (("date", "Fri, 24 May 2013 00:00:00 GMT"), ("x-amz-storage-class", "REDUCED_REDUNDANCY"));
+        let (date, class) = (
+            ("date", "Fri, 24 May 2013 00:00:00 GMT"),
+            ("x-amz-storage-class", "REDUCED_REDUNDANCY"),
+        );
         let sum = hex(sha256(b"Welcome to Amazon S3."));
         assert_eq!(
             signature("PUT", "/test%24file.text", "", &sum, &[date, class]),

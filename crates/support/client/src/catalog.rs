@@ -44,17 +44,24 @@ pub struct CatalogInstance {
 impl Client {
     /// Returns the names of the known datacenters.
     pub async fn datacenters(&self) -> Result<Vec<String>, Error> {
-        Ok(self.get_json(Target::new("/v1/catalog/datacenters"), &QueryOptions::default()).await?.rows)
+        Ok(self
+            .get_json(Target::new("/v1/catalog/datacenters"), &QueryOptions::default())
+            .await?
+            .rows)
     }
 
     /// Returns all nodes.
     pub async fn nodes(&self, options: &QueryOptions) -> Result<Answer<Vec<Node>>, Error> {
-        let found: Answer<Option<Vec<Node>>> = self.get_json(Target::new("/v1/catalog/nodes"), options).await?;
+        let found: Answer<Option<Vec<Node>>> =
+            self.get_json(Target::new("/v1/catalog/nodes"), options).await?;
         Ok(found.or_empty())
     }
 
     /// Returns the names of all services with their tags.
-    pub async fn services(&self, options: &QueryOptions) -> Result<Answer<BTreeMap<String, Vec<String>>>, Error> {
+    pub async fn services(
+        &self,
+        options: &QueryOptions,
+    ) -> Result<Answer<BTreeMap<String, Vec<String>>>, Error> {
         self.get_json(Target::new("/v1/catalog/services"), options).await
     }
 
@@ -65,27 +72,37 @@ impl Client {
         tag: Option<&str>,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<CatalogInstance>>, Error> {
-        let to = Target::new("/v1/catalog/service").below(name.as_bytes()).optional("tag", tag.unwrap_or_default());
+        let to = Target::new("/v1/catalog/service")
+            .below(name.as_bytes())
+            .optional("tag", tag.unwrap_or_default());
         let found: Answer<Option<Vec<CatalogInstance>>> = self.get_json(to, options).await?;
         Ok(found.or_empty())
     }
 
     /// Returns a node with its service instances, or `None` if it does not exist.
-    pub async fn node(&self, name: &str, options: &QueryOptions) -> Result<Answer<Option<NodeServices>>, Error> {
+    pub async fn node(
+        &self,
+        name: &str,
+        options: &QueryOptions,
+    ) -> Result<Answer<Option<NodeServices>>, Error> {
         self.get_json(Target::new("/v1/catalog/node").below(name.as_bytes()), options).await
     }
 
     /// Registers a node, service and checks directly in the catalog, without an agent.
     pub async fn catalog_register(&self, registration: &Registration) -> Result<bool, Error> {
-        let body = serde_json::to_vec(registration)
-            .map_err(|error| Error::Decode { url: "/v1/catalog/register".to_owned(), cause: error.to_string() })?;
+        let body = serde_json::to_vec(registration).map_err(|error| Error::Decode {
+            url: "/v1/catalog/register".to_owned(),
+            cause: error.to_string(),
+        })?;
         self.change(Method::Put, &Target::new("/v1/catalog/register"), body).await
     }
 
     /// Deregisters a check, service or node directly in the catalog, without an agent.
     pub async fn catalog_deregister(&self, deregistration: &Deregistration) -> Result<bool, Error> {
-        let body = serde_json::to_vec(deregistration)
-            .map_err(|error| Error::Decode { url: "/v1/catalog/deregister".to_owned(), cause: error.to_string() })?;
+        let body = serde_json::to_vec(deregistration).map_err(|error| Error::Decode {
+            url: "/v1/catalog/deregister".to_owned(),
+            cause: error.to_string(),
+        })?;
         self.change(Method::Put, &Target::new("/v1/catalog/deregister"), body).await
     }
 }

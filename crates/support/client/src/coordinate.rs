@@ -8,7 +8,10 @@ use crate::transport::Client;
 
 impl Client {
     /// Returns the network coordinates of all nodes that have one.
-    pub async fn coordinates(&self, options: &QueryOptions) -> Result<Answer<Vec<NodeCoordinate>>, Error> {
+    pub async fn coordinates(
+        &self,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<NodeCoordinate>>, Error> {
         let found: Answer<Option<Vec<NodeCoordinate>>> =
             self.get_json(Target::new("/v1/coordinate/nodes"), options).await?;
         Ok(found.or_empty())
@@ -17,7 +20,8 @@ impl Client {
     /// Returns the servers of all datacenters with their coordinates.
     pub async fn datacenter_coordinates(&self) -> Result<Vec<DatacenterCoordinates>, Error> {
         let to = Target::new("/v1/coordinate/datacenters");
-        let found: Answer<Option<Vec<DatacenterCoordinates>>> = self.get_json(to, &QueryOptions::default()).await?;
+        let found: Answer<Option<Vec<DatacenterCoordinates>>> =
+            self.get_json(to, &QueryOptions::default()).await?;
         Ok(found.or_empty().rows)
     }
 }

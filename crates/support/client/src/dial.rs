@@ -37,7 +37,8 @@ pub struct TlsChoice {
 pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 
-/// TLS settings of health checks. They are created on first use, because loading the system's CA certificates is slow.
+/// TLS settings of health checks. They are created on first use, because loading the system's CA
+/// certificates is slow.
 #[derive(Debug)]
 pub struct CheckTls {
     settings: TlsSettings,
@@ -82,8 +83,8 @@ impl CheckTls {
         self.secure(dial(host, port).await?, host, tls, h2).await
     }
 
-    /// Connects for an HTTP request, through the proxy in the environment if there is one for this host. If a proxy is
-    /// returned, the request must be addressed to it.
+    /// Connects for an HTTP request, through the proxy in the environment if there is one for this
+    /// host. If a proxy is returned, the request must be addressed to it.
     pub async fn connect_http(
         &self,
         host: &str,
@@ -116,21 +117,27 @@ impl CheckTls {
 fn tls_reason(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
-        Some(rustls::Error::InvalidMessage(_)) => "tls: first record does not look like a TLS handshake".to_owned(),
-        Some(rustls::Error::InvalidCertificate(reason)) => format!("x509: the certificate is refused: {reason}"),
+        Some(rustls::Error::InvalidMessage(_)) => {
+            "tls: first record does not look like a TLS handshake".to_owned()
+        }
+        Some(rustls::Error::InvalidCertificate(reason)) => {
+            format!("x509: the certificate is refused: {reason}")
+        }
         _ => format!("tls: {error}"),
     }
 }
 
-/// Connects for an HTTP request. With TLS the connection leads to the host; otherwise the request must be addressed to
-/// the returned proxy.
+/// Connects for an HTTP request. With TLS the connection leads to the host; otherwise the request
+/// must be addressed to the returned proxy.
 pub async fn dial_http(
     proxies: &'static Proxies,
     host: &str,
     port: u16,
     is_tls: bool,
 ) -> Result<(TcpStream, Option<&'static Proxy>), String> {
-    let Some(proxy) = proxies.find(is_tls, host, port)? else { return Ok((dial(host, port).await?, None)) };
+    let Some(proxy) = proxies.find(is_tls, host, port)? else {
+        return Ok((dial(host, port).await?, None));
+    };
     let stream = dial(&proxy.host, proxy.port).await;
     let mut stream = stream.map_err(|reason| format!("proxyconnect tcp: {reason}"))?;
     if !is_tls {
@@ -146,7 +153,11 @@ pub async fn dial(host: &str, port: u16) -> Result<TcpStream, String> {
 }
 
 /// Same as [`dial`], with a limit for the TCP handshake with each address of the host.
-pub(crate) async fn dial_within(limit: Duration, host: &str, port: u16) -> Result<TcpStream, String> {
+pub(crate) async fn dial_within(
+    limit: Duration,
+    host: &str,
+    port: u16,
+) -> Result<TcpStream, String> {
     let no_host = || format!("dial tcp: lookup {host}: no such host");
     let mut first = None;
     for address in tokio::net::lookup_host((host, port)).await.map_err(|_| no_host())? {
@@ -166,8 +177,10 @@ pub(crate) async fn dial_within(limit: Duration, host: &str, port: u16) -> Resul
 /// Disables Nagle's algorithm, which would delay small requests, and enables keepalive probes.
 fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let keepalive =
-        TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL).with_retries(KEEPALIVE_RETRIES);
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_RETRIES);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
@@ -183,13 +196,16 @@ pub fn split(address: &str) -> Result<(&str, u16), String> {
 mod tests {
     use super::*;
 
-    /// A socket whose queue is full ignores further connections, as an address that does not exist does.
+    /// A socket whose queue is full ignores further connections, as an address that does not exist
+    /// does.
     #[tokio::test]
     async fn an_address_that_does_not_answer_is_given_up() {
-        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("open a socket");
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)
+            .expect("open a socket");
         socket.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("bind");
         socket.listen(0).expect("listen");
-        let address = socket.local_addr().ok().and_then(|address| address.as_socket()).expect("an address");
+        let address =
+            socket.local_addr().ok().and_then(|address| address.as_socket()).expect("an address");
         let mut accepted = Vec::new();
         let refused = loop {
             match dial_within(Duration::from_millis(200), "127.0.0.1", address.port()).await {

@@ -8,7 +8,8 @@ use crate::query::{QueryOptions, Target};
 use crate::transport::{Client, Method};
 
 fn target(below: &[&str], pairs: &[(&str, &str)]) -> Target {
-    let target = below.iter().fold(Target::new("/v1"), |target, part| target.below(part.as_bytes()));
+    let target =
+        below.iter().fold(Target::new("/v1"), |target, part| target.below(part.as_bytes()));
     pairs.iter().fold(target, |target, (key, value)| target.pair(key, value))
 }
 
@@ -37,6 +38,7 @@ impl Client {
         if reply.body.is_empty() {
             return Ok(Json::Null);
         }
-        serde_json::from_slice(&reply.body).map_err(|error| Error::Decode { url: path, cause: error.to_string() })
+        serde_json::from_slice(&reply.body)
+            .map_err(|error| Error::Decode { url: path, cause: error.to_string() })
     }
 }

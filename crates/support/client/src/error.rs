@@ -12,18 +12,21 @@ pub enum AddressError {
     #[error("{0}")]
     Tls(String),
     /// The address is not in the form `host:port`.
-    #[error("the address {0:?} is not of the form host:port, http://host:port, https://host:port or unix:///path")]
+    #[error(
+        "the address {0:?} is not of the form host:port, http://host:port, https://host:port or unix:///path"
+    )]
     Malformed(String),
     /// The token contains characters that are not allowed in a header.
     #[error("the token contains characters that are not allowed in a header")]
     Token,
-    /// A header's name or value contains invalid characters. The message does not contain the value.
+    /// A header's name or value contains invalid characters. The message does not contain the
+    /// value.
     #[error("the header {0:?} cannot be sent")]
     Header(String),
 }
 
-/// Error of an API request. [`Error::Status`] and [`Error::Decode`] are based on a response of the agent. After any
-/// other error a write may have been applied, except if the connection failed.
+/// Error of an API request. [`Error::Status`] and [`Error::Decode`] are based on a response of the
+/// agent. After any other error a write may have been applied, except if the connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The connection failed; the request was not sent.
@@ -86,8 +89,8 @@ impl Error {
 
     /// Reports whether the requested object does not exist.
     ///
-    /// For missing tokens, policies and roles, Consul 1.8 returns status 403, which only the text distinguishes from a
-    /// missing permission.
+    /// For missing tokens, policies and roles, Consul 1.8 returns status 403, which only the text
+    /// distinguishes from a missing permission.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Status { status, body } if *status == 404 || body.contains(ACL_NOT_FOUND))

@@ -1,4 +1,5 @@
-//! Single HTTP requests to configured servers: without redirects and with a limit for the response size.
+//! Single HTTP requests to configured servers: without redirects and with a limit for the response
+//! size.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, LazyLock};
@@ -6,7 +7,9 @@ use std::sync::{Arc, LazyLock};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, USER_AGENT};
+use http::header::{
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, USER_AGENT,
+};
 use http::{HeaderMap, Method, Request, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
@@ -72,64 +75,95 @@ pub fn authorities(pem: &str) -> Result<RootCertStore, String> {
             return Err("could not parse CA PEM value successfully".to_owned());
         }
     }
-    if roots.is_empty() { Err("could not parse CA PEM value successfully".to_owned()) } else { Ok(roots) }
+    if roots.is_empty() {
+        Err("could not parse CA PEM value successfully".to_owned())
+    } else {
+        Ok(roots)
+    }
 }
 
 fn tls(trusted: Authorities<'_>) -> Result<Arc<ClientConfig>, String> {
-    let settings = |skip_verify| crate::tls::TlsSettings { skip_verify, ..crate::tls::TlsSettings::default() };
+    let settings =
+        |skip_verify| crate::tls::TlsSettings { skip_verify, ..crate::tls::TlsSettings::default() };
     let ca = match trusted {
         Authorities::Pem(ca) => ca,
-        Authorities::Files(files) => return files.client_config(&[]).map_err(|error| error.to_string()),
-        Authorities::System => return settings(false).client_config(&[]).map_err(|error| error.to_string()),
-        Authorities::Any => return settings(true).client_config(&[]).map_err(|error| error.to_string()),
+        Authorities::Files(files) => {
+            return files.client_config(&[]).map_err(|error| error.to_string());
+        }
+        Authorities::System => {
+            return settings(false).client_config(&[]).map_err(|error| error.to_string());
+        }
+        Authorities::Any => {
+            return settings(true).client_config(&[]).map_err(|error| error.to_string());
+        }
     };
-    let builder = ClientConfig::builder_with_provider(crate::tls::provider()).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(crate::tls::provider())
+        .with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     Ok(Arc::new(builder.with_root_certificates(authorities(ca)?).with_no_client_auth()))
 }
 
-/// Returns a JSON response. `ca` contains the CA certificates for verifying the server; if it is empty, those of the
-/// system are used.
+/// Returns a JSON response. `ca` contains the CA certificates for verifying the server; if it is
+/// empty, those of the system are used.
 ///
 /// # Errors
 /// The message contains the URL, but never the contents of the request.
-pub async fn json(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -> Result<Json, String> {
+pub async fn json(
+    url: &str,
+    ca: &str,
+    credential: Credential<'_>,
+    sent: Sent,
+) -> Result<Json, String> {
     let body = text(url, ca, credential, sent).await?;
-    serde_json::from_str(&body).map_err(|error| format!("{:?}: the response is not JSON: {error}", shown(url)))
+    serde_json::from_str(&body)
+        .map_err(|error| format!("{:?}: the response is not JSON: {error}", shown(url)))
 }
 
 /// Returns the response as text.
 ///
 /// # Errors
-/// The message contains the URL and the server's explanation, but never the contents of the request.
-pub async fn text(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -> Result<String, String> {
+/// The message contains the URL and the server's explanation, but never the contents of the
+/// request.
+pub async fn text(
+    url: &str,
+    ca: &str,
+    credential: Credential<'_>,
+    sent: Sent,
+) -> Result<String, String> {
     let verb = if matches!(sent, Sent::Nothing) { "Get" } else { "Post" };
     let wrong = |reason: String| format!("{verb} {:?}: {reason}", shown(url));
     let authorities = if ca.is_empty() { Authorities::System } else { Authorities::Pem(ca) };
-    let (status, _, body) = exchange(url, authorities, credential, sent, BODY_BYTES_MAX).await.map_err(wrong)?;
+    let (status, _, body) =
+        exchange(url, authorities, credential, sent, BODY_BYTES_MAX).await.map_err(wrong)?;
     if !(200..300).contains(&status) {
         return Err(wrong(format!("unexpected status {status}{}", explanation(&body))));
     }
     String::from_utf8(body.to_vec()).map_err(|_| wrong("the answer is not text".to_owned()))
 }
 
-/// Returns a URL for errors, which can reach callers without a token: without its password and its query.
+/// Returns a URL for errors, which can reach callers without a token: without its password and its
+/// query.
 fn shown(url: &str) -> String {
-    let url = if url.contains("://") { url } else { url.rsplit_once('@').map_or(url, |(_, host)| host) };
+    let url =
+        if url.contains("://") { url } else { url.rsplit_once('@').map_or(url, |(_, host)| host) };
     let mut url = model::without_password(url, "***");
     url.truncate(url.find('?').unwrap_or(url.len()));
     url
 }
 
-/// Returns the error message in a response of Amazon or of a Kubernetes API server, preceded by a colon.
+/// Returns the error message in a response of Amazon or of a Kubernetes API server, preceded by a
+/// colon.
 fn explanation(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    let in_json = serde_json::from_str::<Json>(&text).ok().and_then(|body| Some(body["message"].as_str()?.to_owned()));
+    let in_json = serde_json::from_str::<Json>(&text)
+        .ok()
+        .and_then(|body| Some(body["message"].as_str()?.to_owned()));
     let in_xml = || Some(text.split_once("<Message>")?.1.split_once("</Message>")?.0.to_owned());
     in_json.or_else(in_xml).map(|message| format!(": {message}")).unwrap_or_default()
 }
 
-/// Sends a request. Returns the status, headers and body of the response, of which at most `bytes_max` bytes are read.
+/// Sends a request. Returns the status, headers and body of the response, of which at most
+/// `bytes_max` bytes are read.
 ///
 /// # Errors
 /// If the connection fails or is closed early.
@@ -141,11 +175,17 @@ pub async fn exchange(
     bytes_max: usize,
 ) -> Result<(u16, HeaderMap, Bytes), String> {
     let url: Uri = url.parse().map_err(|error| format!("{error}"))?;
-    let host = url.host().filter(|host| !host.is_empty()).ok_or("no Host in request URL")?.trim_matches(['[', ']']);
+    let host = url
+        .host()
+        .filter(|host| !host.is_empty())
+        .ok_or("no Host in request URL")?
+        .trim_matches(['[', ']']);
     let secure = match url.scheme_str() {
         Some("http") => false,
         Some("https") => true,
-        other => return Err(format!("unsupported protocol scheme {:?}", other.unwrap_or_default())),
+        other => {
+            return Err(format!("unsupported protocol scheme {:?}", other.unwrap_or_default()));
+        }
     };
     let mut request = build(&url, credential, sent)?;
     let port = url.port_u16().unwrap_or(if secure { 443 } else { 80 });
@@ -171,8 +211,10 @@ pub async fn exchange(
     };
     let mut builder = hyper::client::conn::http1::Builder::new();
     builder.max_buf_size(HEAD_BYTES_MAX);
-    let (mut sender, connection) =
-        builder.handshake(TokioIo::new(stream)).await.map_err(|error: hyper::Error| error.to_string())?;
+    let (mut sender, connection) = builder
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(|error: hyper::Error| error.to_string())?;
     let _driver = AbortOnDropHandle::new(tokio::spawn(async move {
         if let Err(error) = connection.await {
             tracing::trace!(target: "agent::acl", %error, "connection to an issuer failed");
@@ -181,11 +223,17 @@ pub async fn exchange(
     let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
     let (head, body) = response.into_parts();
     let body = Limited::new(body, bytes_max).collect().await;
-    let body = body.map_err(|error| format!("cannot read the response (at most {bytes_max} bytes): {error}"))?;
+    let body = body.map_err(|error| {
+        format!("cannot read the response (at most {bytes_max} bytes): {error}")
+    })?;
     Ok((head.status.as_u16(), head.headers, body.to_bytes()))
 }
 
-fn build(url: &Uri, credential: Credential<'_>, sent: Sent) -> Result<Request<Full<Bytes>>, String> {
+fn build(
+    url: &Uri,
+    credential: Credential<'_>,
+    sent: Sent,
+) -> Result<Request<Full<Bytes>>, String> {
     let (method, kind, body) = match sent {
         Sent::Nothing => (Method::GET, None, String::new()),
         Sent::Put => (Method::PUT, None, String::new()),
@@ -219,7 +267,8 @@ fn build(url: &Uri, credential: Credential<'_>, sent: Sent) -> Result<Request<Fu
             }
         };
         if let Some(authorization) = authorization {
-            let mut value = HeaderValue::from_str(&authorization).map_err(|_| "unusable credential".to_owned())?;
+            let mut value = HeaderValue::from_str(&authorization)
+                .map_err(|_| "unusable credential".to_owned())?;
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
@@ -241,6 +290,7 @@ pub fn encoded(text: &str) -> String {
 
 /// Encodes fields for a query string or a form.
 pub fn form(fields: &[(&str, &str)]) -> String {
-    let pairs: Vec<String> = fields.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect();
+    let pairs: Vec<String> =
+        fields.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect();
     pairs.join("&")
 }

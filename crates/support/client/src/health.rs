@@ -7,8 +7,8 @@ use crate::query::{Answer, QueryOptions, Target};
 use crate::transport::Client;
 
 impl Client {
-    /// Returns the instances of a service with their checks. `passing` excludes instances with a check that is not
-    /// passing.
+    /// Returns the instances of a service with their checks. `passing` excludes instances with a
+    /// check that is not passing.
     pub async fn health_service(
         &self,
         name: &str,
@@ -16,7 +16,9 @@ impl Client {
         passing: bool,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<CheckServiceNode>>, Error> {
-        let mut to = Target::new("/v1/health/service").below(name.as_bytes()).optional("tag", tag.unwrap_or_default());
+        let mut to = Target::new("/v1/health/service")
+            .below(name.as_bytes())
+            .optional("tag", tag.unwrap_or_default());
         if passing {
             to = to.key("passing");
         }
@@ -25,7 +27,11 @@ impl Client {
     }
 
     /// Returns the checks of a node and its services.
-    pub async fn health_node(&self, node: &str, options: &QueryOptions) -> Result<Answer<Vec<HealthCheck>>, Error> {
+    pub async fn health_node(
+        &self,
+        node: &str,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
         self.checks_at(Target::new("/v1/health/node").below(node.as_bytes()), options).await
     }
 
@@ -39,11 +45,19 @@ impl Client {
     }
 
     /// Returns the checks with a status: `passing`, `warning`, `critical` or `any`.
-    pub async fn health_state(&self, state: &str, options: &QueryOptions) -> Result<Answer<Vec<HealthCheck>>, Error> {
+    pub async fn health_state(
+        &self,
+        state: &str,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
         self.checks_at(Target::new("/v1/health/state").below(state.as_bytes()), options).await
     }
 
-    async fn checks_at(&self, to: Target, options: &QueryOptions) -> Result<Answer<Vec<HealthCheck>>, Error> {
+    async fn checks_at(
+        &self,
+        to: Target,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
         let found: Answer<Option<Vec<HealthCheck>>> = self.get_json(to, options).await?;
         Ok(found.or_empty())
     }

@@ -43,14 +43,23 @@ pub struct KeyringPool {
 
 impl Client {
     /// Returns the keys of all pools, or only those of the LAN pool.
-    pub async fn keyring(&self, relay_factor: u64, local_only: bool) -> Result<Vec<KeyringPool>, Error> {
+    pub async fn keyring(
+        &self,
+        relay_factor: u64,
+        local_only: bool,
+    ) -> Result<Vec<KeyringPool>, Error> {
         let to = target(relay_factor);
         let to = if local_only { to.pair("local-only", "true") } else { to };
         Ok(self.get_json(to, &QueryOptions::default()).await?.rows)
     }
 
     /// Changes the keys of all pools; `key` is base64-encoded.
-    pub async fn change_keyring(&self, change: KeyChange, key: &str, relay_factor: u64) -> Result<(), Error> {
+    pub async fn change_keyring(
+        &self,
+        change: KeyChange,
+        key: &str,
+        relay_factor: u64,
+    ) -> Result<(), Error> {
         let method = match change {
             KeyChange::Install => Method::Post,
             KeyChange::Use => Method::Put,

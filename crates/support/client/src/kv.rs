@@ -47,7 +47,11 @@ pub struct KvPast {
 
 impl Client {
     /// Returns an entry, or `None` if it does not exist.
-    pub async fn kv_get(&self, key: &Key, options: &QueryOptions) -> Result<Answer<Option<KvEntry>>, Error> {
+    pub async fn kv_get(
+        &self,
+        key: &Key,
+        options: &QueryOptions,
+    ) -> Result<Answer<Option<KvEntry>>, Error> {
         let found: Answer<Vec<KvEntry>> = self.kv_rows(target(key), options).await?;
         Ok(found.first())
     }
@@ -71,20 +75,30 @@ impl Client {
         index: u64,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<KvEntry>>, Error> {
-        self.kv_rows(target(prefix).key("recurse").pair("at-index", &index.to_string()), options).await
+        self.kv_rows(target(prefix).key("recurse").pair("at-index", &index.to_string()), options)
+            .await
     }
 
     /// Returns all known versions of a key, newest first. Not in Consul.
-    pub async fn kv_history(&self, key: &Key, options: &QueryOptions) -> Result<Answer<Vec<KvPast>>, Error> {
+    pub async fn kv_history(
+        &self,
+        key: &Key,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<KvPast>>, Error> {
         self.kv_rows(target(key).key("history"), options).await
     }
 
     /// Returns all entries with a prefix.
-    pub async fn kv_list(&self, prefix: &Key, options: &QueryOptions) -> Result<Answer<Vec<KvEntry>>, Error> {
+    pub async fn kv_list(
+        &self,
+        prefix: &Key,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<KvEntry>>, Error> {
         self.kv_rows(target(prefix).key("recurse"), options).await
     }
 
-    /// Returns the keys with a prefix, truncated after the first separator. An empty separator returns complete keys.
+    /// Returns the keys with a prefix, truncated after the first separator. An empty separator
+    /// returns complete keys.
     pub async fn kv_keys(
         &self,
         prefix: &Key,
@@ -95,7 +109,12 @@ impl Client {
     }
 
     /// Writes a key. Returns false if the condition is not met.
-    pub async fn kv_put(&self, key: &Key, value: impl Into<Bytes>, options: &PutOptions) -> Result<bool, Error> {
+    pub async fn kv_put(
+        &self,
+        key: &Key,
+        value: impl Into<Bytes>,
+        options: &PutOptions,
+    ) -> Result<bool, Error> {
         let mut to = target(key).optional("dc", &options.datacenter).optional("ttl", &options.ttl);
         if options.flags != 0 {
             to = to.pair("flags", &options.flags.to_string());
@@ -110,7 +129,12 @@ impl Client {
     }
 
     /// Deletes a key. If `index` is set and differs from its `ModifyIndex`, returns false.
-    pub async fn kv_delete(&self, key: &Key, index: Option<u64>, datacenter: &str) -> Result<bool, Error> {
+    pub async fn kv_delete(
+        &self,
+        key: &Key,
+        index: Option<u64>,
+        datacenter: &str,
+    ) -> Result<bool, Error> {
         let mut to = target(key).optional("dc", datacenter);
         if let Some(index) = index {
             to = to.pair("cas", &index.to_string());
@@ -124,7 +148,8 @@ impl Client {
         self.change(Method::Delete, &to, Bytes::new()).await
     }
 
-    /// Copies all keys with a prefix to another prefix, atomically. Returns false if there are none. Not in Consul.
+    /// Copies all keys with a prefix to another prefix, atomically. Returns false if there are
+    /// none. Not in Consul.
     pub async fn kv_copy(&self, from: &Key, to: &Key, datacenter: &str) -> Result<bool, Error> {
         let to = target(to).pair("copy-from", &from.to_string()).optional("dc", datacenter);
         self.change(Method::Put, &to, Bytes::new()).await

@@ -1,8 +1,8 @@
 //! Locks and semaphores based on keys, compatible with Consul's own clients.
 //!
-//! A lock is the key `PREFIX/.lock`, locked by a session. A semaphore stores a list of holders in the same key, which
-//! is only changed with compare-and-set. In addition, each contender has a key locked by its session, which shows that
-//! it is alive.
+//! A lock is the key `PREFIX/.lock`, locked by a session. A semaphore stores a list of holders in
+//! the same key, which is only changed with compare-and-set. In addition, each contender has a key
+//! locked by its session, which shows that it is alive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -84,12 +84,14 @@ struct Holders {
     holders: BTreeMap<String, bool>,
 }
 
-fn null_as_none<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, bool>, D::Error> {
+fn null_as_none<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, bool>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// Contender for a lock, or its holder, with a session. Dropping it does not destroy the session; call
-/// [`Contender::release`] for that.
+/// Contender for a lock, or its holder, with a session. Dropping it does not destroy the session;
+/// call [`Contender::release`] for that.
 #[derive(Debug)]
 pub struct Contender {
     client: Client,
@@ -104,8 +106,8 @@ impl Client {
         let request = SessionRequest {
             name: options.session_name.clone(),
             ttl: format_duration(SESSION_TTL),
-            // The key of a semaphore's contender must be deleted with its session; the key of a lock is kept for the
-            // next holder.
+            // The key of a semaphore's contender must be deleted with its session; the key of a
+            // lock is kept for the next holder.
             behavior: if is_semaphore { SessionBehavior::Delete } else { SessionBehavior::Release },
             ..SessionRequest::default()
         };
@@ -140,11 +142,16 @@ impl Contender {
 
     fn put_options(&self, condition: Condition) -> PutOptions {
         let flags = if self.is_semaphore() { SEMAPHORE_FLAGS } else { LOCK_FLAGS };
-        PutOptions { condition, flags, datacenter: self.options.datacenter.clone(), ..PutOptions::default() }
+        PutOptions {
+            condition,
+            flags,
+            datacenter: self.options.datacenter.clone(),
+            ..PutOptions::default()
+        }
     }
 
-    /// Waits until the lock is acquired. After dropping the future, call [`Self::release`], because the lock may have
-    /// been acquired.
+    /// Waits until the lock is acquired. After dropping the future, call [`Self::release`], because
+    /// the lock may have been acquired.
     pub async fn acquire(&self) -> Result<(), LockError> {
         tokio::select! {
             held = async { if self.is_semaphore() { self.acquire_slot().await } else { self.acquire_lock().await } } => held,
@@ -167,7 +174,10 @@ impl Contender {
         loop {
             let renewal = async {
                 sleep(pause).await;
-                (Instant::now(), self.client.session_renew(&self.session, &self.options.datacenter).await)
+                (
+                    Instant::now(),
+                    self.client.session_renew(&self.session, &self.options.datacenter).await,
+                )
             };
             // The session may expire while a renewal gets no response.
             let Ok((asked, response)) =
@@ -234,9 +244,13 @@ impl Contender {
         }
     }
 
-    /// Returns the live holders of the semaphore, the `ModifyIndex` of their list (0 if it does not exist) and the
-    /// index for the next blocking query.
-    async fn contenders(&self, index: u64, consistent: bool) -> Result<(Holders, u64, u64), LockError> {
+    /// Returns the live holders of the semaphore, the `ModifyIndex` of their list (0 if it does not
+    /// exist) and the index for the next blocking query.
+    async fn contenders(
+        &self,
+        index: u64,
+        consistent: bool,
+    ) -> Result<(Holders, u64, u64), LockError> {
         let prefix = Key::from(format!("{}/", self.options.prefix).as_str());
         let seen = self.client.kv_list(&prefix, &self.read_options(index, consistent)).await?;
         let lock_key = self.lock_key();
@@ -252,7 +266,9 @@ impl Contender {
 
     async fn write_holders(&self, holders: &Holders, modified: u64) -> Result<bool, Error> {
         let value = serde_json::to_vec(holders).unwrap_or_default();
-        self.client.kv_put(&self.lock_key(), value, &self.put_options(Condition::Index(modified))).await
+        self.client
+            .kv_put(&self.lock_key(), value, &self.put_options(Condition::Index(modified)))
+            .await
     }
 
     /// Monitors the lock until it is no longer held.
@@ -283,7 +299,8 @@ impl Contender {
 
     /// Releases the lock and destroys the session.
     pub async fn release(&self) -> Result<(), LockError> {
-        let given_up = if self.is_semaphore() { self.release_slot().await } else { self.give_up_lock().await };
+        let given_up =
+            if self.is_semaphore() { self.release_slot().await } else { self.give_up_lock().await };
         // Destroy the session in any case, because other contenders wait for it.
         self.client.session_destroy(&self.session, &self.options.datacenter).await?;
         given_up
@@ -324,8 +341,11 @@ impl Contender {
             }
             entry.modify_index
         };
-        let is_gone =
-            modified == 0 || self.client.kv_delete(&self.lock_key(), Some(modified), &self.options.datacenter).await?;
+        let is_gone = modified == 0
+            || self
+                .client
+                .kv_delete(&self.lock_key(), Some(modified), &self.options.datacenter)
+                .await?;
         if is_gone { Ok(()) } else { Err(LockError::InUse) }
     }
 }
@@ -338,7 +358,8 @@ fn read_holders(entry: &KvEntry, ours: u64) -> Result<Holders, LockError> {
     if entry.flags != SEMAPHORE_FLAGS {
         return Err(LockError::NotASemaphore);
     }
-    let holders: Holders = serde_json::from_slice(&entry.value.0).map_err(|_| LockError::NotASemaphore)?;
+    let holders: Holders =
+        serde_json::from_slice(&entry.value.0).map_err(|_| LockError::NotASemaphore)?;
     if holders.limit != ours {
         return Err(LockError::Limit { there: holders.limit, ours });
     }

@@ -27,10 +27,14 @@ impl Client {
         let (head, mut body) = opened.map_err(SaveError::Agent)?;
         if head.status != 200 {
             let reply = self.collect_reply(head, body).await.and_then(Reply::ok);
-            return Err(SaveError::Agent(reply.err().unwrap_or_else(|| self.cut(Method::Get, &target, "no log"))));
+            return Err(SaveError::Agent(
+                reply.err().unwrap_or_else(|| self.cut(Method::Get, &target, "no log")),
+            ));
         }
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| SaveError::Agent(self.cut(Method::Get, &target, &error.to_string())))?;
+            let frame = frame.map_err(|error| {
+                SaveError::Agent(self.cut(Method::Get, &target, &error.to_string()))
+            })?;
             if let Some(bytes) = frame.data_ref() {
                 take(bytes).map_err(SaveError::Local)?;
             }

@@ -42,7 +42,8 @@ impl Client {
             MigrationAction::Follow => (Method::Post, Target::new("/v1/operator/migration/follow")),
             MigrationAction::Abort => (Method::Post, Target::new("/v1/operator/migration/abort")),
             MigrationAction::Switch { is_partial, max_pause } => {
-                let target = Target::new("/v1/operator/migration/switch").optional("max-pause", max_pause);
+                let target =
+                    Target::new("/v1/operator/migration/switch").optional("max-pause", max_pause);
                 (Method::Post, if is_partial { target.key("partial") } else { target })
             }
         };
@@ -61,12 +62,19 @@ impl Client {
     }
 
     /// Returns the Raft configuration.
-    pub async fn raft_configuration(&self, options: &QueryOptions) -> Result<RaftConfiguration, Error> {
+    pub async fn raft_configuration(
+        &self,
+        options: &QueryOptions,
+    ) -> Result<RaftConfiguration, Error> {
         Ok(self.get_json(Target::new("/v1/operator/raft/configuration"), options).await?.rows)
     }
 
     /// Removes a server from the Raft configuration.
-    pub async fn raft_remove_peer(&self, peer: &PeerToRemove, datacenter: &str) -> Result<(), Error> {
+    pub async fn raft_remove_peer(
+        &self,
+        peer: &PeerToRemove,
+        datacenter: &str,
+    ) -> Result<(), Error> {
         let to = Target::new("/v1/operator/raft/peer").optional("dc", datacenter);
         let to = match peer {
             PeerToRemove::Id(id) => to.pair("id", id),
@@ -77,7 +85,8 @@ impl Client {
 
     /// Transfers leadership to a server, or to the best candidate.
     pub async fn raft_transfer_leader(&self, id: Option<&str>) -> Result<(), Error> {
-        let to = Target::new("/v1/operator/raft/transfer-leader").optional("id", id.unwrap_or_default());
+        let to =
+            Target::new("/v1/operator/raft/transfer-leader").optional("id", id.unwrap_or_default());
         self.send(Method::Post, &to.text(), Bytes::new()).await?.ok().map(drop)
     }
 
@@ -87,7 +96,11 @@ impl Client {
     }
 
     /// Replaces the autopilot configuration if its `ModifyIndex` has not changed.
-    pub async fn set_autopilot_config(&self, config: &AutopilotConfig, datacenter: &str) -> Result<bool, Error> {
+    pub async fn set_autopilot_config(
+        &self,
+        config: &AutopilotConfig,
+        datacenter: &str,
+    ) -> Result<bool, Error> {
         let to = Target::new("/v1/operator/autopilot/configuration").optional("dc", datacenter);
         let to = to.pair("cas", &config.modify_index.to_string());
         let body = serde_json::to_vec(config).unwrap_or_default();
@@ -104,9 +117,16 @@ impl Client {
         Ok(self.get_json(Target::new("/v1/operator/replication"), options).await?.rows)
     }
 
-    /// Continues the replication from a datacenter that was rebuilt. An empty `datacenter` is that of the agent.
-    pub async fn accept_replication_source(&self, source: &str, datacenter: &str) -> Result<(), Error> {
-        let to = Target::new("/v1/operator/replication/accept").pair("source", source).optional("dc", datacenter);
+    /// Continues the replication from a datacenter that was rebuilt. An empty `datacenter` is that
+    /// of the agent.
+    pub async fn accept_replication_source(
+        &self,
+        source: &str,
+        datacenter: &str,
+    ) -> Result<(), Error> {
+        let to = Target::new("/v1/operator/replication/accept")
+            .pair("source", source)
+            .optional("dc", datacenter);
         self.send(Method::Post, &to.text(), Bytes::new()).await?.ok().map(drop)
     }
 

@@ -1,5 +1,5 @@
-//! HTTP proxies configured in the environment, with the rules of Go's HTTP client: `HTTP_PROXY`, `HTTPS_PROXY` and
-//! `NO_PROXY`, or their lower-case equivalents.
+//! HTTP proxies configured in the environment, with the rules of Go's HTTP client: `HTTP_PROXY`,
+//! `HTTPS_PROXY` and `NO_PROXY`, or their lower-case equivalents.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -36,19 +36,28 @@ impl Proxy {
             Some((userinfo, address)) => (Some(userinfo), address),
             None => (None, authority),
         };
-        let address: Authority =
-            address.parse().map_err(|_| "the address of the proxy in the environment is not of the form host:port")?;
-        let authorization = userinfo.map(|userinfo| secret(&basic_authorization(userinfo))).transpose()?;
+        let address: Authority = address.parse().map_err(
+            |_| "the address of the proxy in the environment is not of the form host:port",
+        )?;
+        let authorization =
+            userinfo.map(|userinfo| secret(&basic_authorization(userinfo))).transpose()?;
         let host = address.host().trim_matches(['[', ']']).to_owned();
         Ok(Self { host, port: address.port_u16().unwrap_or(80), authorization })
     }
 
-    /// Prepares a plain HTTP request for this proxy: sets the absolute URL and the proxy credentials.
+    /// Prepares a plain HTTP request for this proxy: sets the absolute URL and the proxy
+    /// credentials.
     pub fn address<B>(&self, request: &mut http::Request<B>) {
-        let host = request.headers().get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-        let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+        let host =
+            request.headers().get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let path = request
+            .uri()
+            .path_and_query()
+            .cloned()
+            .unwrap_or_else(|| PathAndQuery::from_static("/"));
         let mut parts = http::uri::Parts::default();
-        (parts.scheme, parts.authority, parts.path_and_query) = (Some(Scheme::HTTP), host, Some(path));
+        (parts.scheme, parts.authority, parts.path_and_query) =
+            (Some(Scheme::HTTP), host, Some(path));
         // If the host is missing, the proxy returns an error.
         if let Ok(uri) = http::Uri::from_parts(parts) {
             *request.uri_mut() = uri;
@@ -69,15 +78,18 @@ impl Proxy {
         port: u16,
     ) -> Result<(), String> {
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-        let mut request =
-            format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\nUser-Agent: Consul\r\n").into_bytes();
+        let mut request = format!(
+            "CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\nUser-Agent: Consul\r\n"
+        )
+        .into_bytes();
         if let Some(authorization) = &self.authorization {
             request.extend_from_slice(b"Proxy-Authorization: ");
             request.extend_from_slice(authorization.as_bytes());
             request.extend_from_slice(b"\r\n");
         }
         request.extend_from_slice(b"\r\n");
-        let broken = |error: std::io::Error| format!("proxyconnect tcp: {}", crate::os_error_text(&error));
+        let broken =
+            |error: std::io::Error| format!("proxyconnect tcp: {}", crate::os_error_text(&error));
         stream.write_all(&request).await.map_err(broken)?;
         let mut head = Vec::new();
         // Read byte by byte, because the data after the headers belongs to the tunneled connection.
@@ -88,12 +100,21 @@ impl Proxy {
             head.push(stream.read_u8().await.map_err(broken)?);
         }
         let head = String::from_utf8_lossy(&head);
-        let status = head.lines().next().and_then(|line| line.split_once(' ')).map_or("", |(_, status)| status);
-        if status.starts_with("200") { Ok(()) } else { Err(format!("proxyconnect tcp: the proxy answers {status}")) }
+        let status = head
+            .lines()
+            .next()
+            .and_then(|line| line.split_once(' '))
+            .map_or("", |(_, status)| status);
+        if status.starts_with("200") {
+            Ok(())
+        } else {
+            Err(format!("proxyconnect tcp: the proxy answers {status}"))
+        }
     }
 }
 
-/// Returns the `Authorization` header for the `user:password` of a URL, which may be percent-encoded.
+/// Returns the `Authorization` header for the `user:password` of a URL, which may be
+/// percent-encoded.
 #[must_use]
 pub fn basic_authorization(userinfo: &str) -> String {
     let (user, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
@@ -106,7 +127,8 @@ fn decoded(text: &str) -> Vec<u8> {
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {
         let hex = tail.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped = hex.filter(|_| *first == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let escaped =
+            hex.filter(|_| *first == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok());
         out.push(escaped.unwrap_or(*first));
         rest = if escaped.is_some() { &tail[2..] } else { tail };
     }
@@ -146,7 +168,11 @@ impl Proxies {
         Self {
             http: either("HTTP_PROXY").filter(|_| !is_cgi).map(|text| Proxy::parse(&text)),
             https: either("HTTPS_PROXY").map(|text| Proxy::parse(&text)),
-            exempt: either("NO_PROXY").unwrap_or_default().split(',').filter_map(NoProxyRule::parse).collect(),
+            exempt: either("NO_PROXY")
+                .unwrap_or_default()
+                .split(',')
+                .filter_map(NoProxyRule::parse)
+                .collect(),
         }
     }
 
@@ -211,7 +237,8 @@ impl NoProxyRule {
             Self::Network(network, bits) => ip.is_some_and(|ip| is_within(ip, *network, *bits)),
             Self::Ip(wanted, on) => ip == Some(*wanted) && is_port(on),
             Self::Domain(domain, with_itself, on) => {
-                (host.ends_with(domain.as_str()) || (*with_itself && *host == domain[1..])) && is_port(on)
+                (host.ends_with(domain.as_str()) || (*with_itself && *host == domain[1..]))
+                    && is_port(on)
             }
         }
     }
@@ -234,13 +261,21 @@ mod tests {
     use super::*;
 
     fn proxies(set: &[(&str, &str)]) -> Proxies {
-        Proxies::read(|name| set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()))
+        Proxies::read(|name| {
+            set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+        })
     }
 
     #[test]
     fn each_scheme_has_its_proxy() {
-        let both = proxies(&[("HTTP_PROXY", "http://one:3128"), ("http_proxy", "other"), ("https_proxy", "two")]);
-        let host = |is_tls| both.find(is_tls, "example.com", 80).unwrap().map(|proxy| (&*proxy.host, proxy.port));
+        let both = proxies(&[
+            ("HTTP_PROXY", "http://one:3128"),
+            ("http_proxy", "other"),
+            ("https_proxy", "two"),
+        ]);
+        let host = |is_tls| {
+            both.find(is_tls, "example.com", 80).unwrap().map(|proxy| (&*proxy.host, proxy.port))
+        };
         assert_eq!((host(false), host(true)), (Some(("one", 3128)), Some(("two", 80))));
         let none = proxies(&[("HTTP_PROXY", "http://one"), ("REQUEST_METHOD", "GET")]);
         assert_eq!(none.find(false, "example.com", 80), Ok(None));
@@ -275,7 +310,11 @@ mod tests {
             (",,:80,/", "example.com", 80, false),
         ] {
             let proxies = proxies(&[("HTTP_PROXY", "proxy"), ("NO_PROXY", no_proxy)]);
-            assert_eq!(proxies.find(false, host, port).unwrap().is_none(), is_direct, "{no_proxy:?} {host}:{port}");
+            assert_eq!(
+                proxies.find(false, host, port).unwrap().is_none(),
+                is_direct,
+                "{no_proxy:?} {host}:{port}"
+            );
         }
     }
 
@@ -295,7 +334,8 @@ mod tests {
             ("HTTP/1.1 200 Connection established\r\nVia: x\r\n\r\nhello", Ok(())),
             (
                 "HTTP/1.1 407 Proxy Authentication Required\r\n\r\n",
-                Err("proxyconnect tcp: the proxy answers 407 Proxy Authentication Required".to_owned()),
+                Err("proxyconnect tcp: the proxy answers 407 Proxy Authentication Required"
+                    .to_owned()),
             ),
         ] {
             let (mut ours, mut theirs) = tokio::io::duplex(4096);

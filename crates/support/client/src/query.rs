@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use model::format_duration;
 
-/// Options of a read. The default is a non-blocking read from the leader of the agent's own datacenter.
+/// Options of a read. The default is a non-blocking read from the leader of the agent's own
+/// datacenter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryOptions {
     /// Datacenter; defaults to the agent's own.
@@ -27,7 +28,8 @@ pub struct QueryOptions {
 }
 
 impl QueryOptions {
-    /// Returns the options of a blocking query, which waits up to `wait` for a result newer than `index`.
+    /// Returns the options of a blocking query, which waits up to `wait` for a result newer than
+    /// `index`.
     #[must_use]
     pub fn blocking(index: u64, wait: Duration) -> Self {
         Self { index, wait: Some(wait), ..Self::default() }
@@ -123,7 +125,11 @@ mod tests {
 
     #[test]
     fn targets_are_escaped() {
-        let target = Target::new("/v1/kv").below("a b/ü".as_bytes()).key("recurse").pair("dc", "a&b").optional("x", "");
+        let target = Target::new("/v1/kv")
+            .below("a b/ü".as_bytes())
+            .key("recurse")
+            .pair("dc", "a&b")
+            .optional("x", "");
         assert_eq!(target.text(), "/v1/kv/a%20b/%C3%BC?recurse&dc=a%26b");
     }
 

@@ -10,7 +10,8 @@ use crate::transport::{Client, decode_response};
 const NOT_FOUND: u16 = 404;
 
 impl Client {
-    /// Reads `path`, followed by `name` if it is not empty. Returns `None` if the object does not exist.
+    /// Reads `path`, followed by `name` if it is not empty. Returns `None` if the object does not
+    /// exist.
     pub async fn read(
         &self,
         path: &str,

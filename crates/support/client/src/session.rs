@@ -8,8 +8,8 @@ use crate::error::Error;
 use crate::query::{Answer, QueryOptions, Target};
 use crate::transport::{Client, Method, decode_response};
 
-/// Options of a session. By default, it belongs to the agent's own node, has no TTL, and has a lock delay of 15
-/// seconds.
+/// Options of a session. By default, it belongs to the agent's own node, has no TTL, and has a lock
+/// delay of 15 seconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SessionRequest {
@@ -22,8 +22,8 @@ pub struct SessionRequest {
     /// TTL in Go's duration format, from 10 seconds to 24 hours; empty for none.
     #[serde(rename = "TTL", skip_serializing_if = "String::is_empty")]
     pub ttl: String,
-    /// Lock delay in Go's duration format: the time for which its keys cannot be locked after it was invalidated.
-    /// Defaults to 15 seconds.
+    /// Lock delay in Go's duration format: the time for which its keys cannot be locked after it
+    /// was invalidated. Defaults to 15 seconds.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub lock_delay: String,
     /// Behavior for the locked keys when the session is invalidated.
@@ -42,7 +42,11 @@ struct Created {
 
 impl Client {
     /// Creates a session.
-    pub async fn session_create(&self, session: &SessionRequest, datacenter: &str) -> Result<SessionId, Error> {
+    pub async fn session_create(
+        &self,
+        session: &SessionRequest,
+        datacenter: &str,
+    ) -> Result<SessionId, Error> {
         let to = target("create").optional("dc", datacenter);
         let body = serde_json::to_vec(session).unwrap_or_default();
         let created: Answer<Created> = decode_response(&to.text(), &self.put(&to, body).await?)?;
@@ -56,7 +60,11 @@ impl Client {
     }
 
     /// Renews the TTL of a session. Returns `None` if it no longer exists.
-    pub async fn session_renew(&self, id: &SessionId, datacenter: &str) -> Result<Option<Session>, Error> {
+    pub async fn session_renew(
+        &self,
+        id: &SessionId,
+        datacenter: &str,
+    ) -> Result<Option<Session>, Error> {
         let to = target("renew").below(id.as_bytes()).optional("dc", datacenter);
         let reply = self.send(Method::Put, &to.text(), Bytes::new()).await?;
         if reply.status == 404 {
@@ -67,13 +75,21 @@ impl Client {
     }
 
     /// Returns a session, or `None` if it does not exist.
-    pub async fn session_info(&self, id: &SessionId, options: &QueryOptions) -> Result<Option<Session>, Error> {
-        let found: Answer<Vec<Session>> = self.get_json(target("info").below(id.as_bytes()), options).await?;
+    pub async fn session_info(
+        &self,
+        id: &SessionId,
+        options: &QueryOptions,
+    ) -> Result<Option<Session>, Error> {
+        let found: Answer<Vec<Session>> =
+            self.get_json(target("info").below(id.as_bytes()), options).await?;
         Ok(found.rows.into_iter().next())
     }
 
     /// Returns all sessions.
-    pub async fn session_list(&self, options: &QueryOptions) -> Result<Answer<Vec<Session>>, Error> {
+    pub async fn session_list(
+        &self,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<Session>>, Error> {
         self.get_json(target("list"), options).await
     }
 }

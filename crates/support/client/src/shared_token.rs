@@ -46,10 +46,12 @@ impl SharedToken {
         }
     }
 
-    /// Waits until an agent refuses the current token because it is unknown: it has expired or was deleted.
+    /// Waits until an agent refuses the current token because it is unknown: it has expired or was
+    /// deleted.
     pub async fn refused(&self) {
         let mut unknown = self.0.unknown.subscribe();
-        let is_current = |unknown: &Option<HeaderValue>| unknown.is_some() && *unknown == self.current();
+        let is_current =
+            |unknown: &Option<HeaderValue>| unknown.is_some() && *unknown == self.current();
         // The sender exists as long as this value.
         let _ = unknown.wait_for(is_current).await;
     }
@@ -64,7 +66,11 @@ mod tests {
     #[test]
     fn only_the_current_token_is_refused() {
         let token = SharedToken::default();
-        let reply = |status, text: &'static str| Reply { status, headers: http::HeaderMap::new(), body: text.into() };
+        let reply = |status, text: &'static str| Reply {
+            status,
+            headers: http::HeaderMap::new(),
+            body: text.into(),
+        };
         let is_refused = || token.refused().now_or_never().is_some();
         token.replace(&Token::new("a")).expect("a token");
         let first = token.current();

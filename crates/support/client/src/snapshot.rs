@@ -39,14 +39,26 @@ impl Client {
         let (head, mut body) = stream.map_err(SaveError::Agent)?;
         if head.status != 200 {
             let reply = self.collect_reply(head, body).await.and_then(Reply::ok);
-            return Err(SaveError::Agent(reply.err().unwrap_or_else(|| self.cut(Method::Get, &target, "no archive"))));
+            return Err(SaveError::Agent(
+                reply.err().unwrap_or_else(|| self.cut(Method::Get, &target, "no archive")),
+            ));
         }
         loop {
             match tokio::time::timeout(PAUSE_MAX, body.frame()).await {
-                Err(_) => return Err(SaveError::Agent(self.cut(Method::Get, &target, "nothing came for two minutes"))),
+                Err(_) => {
+                    return Err(SaveError::Agent(self.cut(
+                        Method::Get,
+                        &target,
+                        "nothing came for two minutes",
+                    )));
+                }
                 Ok(None) => break,
                 Ok(Some(Err(error))) => {
-                    return Err(SaveError::Agent(self.cut(Method::Get, &target, &error.to_string())));
+                    return Err(SaveError::Agent(self.cut(
+                        Method::Get,
+                        &target,
+                        &error.to_string(),
+                    )));
                 }
                 Ok(Some(Ok(frame))) => {
                     if let Some(bytes) = frame.data_ref() {

@@ -35,9 +35,11 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 /// Default timeout of a non-blocking request.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-/// Time for a TCP handshake with the agent. An address that no longer exists, such as that of a deleted pod, does not answer at all.
+/// Time for a TCP handshake with the agent. An address that no longer exists, such as that of a
+/// deleted pod, does not answer at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Default wait time of a blocking query. The agent may add up to a sixteenth of the wait time as jitter.
+/// Default wait time of a blocking query. The agent may add up to a sixteenth of the wait time as
+/// jitter.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Body of a request.
@@ -156,9 +158,12 @@ struct Shared {
 impl Shared {
     /// Returns the host and port to connect to.
     fn endpoint(&self) -> (&str, u16) {
-        let port_default = if matches!(self.way, Connector::Tls(..)) { HTTPS_PORT } else { HTTP_PORT };
+        let port_default =
+            if matches!(self.way, Connector::Tls(..)) { HTTPS_PORT } else { HTTP_PORT };
         let (host, port) = match self.authority.rsplit_once(':') {
-            Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(port_default)),
+            Some((host, port)) if !port.ends_with(']') => {
+                (host, port.parse().unwrap_or(port_default))
+            }
             _ => (self.authority.as_str(), port_default),
         };
         (host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host), port)
@@ -172,8 +177,9 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Creates a client for the agent at `host:port`, `http://host:port`, `https://host:port` or `unix:///path`. A path
-    /// after the port is used as a prefix, for agents behind a reverse proxy. Does not connect yet.
+    /// Creates a client for the agent at `host:port`, `http://host:port`, `https://host:port` or
+    /// `unix:///path`. A path after the port is used as a prefix, for agents behind a reverse
+    /// proxy. Does not connect yet.
     pub fn new(address: &str) -> Result<Self, AddressError> {
         Self::with_tls(address, &TlsSettings::default())
     }
@@ -184,10 +190,13 @@ impl Client {
         let (authority, way) = match address.split_once("://") {
             Some(("http", rest)) => (rest, Connector::Plain),
             Some(("https", rest)) => {
-                let config = tls.client_config(&[]).map_err(|error| AddressError::Tls(error.to_string()))?;
+                let config =
+                    tls.client_config(&[]).map_err(|error| AddressError::Tls(error.to_string()))?;
                 (rest, Connector::Tls(config, tls.server_name.clone()))
             }
-            Some(("unix", path)) if path.starts_with('/') => (path, Connector::Unix(PathBuf::from(path))),
+            Some(("unix", path)) if path.starts_with('/') => {
+                (path, Connector::Unix(PathBuf::from(path)))
+            }
             Some(_) => return Err(malformed()),
             None => (address, Connector::Plain),
         };
@@ -199,10 +208,16 @@ impl Client {
         let parsed: Result<http::uri::Authority, _> = authority.parse();
         let is_path = matches!(way, Connector::Unix(_));
         let is_path_valid = prefix.is_empty() || prefix.parse::<http::uri::PathAndQuery>().is_ok();
-        if !is_path && (authority.is_empty() || authority.contains('@') || parsed.is_err() || !is_path_valid) {
+        if !is_path
+            && (authority.is_empty()
+                || authority.contains('@')
+                || parsed.is_err()
+                || !is_path_valid)
+        {
             return Err(malformed());
         }
-        let shared = Shared { authority: authority.to_owned(), prefix, way, idle: Mutex::new(Vec::new()) };
+        let shared =
+            Shared { authority: authority.to_owned(), prefix, way, idle: Mutex::new(Vec::new()) };
         let headers = http::HeaderMap::new();
         Ok(Self {
             shared: Arc::new(shared),
@@ -234,9 +249,11 @@ impl Client {
         Self { token: Some(token.clone()), ..self }
     }
 
-    /// Sends a user name and password (`name:password`) with every request, for a proxy that requires them.
+    /// Sends a user name and password (`name:password`) with every request, for a proxy that
+    /// requires them.
     pub fn with_basic_auth(self, credentials: &str) -> Result<Self, AddressError> {
-        let text = format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(credentials));
+        let text =
+            format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(credentials));
         self.with_header("authorization", &text)
     }
 
@@ -262,13 +279,20 @@ impl Client {
         self
     }
 
-    /// Sends one request and returns the response with any status. `path` starts with `/v1/` and must be escaped.
-    pub async fn send(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<Reply, Error> {
+    /// Sends one request and returns the response with any status. `path` starts with `/v1/` and
+    /// must be escaped.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<Reply, Error> {
         self.send_within(self.timeout, method, path, body.into()).await
     }
 
     pub(crate) async fn get(&self, target: Target, options: &QueryOptions) -> Result<Reply, Error> {
-        let waited = if options.index > 0 { options.wait.unwrap_or(WAIT_DEFAULT) } else { Duration::ZERO };
+        let waited =
+            if options.index > 0 { options.wait.unwrap_or(WAIT_DEFAULT) } else { Duration::ZERO };
         let limit = self.timeout + waited + waited / 16;
         self.send_within(limit, Method::Get, &options.apply(target).text(), Bytes::new()).await
     }
@@ -283,17 +307,32 @@ impl Client {
         decode_response(&path, &reply)
     }
 
-    pub(crate) async fn put(&self, target: &Target, body: impl Into<Bytes>) -> Result<Reply, Error> {
+    pub(crate) async fn put(
+        &self,
+        target: &Target,
+        body: impl Into<Bytes>,
+    ) -> Result<Reply, Error> {
         self.send(Method::Put, &target.text(), body).await?.ok()
     }
 
     /// Sends a write that returns `true` or `false`.
-    pub(crate) async fn change(&self, method: Method, target: &Target, body: impl Into<Bytes>) -> Result<bool, Error> {
+    pub(crate) async fn change(
+        &self,
+        method: Method,
+        target: &Target,
+        body: impl Into<Bytes>,
+    ) -> Result<bool, Error> {
         let path = target.text();
         Ok(decode_response(&path, &self.send(method, &path, body).await?.ok()?)?.rows)
     }
 
-    async fn send_within(&self, limit: Duration, method: Method, path: &str, body: Bytes) -> Result<Reply, Error> {
+    async fn send_within(
+        &self,
+        limit: Duration,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Reply, Error> {
         let call = Call { client: self, method, path };
         let token = self.token.as_ref().map(|token| (token, token.current()));
         match tokio::time::timeout(limit, call.run(body)).await {
@@ -311,14 +350,24 @@ impl Client {
     }
 
     /// Sends a request on a new connection and returns when the response headers have arrived.
-    pub(crate) async fn open(&self, method: Method, path: &str, body: RequestBody) -> Result<(Reply, Incoming), Error> {
+    pub(crate) async fn open(
+        &self,
+        method: Method,
+        path: &str,
+        body: RequestBody,
+    ) -> Result<(Reply, Incoming), Error> {
         let call = Call { client: self, method, path };
         let request = call.request(body)?;
         let mut connection = call.connect().await?;
-        let response =
-            connection.send_request(request).await.map_err(|error| call.broken(&connection_error_text(&error)))?;
+        let response = connection
+            .send_request(request)
+            .await
+            .map_err(|error| call.broken(&connection_error_text(&error)))?;
         let (head, body) = response.into_parts();
-        Ok((Reply { status: head.status.as_u16(), headers: head.headers, body: Bytes::new() }, body))
+        Ok((
+            Reply { status: head.status.as_u16(), headers: head.headers, body: Bytes::new() },
+            body,
+        ))
     }
 
     /// Reads the rest of a response started with [`Self::open`].
@@ -348,14 +397,19 @@ impl Client {
 }
 
 /// Decodes the contents of a response. `null` is decoded as an empty value if the type supports it.
-pub(crate) fn decode_response<T: DeserializeOwned>(path: &str, reply: &Reply) -> Result<Answer<T>, Error> {
+pub(crate) fn decode_response<T: DeserializeOwned>(
+    path: &str,
+    reply: &Reply,
+) -> Result<Answer<T>, Error> {
     let rows = serde_json::from_slice(&reply.body)
         .map_err(|error| Error::Decode { url: path.to_owned(), cause: error.to_string() })?;
     Ok(Answer {
         rows,
         index: reply.header("x-consul-index").parse().unwrap_or_default(),
         known_leader: reply.header("x-consul-knownleader") == "true",
-        last_contact: Duration::from_millis(reply.header("x-consul-lastcontact").parse().unwrap_or_default()),
+        last_contact: Duration::from_millis(
+            reply.header("x-consul-lastcontact").parse().unwrap_or_default(),
+        ),
     })
 }
 
@@ -378,8 +432,8 @@ impl Call<'_> {
 
     async fn run(&self, body: Bytes) -> Result<Reply, Error> {
         let mut request = self.request(whole(body))?;
-        // The agent may have closed an idle connection. In this case the request was not sent, and a new connection is
-        // opened.
+        // The agent may have closed an idle connection. In this case the request was not sent, and
+        // a new connection is opened.
         if let Some(mut connection) = self.client.take_idle() {
             match connection.try_send_request(request).await {
                 Ok(response) => return self.collect(connection, response).await,
@@ -390,8 +444,10 @@ impl Call<'_> {
             }
         }
         let mut connection = self.connect().await?;
-        let response =
-            connection.send_request(request).await.map_err(|error| self.broken(&connection_error_text(&error)))?;
+        let response = connection
+            .send_request(request)
+            .await
+            .map_err(|error| self.broken(&connection_error_text(&error)))?;
         self.collect(connection, response).await
     }
 
@@ -429,13 +485,16 @@ impl Call<'_> {
     }
 
     async fn connect(&self) -> Result<SendRequest<RequestBody>, Error> {
-        let wire =
-            self.wire().await.map_err(|cause| Error::Connect { verb: self.method.verb(), url: self.url(), cause })?;
+        let wire = self.wire().await.map_err(|cause| Error::Connect {
+            verb: self.method.verb(),
+            url: self.url(),
+            cause,
+        })?;
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(wire))
             .await
             .map_err(|error| self.broken(&connection_error_text(&error)))?;
-        // The task ends when the sender is dropped or the agent closes the connection. The pending request reports the
-        // error.
+        // The task ends when the sender is dropped or the agent closes the connection. The pending
+        // request reports the error.
         tokio::spawn(async move {
             let _ = connection.await;
         });
@@ -446,7 +505,8 @@ impl Call<'_> {
         let shared = &self.client.shared;
         if let Connector::Unix(path) = &shared.way {
             let connected = UnixStream::connect(path).await;
-            let failed = |error| format!("dial unix {}: connect: {}", path.display(), os_error_text(&error));
+            let failed =
+                |error| format!("dial unix {}: connect: {}", path.display(), os_error_text(&error));
             return Ok(Box::new(connected.map_err(failed)?));
         }
         let (host, port) = shared.endpoint();

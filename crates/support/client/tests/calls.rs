@@ -11,7 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 /// Headers and bodies of the received requests.
 type Seen = Arc<Mutex<Vec<String>>>;
 
-/// Responds to each request with the next of `responses`; `None` closes the connection without a response.
+/// Responds to each request with the next of `responses`; `None` closes the connection without a
+/// response.
 async fn serve(responses: Vec<Option<String>>) -> (Client, Seen) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -45,8 +46,9 @@ async fn read_request(stream: &mut TcpStream) -> Option<String> {
         let size = stream.read(&mut buffer).await.ok().filter(|size| *size > 0)?;
         text.push_str(std::str::from_utf8(&buffer[..size]).unwrap());
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
-            let length =
-                head.lines().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+            let length = head.lines().find_map(|line| {
+                line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok()
+            });
             if body.len() >= length.unwrap_or(0) {
                 return Some(text);
             }
@@ -56,12 +58,16 @@ async fn read_request(stream: &mut TcpStream) -> Option<String> {
 
 #[tokio::test]
 async fn a_key_is_read() {
-    let head = "200 OK\r\nX-Consul-Index: 7\r\nX-Consul-KnownLeader: true\r\nX-Consul-LastContact: 12";
+    let head =
+        "200 OK\r\nX-Consul-Index: 7\r\nX-Consul-KnownLeader: true\r\nX-Consul-LastContact: 12";
     let row = r#"[{"LockIndex":0,"Key":"a","Flags":3,"Value":"eA==","CreateIndex":5,"ModifyIndex":7,"Session":"s"}]"#;
     let (client, seen) = serve(vec![reply(head, row)]).await;
     let client = client.with_token(&Token::new("secret")).unwrap();
     let found = client.kv_get(&Key::from("/a b"), &QueryOptions::default()).await.unwrap();
-    assert_eq!((found.index, found.known_leader, found.last_contact), (7, true, Duration::from_millis(12)));
+    assert_eq!(
+        (found.index, found.known_leader, found.last_contact),
+        (7, true, Duration::from_millis(12))
+    );
     let row = found.rows.unwrap();
     assert_eq!((row.flags, &row.value.0[..], row.session.as_str()), (3, &b"x"[..], "s"));
     let request = seen.lock().unwrap()[0].to_ascii_lowercase();
@@ -95,7 +101,11 @@ async fn writes_say_what_they_are() {
     assert!(!client.kv_put(&Key::from("k"), "value", &options).await.unwrap());
     assert!(client.kv_delete_tree(&Key::from("k/"), "dc2").await.unwrap());
     let seen = seen.lock().unwrap();
-    assert!(seen[0].starts_with("PUT /v1/kv/k?flags=9&cas=0 ") && seen[0].ends_with("\r\n\r\nvalue"), "{}", seen[0]);
+    assert!(
+        seen[0].starts_with("PUT /v1/kv/k?flags=9&cas=0 ") && seen[0].ends_with("\r\n\r\nvalue"),
+        "{}",
+        seen[0]
+    );
     assert!(seen[1].starts_with("DELETE /v1/kv/k/?recurse&dc=dc2 "), "{}", seen[1]);
 }
 
@@ -114,7 +124,10 @@ async fn the_response_of_an_https_port_is_explained() {
     // TLS alert.
     let (client, _) = serve(vec![Some("\x15\x03\x03\0\x02\x02\x46".to_owned())]).await;
     let error = client.leader().await.unwrap_err().to_string();
-    assert!(error.ends_with("malformed HTTP response; if this port speaks HTTPS, use https://"), "{error}");
+    assert!(
+        error.ends_with("malformed HTTP response; if this port speaks HTTPS, use https://"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -124,7 +137,9 @@ async fn connection_failures_and_missing_responses_are_distinguished() {
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = closed.local_addr().unwrap();
     let client = Client::new(&format!("http://{address}")).unwrap();
-    let wanted = format!("Put \"http://{address}/v1/agent/leave\": dial tcp {address}: connect: connection refused");
+    let wanted = format!(
+        "Put \"http://{address}/v1/agent/leave\": dial tcp {address}: connect: connection refused"
+    );
     assert_eq!(client.leave().await.unwrap_err().to_string(), wanted);
 
     let (client, _seen) = serve(vec![]).await;
@@ -134,7 +149,13 @@ async fn connection_failures_and_missing_responses_are_distinguished() {
 
 #[test]
 fn addresses_are_checked() {
-    for address in ["127.0.0.1:8500", "http://[::1]:8500", "http://consul:8500/", "https://x:1", "unix:///tmp/x"] {
+    for address in [
+        "127.0.0.1:8500",
+        "http://[::1]:8500",
+        "http://consul:8500/",
+        "https://x:1",
+        "unix:///tmp/x",
+    ] {
         assert!(Client::new(address).is_ok(), "{address}");
     }
     for address in ["", "unix://tmp/x", "ftp://x", "a b", "http://"] {

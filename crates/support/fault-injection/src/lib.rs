@@ -1,18 +1,19 @@
-//! Hooks for the simulation in the server code: smaller files, simulated disk latency, and deliberate bugs that the
-//! simulation must detect.
+//! Hooks for the simulation in the server code: smaller files, simulated disk latency, and
+//! deliberate bugs that the simulation must detect.
 //!
-//! They only work in builds with debug assertions. In release builds, [`is_simulated`] and [`has`] return constants,
-//! and the compiler removes the code that depends on them.
+//! They only work in builds with debug assertions. In release builds, [`is_simulated`] and [`has`]
+//! return constants, and the compiler removes the code that depends on them.
 
 use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
-/// Size of a Raft log segment in the simulation, in bytes. It is small in order to create many segments.
+/// Size of a Raft log segment in the simulation, in bytes. It is small in order to create many
+/// segments.
 pub const SEGMENT_BYTES: u64 = 16 * 1024;
 
-/// Size of the log entries kept in memory in the simulation, in bytes. It is small so that older entries are read from
-/// files.
+/// Size of the log entries kept in memory in the simulation, in bytes. It is small so that older
+/// entries are read from files.
 pub const TAIL_BYTES: usize = 4 * 1024;
 
 /// Deliberate bug.
@@ -42,7 +43,8 @@ thread_local! {
     static POWER_FAILURES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Marks this thread as simulated until it ends. `disk_delay` returns the duration of the next disk operation.
+/// Marks this thread as simulated until it ends. `disk_delay` returns the duration of the next disk
+/// operation.
 pub fn simulate(disk_delay: fn() -> Duration, is_full: IsFull) {
     IS_FULL.set(Some(is_full));
     DISK_DELAY.set(Some(disk_delay));

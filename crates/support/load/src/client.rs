@@ -9,6 +9,7 @@ pub trait Client: Send + 'static {
     /// Sends one request and waits for the complete response.
     ///
     /// # Errors
-    /// If the connection fails or the response is unexpected, because a wrong response must never count as a fast one.
+    /// If the connection fails or the response is unexpected, because a wrong response must never
+    /// count as a fast one.
     fn call(&mut self) -> impl Future<Output = Result<()>> + Send;
 }

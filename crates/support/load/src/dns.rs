@@ -34,16 +34,21 @@ impl Dns {
 impl Client for Dns {
     async fn call(&mut self) -> Result<()> {
         self.socket.send(&self.question).await?;
-        let length = tokio::time::timeout(ANSWER_WAIT, self.socket.recv(&mut self.response)).await??;
+        let length =
+            tokio::time::timeout(ANSWER_WAIT, self.socket.recv(&mut self.response)).await??;
         let response = &self.response[..length];
-        if length < 12 || response[3] & 15 != 0 || u16::from_be_bytes([response[6], response[7]]) == 0 {
+        if length < 12
+            || response[3] & 15 != 0
+            || u16::from_be_bytes([response[6], response[7]]) == 0
+        {
             bail!("not an answer with records: {:02x?}", &response[..length.min(32)]);
         }
         Ok(())
     }
 }
 
-/// Encodes a request with EDNS and a buffer size of 4,096 bytes. `kind` is the number of the record type.
+/// Encodes a request with EDNS and a buffer size of 4,096 bytes. `kind` is the number of the record
+/// type.
 pub fn question(name: &str, kind: u16) -> Vec<u8> {
     let mut packet = vec![0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1];
     for label in name.split('.').filter(|label| !label.is_empty()) {

@@ -1,7 +1,8 @@
 //! gRPC client for etcd with the two measured requests: `Put` and a linearizable `Range`.
 //!
-//! The messages have two fields each and are encoded here. An etcd client library would add a code generator and as
-//! many dependencies as the rest of this crate. Clients share connections, as in etcd's own benchmark.
+//! The messages have two fields each and are encoded here. An etcd client library would add a code
+//! generator and as many dependencies as the rest of this crate. Clients share connections, as in
+//! etcd's own benchmark.
 
 use std::net::SocketAddr;
 
@@ -26,7 +27,8 @@ impl Channel {
     /// # Errors
     /// If there is no HTTP/2 server at the address.
     pub async fn open(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
+        let stream =
+            TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
         let (sender, connection) = h2::client::handshake(stream).await?;
         // The task ends with the last sender; each request reports connection errors itself.
@@ -139,6 +141,9 @@ mod tests {
         assert_eq!(put[..5], [0, 0, 0, 0, 206]);
         assert_eq!(put[5..11], [0x0a, 1, b'k', 0x12, 200, 1]);
         assert_eq!(put.len(), 5 + 206);
-        assert_eq!(EtcdCall::Get { key: "k".to_owned() }.encode()[..], [0, 0, 0, 0, 3, 0x0a, 1, b'k']);
+        assert_eq!(
+            EtcdCall::Get { key: "k".to_owned() }.encode()[..],
+            [0, 0, 0, 0, 3, 0x0a, 1, b'k']
+        );
     }
 }

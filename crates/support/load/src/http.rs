@@ -43,7 +43,8 @@ impl Connection {
     /// # Errors
     /// If the connection fails.
     pub async fn open(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
+        let stream =
+            TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, buffer: Vec::with_capacity(16 << 10), request: Vec::new() })
     }
@@ -55,7 +56,11 @@ impl Connection {
     pub async fn request(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Answer> {
         use std::io::Write as _;
         self.request.clear();
-        write!(self.request, "{method} {path} HTTP/1.1\r\nHost: b\r\nContent-Length: {}\r\n\r\n", body.len())?;
+        write!(
+            self.request,
+            "{method} {path} HTTP/1.1\r\nHost: b\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        )?;
         self.request.extend_from_slice(body);
         self.stream.write_all(&self.request).await?;
         let end = self.find(b"\r\n\r\n").await? + 4;
@@ -114,7 +119,8 @@ impl Connection {
 fn read_head(bytes: &[u8]) -> Result<Head> {
     let text = std::str::from_utf8(bytes).context("a head that is not text")?;
     let mut lines = text.split("\r\n");
-    let status = lines.next().and_then(|line| line.get(9..12)?.parse().ok()).context("no status line")?;
+    let status =
+        lines.next().and_then(|line| line.get(9..12)?.parse().ok()).context("no status line")?;
     let mut head = Head { status, index: 0, length: Some(0) };
     for (name, value) in lines.filter_map(|line| line.split_once(':')) {
         if name.eq_ignore_ascii_case("content-length") {
@@ -161,7 +167,11 @@ impl<F: FnMut() -> HttpCall + Send + 'static> Client for Http<F> {
         let response = self.connection.request(method, &path, &body).await?;
         // A 404 is a valid response when reading a missing key.
         if response.status != 200 && !(method == "GET" && response.status == 404) {
-            bail!("{method} {path} was answered with {}: {}", response.status, String::from_utf8_lossy(&response.body));
+            bail!(
+                "{method} {path} was answered with {}: {}",
+                response.status,
+                String::from_utf8_lossy(&response.body)
+            );
         }
         Ok(())
     }
@@ -173,9 +183,11 @@ mod tests {
 
     #[test]
     fn header_names_are_case_insensitive() {
-        let head = read_head(b"HTTP/1.1 200 OK\r\nX-CONSUL-INDEX: 42\r\ncontent-length: 7\r\n\r\n").unwrap();
+        let head = read_head(b"HTTP/1.1 200 OK\r\nX-CONSUL-INDEX: 42\r\ncontent-length: 7\r\n\r\n")
+            .unwrap();
         assert_eq!((head.status, head.index, head.length), (200, 42, Some(7)));
-        let head = read_head(b"HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n").unwrap();
+        let head =
+            read_head(b"HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n").unwrap();
         assert_eq!((head.status, head.length), (404, None));
         assert!(read_head(b"hello\r\n\r\n").is_err());
     }

@@ -1,10 +1,11 @@
-//! Load generator. It sends requests as fast as the server responds, or at a fixed rate, and records the latency of
-//! each response.
+//! Load generator. It sends requests as fast as the server responds, or at a fixed rate, and
+//! records the latency of each response.
 //!
-//! With [`closed_loop`], each client sends the next request after the previous response, which finds the maximum
-//! throughput. [`open_loop`] sends at scheduled times and measures the latency from those times, so that a stalled
-//! server cannot hide the requests that it delays ("coordinated omission"). Both accept any [`Client`]: [`Http`],
-//! [`Dns`], [`Etcd`] or another implementation. The program `load` provides the same on the command line.
+//! With [`closed_loop`], each client sends the next request after the previous response, which
+//! finds the maximum throughput. [`open_loop`] sends at scheduled times and measures the latency
+//! from those times, so that a stalled server cannot hide the requests that it delays ("coordinated
+//! omission"). Both accept any [`Client`]: [`Http`], [`Dns`], [`Etcd`] or another implementation.
+//! The program `load` provides the same on the command line.
 
 mod client;
 mod dns;

@@ -7,7 +7,8 @@ use tokio::task::JoinSet;
 
 use crate::{Client, Outcome};
 
-/// Runs each client in a closed loop for the given time: it sends the next request after the previous response.
+/// Runs each client in a closed loop for the given time: it sends the next request after the
+/// previous response.
 ///
 /// # Errors
 /// The first error of any client ends the run.
@@ -31,8 +32,9 @@ pub async fn closed_loop<C: Client>(clients: Vec<C>, time: Duration) -> Result<O
     collect(tasks, started).await
 }
 
-/// Sends `rate` requests per second at scheduled times, distributed over the clients. The latency is measured from the
-/// scheduled time, even if the client was still waiting for an earlier response.
+/// Sends `rate` requests per second at scheduled times, distributed over the clients. The latency
+/// is measured from the scheduled time, even if the client was still waiting for an earlier
+/// response.
 ///
 /// # Errors
 /// The first error of any client ends the run. Also fails if `rate` is not positive.

@@ -28,7 +28,8 @@ struct Options {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let (flags, words): (Vec<String>, Vec<String>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
+    let (flags, words): (Vec<String>, Vec<String>) =
+        std::env::args().skip(1).partition(|word| word.starts_with("--"));
     if flags.iter().any(|flag| flag == "--help") {
         print!("{USAGE}");
         return Ok(());
@@ -38,7 +39,14 @@ async fn main() -> Result<()> {
     let outcome = match words.as_slice() {
         ["http", address, path] => http(address.parse()?, path, "GET", 0, &options).await?,
         ["put", address, path, size] => {
-            http(address.parse()?, path, "PUT", size.parse().context("SIZE is a number of bytes")?, &options).await?
+            http(
+                address.parse()?,
+                path,
+                "PUT",
+                size.parse().context("SIZE is a number of bytes")?,
+                &options,
+            )
+            .await?
         }
         ["dns", address, name] => {
             let address: SocketAddr = address.parse()?;
@@ -64,8 +72,10 @@ fn read_options(flags: &[String]) -> Result<Options> {
     let mut options = Options { clients: 64, time: Duration::from_secs(10), rate: None };
     for flag in flags {
         let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
-        let number = || value.parse::<f64>().ok().filter(|number| *number > 0.0 && number.is_finite());
-        let number = || number().with_context(|| format!("{flag} must be a number above 0\n\n{USAGE}"));
+        let number =
+            || value.parse::<f64>().ok().filter(|number| *number > 0.0 && number.is_finite());
+        let number =
+            || number().with_context(|| format!("{flag} must be a number above 0\n\n{USAGE}"));
         match name {
             "--clients" => options.clients = number()? as usize,
             "--seconds" => options.time = Duration::from_secs_f64(number()?),
@@ -89,7 +99,11 @@ async fn http(
         clients.push(
             Http::open(address, move || {
                 number += step;
-                HttpCall { method, path: path.replace("{n}", &number.to_string()), body: vec![b'v'; size] }
+                HttpCall {
+                    method,
+                    path: path.replace("{n}", &number.to_string()),
+                    body: vec![b'v'; size],
+                }
             })
             .await?,
         );

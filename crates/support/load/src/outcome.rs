@@ -54,7 +54,11 @@ impl Outcome {
 
     /// Returns the responses per second, or 0 for a run without duration.
     pub fn rate(&self) -> f64 {
-        if self.elapsed.is_zero() { 0.0 } else { self.times.len() as f64 / self.elapsed.as_secs_f64() }
+        if self.elapsed.is_zero() {
+            0.0
+        } else {
+            self.times.len() as f64 / self.elapsed.as_secs_f64()
+        }
     }
 
     /// Returns the latency percentile in milliseconds; `percent` ranges from 0 to 100.
@@ -79,8 +83,16 @@ mod tests {
             outcome.record(Duration::from_millis(ms)).unwrap();
         }
         outcome.took(Duration::from_secs(2));
-        assert!((outcome.percentile_ms(50.0) - 500.0).abs() < 1.0, "{}", outcome.percentile_ms(50.0));
-        assert!((outcome.percentile_ms(99.0) - 990.0).abs() < 1.0, "{}", outcome.percentile_ms(99.0));
+        assert!(
+            (outcome.percentile_ms(50.0) - 500.0).abs() < 1.0,
+            "{}",
+            outcome.percentile_ms(50.0)
+        );
+        assert!(
+            (outcome.percentile_ms(99.0) - 990.0).abs() < 1.0,
+            "{}",
+            outcome.percentile_ms(99.0)
+        );
         assert!((outcome.rate() - 500.0).abs() < f64::EPSILON);
     }
 }

@@ -37,7 +37,8 @@ impl ProxyStream {
             // The end of a connection also ends its stream.
             let _ = connection.await;
         });
-        let path = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+        let path =
+            "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
         let request = Request::post(format!("http://{agent}{path}"))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
@@ -47,7 +48,8 @@ impl ProxyStream {
         let node = Node { id: proxy.to_owned(), ..Node::default() };
         let response = response.await?;
         refuse_status(response.headers())?;
-        let (responses, buffer, subscribed) = (response.into_body(), BytesMut::new(), BTreeSet::new());
+        let (responses, buffer, subscribed) =
+            (response.into_body(), BytesMut::new(), BTreeSet::new());
         Ok(Self { node: Some(node), requests, responses, buffer, subscribed })
     }
 
@@ -69,7 +71,8 @@ impl ProxyStream {
     /// # Errors
     /// Fails when the connection is gone.
     pub fn subscribe(&mut self, kind: Kind, names: Vec<String>) -> Result<()> {
-        let names = names.into_iter().filter(|name| self.subscribed.insert((kind, name.clone()))).collect();
+        let names =
+            names.into_iter().filter(|name| self.subscribed.insert((kind, name.clone()))).collect();
         self.send(DeltaDiscoveryRequest {
             type_url: kind.type_url(),
             resource_names_subscribe: names,
@@ -93,7 +96,11 @@ impl ProxyStream {
                 return Ok(response);
             }
             let Some(data) = self.responses.data().await else {
-                let trailers = self.responses.trailers().await?.context("the stream ended without a status")?;
+                let trailers = self
+                    .responses
+                    .trailers()
+                    .await?
+                    .context("the stream ended without a status")?;
                 refuse_status(&trailers)?;
                 bail!("the agent ended the stream");
             };
@@ -116,7 +123,8 @@ impl ProxyStream {
 
 /// Fails with the reason if the headers have a status other than success.
 fn refuse_status(headers: &http::HeaderMap) -> Result<()> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let text =
+        |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match text("grpc-status") {
         "" | "0" => Ok(()),
         status => bail!("status {status}: {}", text("grpc-message")),

@@ -1,8 +1,9 @@
-//! Small files in the data directory that an agent can repair: registrations, tokens, keyrings and the node ID.
+//! Small files in the data directory that an agent can repair: registrations, tokens, keyrings and
+//! the node ID.
 //!
-//! The files keep Consul's formats, which have no room for a checksum. Each therefore has a copy with a checksum, in
-//! the folder `copies` beside it. The copy is removed before the file changes and written afterwards, so that it can be
-//! missing after a crash, but never outdated.
+//! The files keep Consul's formats, which have no room for a checksum. Each therefore has a copy
+//! with a checksum, in the folder `copies` beside it. The copy is removed before the file changes
+//! and written afterwards, so that it can be missing after a crash, but never outdated.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -17,7 +18,8 @@ pub const TEMPORARY: &str = ".tmp";
 /// Suffix of a damaged file that was set aside.
 pub const CORRUPT: &str = ".corrupt";
 
-/// Maximum number of changed bits with which a valid file counts as damaged, and not as replaced on purpose.
+/// Maximum number of changed bits with which a valid file counts as damaged, and not as replaced on
+/// purpose.
 const FLIPPED_BITS_MAX: u32 = 8;
 /// Maximum number of bytes read from a file. It is above the limits of all kinds of files.
 const READ_BYTES_MAX: u64 = 8 << 20;
@@ -71,14 +73,27 @@ impl fmt::Display for Finding {
         let advice = "Check the disk. If this was intended, do it again and also remove";
         match self {
             Self::Repaired(path) => {
-                write!(f, "{path:?} was damaged and is restored from its copy. {advice} {:?}", copy_of(path))
+                write!(
+                    f,
+                    "{path:?} was damaged and is restored from its copy. {advice} {:?}",
+                    copy_of(path)
+                )
             }
             Self::Restored(path) => {
-                write!(f, "{path:?} was missing and is restored from its copy. {advice} {:?}", copy_of(path))
+                write!(
+                    f,
+                    "{path:?} was missing and is restored from its copy. {advice} {:?}",
+                    copy_of(path)
+                )
             }
-            Self::Removed(path) => write!(f, "{path:?} was removed while the agent was stopped, and is created again"),
+            Self::Removed(path) => {
+                write!(f, "{path:?} was removed while the agent was stopped, and is created again")
+            }
             Self::Replaced(path) => {
-                write!(f, "{path:?} was replaced while the agent was stopped; the new content is used")
+                write!(
+                    f,
+                    "{path:?} was replaced while the agent was stopped; the new content is used"
+                )
             }
         }
     }
@@ -91,7 +106,9 @@ impl fmt::Display for Finding {
 pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let beside = with_suffix(path, TEMPORARY);
     let mut file = create_private(&beside).map_err(FileError::new("create", &beside))?;
-    file.write_all(content).and_then(|()| file.sync_all()).map_err(FileError::new("write", &beside))?;
+    file.write_all(content)
+        .and_then(|()| file.sync_all())
+        .map_err(FileError::new("write", &beside))?;
     remove_durably(&copy_of(path))?;
     fs::rename(&beside, path).map_err(FileError::new("replace", path))?;
     sync_dir_of(path)?;
@@ -111,7 +128,8 @@ pub fn remove(path: &Path) -> Result<(), FileError> {
 /// Compares a file with its copy and repairs it. A valid file without an intact copy gets one.
 ///
 /// # Errors
-/// Returns an error if the file needs a repair and cannot be written. Its content must not be used then.
+/// Returns an error if the file needs a repair and cannot be written. Its content must not be used
+/// then.
 pub fn verify(
     path: &Path,
     if_missing: IfMissing,
@@ -119,7 +137,10 @@ pub fn verify(
 ) -> Result<Option<Finding>, FileError> {
     let found = read(path);
     let Some(original) = read_copy(path) else {
-        found.iter().filter(|content| is_valid(content)).for_each(|content| write_copy(path, content));
+        found
+            .iter()
+            .filter(|content| is_valid(content))
+            .for_each(|content| write_copy(path, content));
         return Ok(None);
     };
     let finding = match found {
@@ -129,7 +150,9 @@ pub fn verify(
             write_copy(path, &content);
             return Ok(Some(Finding::Replaced(path.to_owned())));
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound && if_missing == IfMissing::Accept => {
+        Err(error)
+            if error.kind() == io::ErrorKind::NotFound && if_missing == IfMissing::Accept =>
+        {
             remove_durably(&copy_of(path))?;
             return Ok(Some(Finding::Removed(path.to_owned())));
         }
@@ -153,7 +176,12 @@ pub fn verify(
 /// Returns the paths of the files in a folder that have a copy, whether they exist or not.
 #[must_use]
 pub fn with_copies(dir: &Path) -> Vec<PathBuf> {
-    fs::read_dir(dir.join(COPIES)).into_iter().flatten().flatten().map(|copy| dir.join(copy.file_name())).collect()
+    fs::read_dir(dir.join(COPIES))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|copy| dir.join(copy.file_name()))
+        .collect()
 }
 
 /// Creates a file that only the agent's user can read.
@@ -173,7 +201,8 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 fn has_flipped_bits(original: &[u8], found: &[u8]) -> bool {
-    let flipped = || original.iter().zip(found).map(|(one, other)| (one ^ other).count_ones()).sum::<u32>();
+    let flipped =
+        || original.iter().zip(found).map(|(one, other)| (one ^ other).count_ones()).sum::<u32>();
     original.len() == found.len() && flipped() <= FLIPPED_BITS_MAX
 }
 
@@ -181,7 +210,8 @@ fn copy_of(path: &Path) -> PathBuf {
     path.with_file_name(COPIES).join(path.file_name().unwrap_or_default())
 }
 
-/// Returns the first line of a copy. It covers the name, so that the copy of another file is not accepted.
+/// Returns the first line of a copy. It covers the name, so that the copy of another file is not
+/// accepted.
 fn checksum_line(path: &Path, content: &[u8]) -> String {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(path.file_name().unwrap_or_default().as_encoded_bytes());
@@ -236,7 +266,10 @@ mod tests {
     }
 
     fn check(path: &Path) -> Option<Finding> {
-        verify(path, IfMissing::Restore, |content| content.starts_with(b"[") && content.ends_with(b"]")).unwrap()
+        verify(path, IfMissing::Restore, |content| {
+            content.starts_with(b"[") && content.ends_with(b"]")
+        })
+        .unwrap()
     }
 
     /// Returns the content with each bit flipped, cut at each length, and zeroed.
@@ -283,7 +316,10 @@ mod tests {
         assert_eq!((check(&path), check(&path)), (Some(Finding::Replaced(path.clone())), None));
         assert_eq!(fs::read(&path).unwrap(), b"[80]");
         fs::remove_file(&path).unwrap();
-        assert_eq!(verify(&path, IfMissing::Accept, |_| true).unwrap(), Some(Finding::Removed(path.clone())));
+        assert_eq!(
+            verify(&path, IfMissing::Accept, |_| true).unwrap(),
+            Some(Finding::Removed(path.clone()))
+        );
         write(&path, CONTENT).unwrap();
         remove(&path).unwrap();
         assert_eq!((check(&path), path.exists()), (None, false));

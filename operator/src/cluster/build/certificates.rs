@@ -1,5 +1,5 @@
-//! Certificate requests to cert-manager, for `spec.tls.mode: CertManager`. The resulting Secrets have the same names
-//! and keys as the operator's own.
+//! Certificate requests to cert-manager, for `spec.tls.mode: CertManager`. The resulting Secrets
+//! have the same names and keys as the operator's own.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,8 @@ pub fn request(input: &Input<'_>, component: &str) -> Value {
     let (names, tls) = (&input.names, &input.spec().tls);
     let subject = subject(names, input.cluster, component);
     let all = std::iter::once(&subject.name).chain(&subject.others);
-    let (addresses, dns): (Vec<&String>, Vec<&String>) = all.partition(|name| name.parse::<std::net::IpAddr>().is_ok());
+    let (addresses, dns): (Vec<&String>, Vec<&String>) =
+        all.partition(|name| name.parse::<std::net::IpAddr>().is_ok());
     let secret = names.certificate_secret(component);
     json!({
         "apiVersion": "cert-manager.io/v1",

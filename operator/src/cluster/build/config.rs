@@ -1,5 +1,5 @@
-//! The agents' configuration files. Public settings are in ConfigMaps, the others in Secrets; a pod mounts both in one
-//! directory.
+//! The agents' configuration files. Public settings are in ConfigMaps, the others in Secrets; a pod
+//! mounts both in one directory.
 
 use config::{Format, Host, Inputs, Source};
 use operator_access::coredns;
@@ -8,12 +8,14 @@ use operator_api::{AclPolicy, ConsulClusterSpec, ExtraConfig, HttpMode, TlsMode}
 use serde_json::{Map, Value, json};
 
 use super::{Input, hash};
-use operator_api::names::{CLUSTER_META, Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
+use operator_api::names::{
+    CLUSTER_META, Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
+};
 
 /// File with the settings.
 const AGENT_FILE: &str = "agent.json";
-/// File with settings that only matter to a server without data or to a quorum recovery. Changing it does not restart
-/// servers.
+/// File with settings that only matter to a server without data or to a quorum recovery. Changing
+/// it does not restart servers.
 const BOOTSTRAP_FILE: &str = "bootstrap.json";
 /// Directory of the certificates in a pod.
 pub const TLS_DIR: &str = "/consul/tls";
@@ -21,8 +23,8 @@ pub const TLS_DIR: &str = "/consul/tls";
 /// Returns the servers' ConfigMap.
 pub fn server(input: &Input<'_>) -> Value {
     let plan_state = input.plan_state;
-    // After the cluster was bootstrapped, a server without data may only join. Otherwise, empty servers could bootstrap
-    // a second cluster.
+    // After the cluster was bootstrapped, a server without data may only join. Otherwise, empty
+    // servers could bootstrap a second cluster.
     let mut bootstrap = match plan_state.bootstrapped {
         true => json!({}),
         false => json!({"bootstrap_expect": plan_state.size_or(input.spec().server.replicas)}),
@@ -36,7 +38,11 @@ pub fn server(input: &Input<'_>) -> Value {
 
 /// Returns the client agents' ConfigMap.
 pub fn client(input: &Input<'_>) -> Value {
-    config_map(&input.names, "client", &[(AGENT_FILE, &client_settings(&input.names, input.spec()))])
+    config_map(
+        &input.names,
+        "client",
+        &[(AGENT_FILE, &client_settings(&input.names, input.spec()))],
+    )
 }
 
 /// Returns the Secret with the keys and tokens of the agents of a component.
@@ -50,10 +56,17 @@ pub fn secret(input: &Input<'_>, component: &str) -> Value {
     if input.spec().acl.enabled {
         let mut tokens = json!({"agent": secret_values.agent.secret()});
         if component == "server" {
-            let purpose = if input.spec().federation.follows() { "replication" } else { "initial_management" };
+            let purpose = if input.spec().federation.follows() {
+                "replication"
+            } else {
+                "initial_management"
+            };
             tokens[purpose] = secret_values.management.secret().into();
             if input.spec().migration.is_some() {
-                settings.insert("migration".to_owned(), json!({"token": secret_values.management.secret()}));
+                settings.insert(
+                    "migration".to_owned(),
+                    json!({"token": secret_values.management.secret()}),
+                );
             }
         }
         settings.insert("acl".to_owned(), json!({"tokens": tokens}));
@@ -71,7 +84,8 @@ pub fn secret(input: &Input<'_>, component: &str) -> Value {
 pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     let mut settings = common(names, spec);
     settings.insert("server".to_owned(), true.into());
-    // A stopping server keeps its vote: it transfers leadership and comes back, perhaps with a new address.
+    // A stopping server keeps its vote: it transfers leadership and comes back, perhaps with a new
+    // address.
     settings.insert("leave_on_terminate".to_owned(), false.into());
     settings.insert("ui_config".to_owned(), json!({"enabled": true}));
     settings.insert("performance".to_owned(), json!({"raft_multiplier": 1}));
@@ -85,7 +99,9 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
         let name = migration.tls_server_name.as_deref().unwrap_or_default();
         let mut source = json!({"addresses": migration.addresses, "tls_server_name": name});
         if spec.tls.mode != TlsMode::None {
-            for (setting, file) in [("ca_file", "ca.crt"), ("cert_file", "tls.crt"), ("key_file", "tls.key")] {
+            for (setting, file) in
+                [("ca_file", "ca.crt"), ("cert_file", "tls.crt"), ("key_file", "tls.key")]
+            {
                 source[setting] = format!("{TLS_DIR}/{file}").into();
             }
         }
@@ -98,8 +114,8 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
 pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     let mut settings = common(names, spec);
     settings.insert("server".to_owned(), false.into());
-    // A stopped client agent comes back with its services. The operator removes it from the cluster when its node is
-    // gone.
+    // A stopped client agent comes back with its services. The operator removes it from the cluster
+    // when its node is gone.
     settings.insert("leave_on_terminate".to_owned(), false.into());
     // Envoy gets its configuration there.
     settings["ports"]["grpc"] = PORT_GRPC.into();
@@ -113,23 +129,30 @@ pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     settings
 }
 
-/// Returns the hash of the settings that require a restart. Settings that the agent reloads are excluded.
+/// Returns the hash of the settings that require a restart. Settings that the agent reloads are
+/// excluded.
 pub fn restart_hash(settings: &Value) -> String {
     let problems = |_| settings.clone();
     let retained = load("settings", settings).map_or_else(problems, |loaded| {
-        loaded.settings.needing_restart().map(|(key, value)| (key.to_owned(), value.clone())).collect()
+        loaded
+            .settings
+            .needing_restart()
+            .map(|(key, value)| (key.to_owned(), value.clone()))
+            .collect()
     });
     hash(&retained)
 }
 
-/// Parses settings as the agent does, including the command line of its pod. Errors refer to the settings as `name`.
+/// Parses settings as the agent does, including the command line of its pod. Errors refer to the
+/// settings as `name`.
 ///
 /// # Errors
 /// Returns the problems with which the agent would refuse to start.
 pub fn load(name: &str, settings: &Value) -> Result<config::Loaded, config::Problems> {
     let file = Source { name: name.to_owned(), format: Format::Json, text: settings.to_string() };
     // The values only need the right type.
-    let flags = [("node", "pod"), ("advertise", "192.0.2.1")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let flags = [("node", "pod"), ("advertise", "192.0.2.1")]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let inputs = Inputs { files: vec![file], flags: flags.to_vec(), ..Inputs::default() };
     config::load(&inputs, &Host { name: "pod".to_owned(), ..Host::default() })
 }
@@ -145,7 +168,8 @@ pub fn snippet(names: &Names, domain: &str, address: &str) -> Value {
 }
 
 fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
-    let mut ports = json!({"http": PORT_HTTP, "dns": PORT_DNS, "server": PORT_RPC, "serf_lan": PORT_SERF_LAN});
+    let mut ports =
+        json!({"http": PORT_HTTP, "dns": PORT_DNS, "server": PORT_RPC, "serf_lan": PORT_SERF_LAN});
     if spec.tls.http == HttpMode::Both {
         ports["https"] = PORT_HTTPS.into();
     }
@@ -161,11 +185,13 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
         "client_addr": "0.0.0.0",
         "ports": ports,
         "retry_join": join,
-        // Each retry resolves the name again. The first attempts run before the other pods have addresses.
+        // Each retry resolves the name again. The first attempts run before the other pods have
+        // addresses.
         "retry_interval": "500ms",
         // Settings that need no restart are reloaded when the mounted files change.
         "auto_reload_config": true,
-        // The Secret contains the keys. An outdated keyring file would prevent an agent from joining.
+        // The Secret contains the keys. An outdated keyring file would prevent an agent from
+        // joining.
         "disable_keyring_file": true,
         "telemetry": {"disable_hostname": true, "prometheus_retention_time": "1m"},
     });
@@ -184,9 +210,11 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
             AclPolicy::Deny => "deny",
             AclPolicy::Allow => "allow",
         };
-        let mut acl = json!({"enabled": true, "default_policy": default, "down_policy": "extend-cache"});
+        let mut acl =
+            json!({"enabled": true, "default_policy": default, "down_policy": "extend-cache"});
         if spec.federation.follows() {
-            // The operator's and the agents' tokens must work while the primary datacenter is unreachable.
+            // The operator's and the agents' tokens must work while the primary datacenter is
+            // unreachable.
             acl["enable_token_replication"] = true.into();
         }
         map.insert("acl".to_owned(), acl);
@@ -194,8 +222,8 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
     map
 }
 
-/// Returns the TLS settings. RPC between agents requires certificates on both ends; HTTPS does not require client
-/// certificates.
+/// Returns the TLS settings. RPC between agents requires certificates on both ends; HTTPS does not
+/// require client certificates.
 fn tls() -> Value {
     let file = |name: &str| format!("{TLS_DIR}/{name}");
     json!({
@@ -209,7 +237,8 @@ fn tls() -> Value {
     })
 }
 
-/// Merges the user's settings over the generated ones. Reserved settings are refused during validation.
+/// Merges the user's settings over the generated ones. Reserved settings are refused during
+/// validation.
 fn merged(mut settings: Map<String, Value>, extra: &ExtraConfig) -> Value {
     for (key, value) in &extra.0 {
         settings.insert(key.clone(), value.clone());

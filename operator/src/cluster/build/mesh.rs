@@ -23,7 +23,8 @@ const LOGIN_SECONDS: i64 = 600;
 /// Time in seconds for open connections to end when a proxy is replaced.
 const GRACE_SECONDS: i64 = 40;
 
-/// Returns the DaemonSet. A new proxy starts before the old one stops, so that no connection is refused.
+/// Returns the DaemonSet. A new proxy starts before the old one stops, so that no connection is
+/// refused.
 pub fn node_proxies(input: &Input<'_>) -> Value {
     let names = &input.names;
     json!({
@@ -38,9 +39,16 @@ pub fn node_proxies(input: &Input<'_>) -> Value {
     })
 }
 
-fn container(input: &Input<'_>, name: &str, arguments: &[&str], security: &Value, resources: &Resources) -> Value {
+fn container(
+    input: &Input<'_>,
+    name: &str,
+    arguments: &[&str],
+    security: &Value,
+    resources: &Resources,
+) -> Value {
     // Without a default limit: it would end the connections of all pods on a busy node.
-    let defaults = Resources { requests: Resources::new("10m", "16Mi", "").requests, ..Resources::default() };
+    let defaults =
+        Resources { requests: Resources::new("10m", "16Mi", "").requests, ..Resources::default() };
     let arguments = [&["connect", "node-proxy"], arguments].concat();
     json!({
         "name": name,
@@ -54,7 +62,8 @@ fn container(input: &Input<'_>, name: &str, arguments: &[&str], security: &Value
     })
 }
 
-/// Returns the container that enters the network namespaces of pods. It reads nothing from the network.
+/// Returns the container that enters the network namespaces of pods. It reads nothing from the
+/// network.
 fn helper(input: &Input<'_>) -> Value {
     let (names, mesh) = (&input.names, &input.spec().mesh);
     let cluster = format!("-cluster={}/{}", names.namespace, names.cluster);
@@ -93,9 +102,9 @@ fn helper(input: &Input<'_>) -> Value {
 fn proxy(input: &Input<'_>) -> Value {
     let (names, spec) = (&input.names, input.spec());
     let metrics = format!("-metrics-addr=0.0.0.0:{METRICS_PORT}");
-    let security =
-        json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}});
-    let login = [format!("-login-method={METHOD}"), format!("-bearer-token-file={CREDENTIALS}/{LOGIN}")];
+    let security = json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}});
+    let login =
+        [format!("-login-method={METHOD}"), format!("-bearer-token-file={CREDENTIALS}/{LOGIN}")];
     let mut arguments = vec!["-node=$(NODE_NAME)", &metrics];
     if spec.acl.enabled {
         arguments.extend(login.iter().map(String::as_str));
@@ -110,7 +119,8 @@ fn proxy(input: &Input<'_>) -> Value {
     let credentials = json!({"name": "credentials", "mountPath": CREDENTIALS, "readOnly": true});
     pods::push(&mut proxy["volumeMounts"], credentials);
     proxy["ports"] = json!([{"name": "metrics", "containerPort": METRICS_PORT, "protocol": "TCP"}]);
-    proxy["readinessProbe"] = json!({"httpGet": {"path": "/metrics", "port": "metrics"}, "periodSeconds": 2});
+    proxy["readinessProbe"] =
+        json!({"httpGet": {"path": "/metrics", "port": "metrics"}, "periodSeconds": 2});
     proxy
 }
 
@@ -150,8 +160,9 @@ fn plugin_volumes(cni: &Cni) -> [Value; 3] {
         .map(|(name, path)| json!({"name": name, "hostPath": {"path": path, "type": "DirectoryOrCreate"}}))
 }
 
-/// Returns the volume with the tokens of the ServiceAccount. With the one for Kubernetes, which has no permissions, the proxy finds
-/// out whether the mesh is removed. With the other one, it logs in to Consul for the services of its node.
+/// Returns the volume with the tokens of the ServiceAccount. With the one for Kubernetes, which has
+/// no permissions, the proxy finds out whether the mesh is removed. With the other one, it logs in
+/// to Consul for the services of its node.
 fn credentials(input: &Input<'_>) -> Value {
     let mut sources = json!([
         {"serviceAccountToken": {"path": "token"}},
@@ -159,7 +170,8 @@ fn credentials(input: &Input<'_>) -> Value {
     ]);
     if input.spec().acl.enabled {
         let audience = input.names.mesh_audience();
-        let token = json!({"audience": audience, "expirationSeconds": LOGIN_SECONDS, "path": LOGIN});
+        let token =
+            json!({"audience": audience, "expirationSeconds": LOGIN_SECONDS, "path": LOGIN});
         pods::push(&mut sources, json!({"serviceAccountToken": token}));
     }
     json!({"name": "credentials", "projected": {"sources": sources}})

@@ -1,4 +1,5 @@
-//! The Kubernetes objects of a cluster, built from its spec alone. Pure functions, so golden files can cover them all.
+//! The Kubernetes objects of a cluster, built from its spec alone. Pure functions, so golden files
+//! can cover them all.
 
 pub mod certificates;
 pub mod config;
@@ -10,7 +11,9 @@ pub mod workloads;
 
 use kube::{Resource, ResourceExt};
 use operator_api::names::Names;
-use operator_api::{ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode};
+use operator_api::{
+    ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode,
+};
 use serde_json::{Value, json};
 
 use super::plan::PlanState;
@@ -26,7 +29,8 @@ pub struct Defaults {
     pub version: String,
 }
 
-/// All objects that the cluster should have, in the order to apply them, and those that it must not have.
+/// All objects that the cluster should have, in the order to apply them, and those that it must not
+/// have.
 #[derive(Clone, Debug, Default)]
 pub struct Objects {
     /// Objects to apply.
@@ -81,14 +85,17 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(spec.client.enabled, config::client(input));
     objects.want_if(spec.client.enabled, config::secret(input, "client"));
     if spec.tls.mode == TlsMode::CertManager {
-        objects.desired.extend(["server", "client"].map(|component| certificates::request(input, component)));
+        objects
+            .desired
+            .extend(["server", "client"].map(|component| certificates::request(input, component)));
     }
     let is_limited = spec.disruption.enabled && spec.server.replicas >= 3;
     objects.want_if(is_limited, workloads::disruption_budget(names, spec));
     objects.want(workloads::servers(input));
     objects.want_if(has_clients, workloads::clients(input));
     let has_mesh = spec.mesh.enabled && !spec.hibernate;
-    // Without their Service and ServiceAccount, the node proxies open the pods and remove the network plugin when they stop.
+    // Without their Service and ServiceAccount, the node proxies open the pods and remove the
+    // network plugin when they stop.
     let protects_pods = has_mesh || spec.mesh.enabled && spec.mesh.plaintext == Plaintext::Refused;
     objects.want_if(protects_pods, services::mesh(names));
     objects.want_if(protects_pods, service_account(names, "mesh"));
@@ -116,7 +123,9 @@ pub fn build(input: &Input<'_>) -> Objects {
 /// Adds the user's labels and annotations, also to pods. Those of the operator take precedence.
 fn inherit(object: &mut Value, inherited: &InheritedMetadata) {
     let add = |metadata: &mut Value| {
-        for (field, values) in [("labels", &inherited.labels), ("annotations", &inherited.annotations)] {
+        for (field, values) in
+            [("labels", &inherited.labels), ("annotations", &inherited.annotations)]
+        {
             for (key, value) in values {
                 if metadata[field][key].is_null() {
                     metadata[field][key] = value.clone().into();
@@ -141,7 +150,11 @@ impl Objects {
             return;
         }
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        self.unwanted.push((text(&object["apiVersion"]), text(&object["kind"]), text(&object["metadata"]["name"])));
+        self.unwanted.push((
+            text(&object["apiVersion"]),
+            text(&object["kind"]),
+            text(&object["metadata"]["name"]),
+        ));
     }
 }
 

@@ -22,8 +22,7 @@ pub fn service_monitor(names: &Names, spec: &ConsulClusterSpec) -> Value {
         "interval": INTERVAL,
     });
     if spec.acl.enabled {
-        endpoint["authorization"] =
-            json!({"type": "Bearer", "credentials": {"name": names.agent_token(), "key": crate::connect::TOKEN_KEY}});
+        endpoint["authorization"] = json!({"type": "Bearer", "credentials": {"name": names.agent_token(), "key": crate::connect::TOKEN_KEY}});
     }
     json!({
         "apiVersion": API_VERSION,
@@ -37,11 +36,12 @@ pub fn service_monitor(names: &Names, spec: &ConsulClusterSpec) -> Value {
     })
 }
 
-/// Returns the alerting rules of the cluster: those for plain machines, with a selector for its servers.
+/// Returns the alerting rules of the cluster: those for plain machines, with a selector for its
+/// servers.
 pub fn rules(names: &Names) -> Value {
     let selector = format!("namespace=\"{}\",service=\"{}\"", names.namespace, names.server());
-    let file: Value =
-        serde_yaml::from_str(&ALERTS.replace(ALERTS_SELECTOR, &selector)).expect("the tests read this file");
+    let file: Value = serde_yaml::from_str(&ALERTS.replace(ALERTS_SELECTOR, &selector))
+        .expect("the tests read this file");
     let mut rules = file["groups"][0]["rules"].clone();
     for rule in rules.as_array_mut().into_iter().flatten() {
         rule["labels"]["cluster"] = json!(names.cluster);

@@ -1,17 +1,19 @@
 //! Pod templates of the servers and client agents.
 
-use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, RESTARTED_BY, USER};
+use operator_api::names::{
+    CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, RESTARTED_BY, USER,
+};
 use operator_api::{
-    ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, PodTemplate, Resources, Server, Spread,
-    TlsMode,
+    ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, PodTemplate,
+    Resources, Server, Spread, TlsMode,
 };
 use serde_json::{Map, Value, json};
 
 use super::config::{TLS_DIR, restart_hash};
 use super::{Defaults, Input};
 
-/// Time in seconds for which a stopping server keeps serving requests before it transfers leadership. In the meantime,
-/// the Services stop sending it new requests.
+/// Time in seconds for which a stopping server keeps serving requests before it transfers
+/// leadership. In the meantime, the Services stop sending it new requests.
 const SERVER_DRAIN_SECONDS: i64 = 2;
 /// Time in seconds for an agent to stop.
 const GRACE_SECONDS: i64 = 30;
@@ -19,8 +21,12 @@ const GRACE_SECONDS: i64 = 30;
 /// Returns the pod template of the servers.
 pub fn server(input: &Input<'_>, settings: &Value) -> Value {
     let (names, spec) = (&input.names, input.spec());
-    let mut container =
-        container(spec, input.defaults, &spec.server.resources.or(&Server::default_resources()), "metadata.name");
+    let mut container = container(
+        spec,
+        input.defaults,
+        &spec.server.resources.or(&Server::default_resources()),
+        "metadata.name",
+    );
     container["lifecycle"] = json!({"preStop": {"sleep": {"seconds": SERVER_DRAIN_SECONDS}}});
     let mut pod = pod(names, spec, "server", &container);
     if let Some(affinity) = anti_affinity(names, spec.server.spread) {
@@ -44,12 +50,16 @@ pub fn server(input: &Input<'_>, settings: &Value) -> Value {
     changed(template, &spec.server.pod_template)
 }
 
-/// Returns the pod template of the client agents. Each agent uses the name of its Kubernetes node as its node name in
-/// the catalog.
+/// Returns the pod template of the client agents. Each agent uses the name of its Kubernetes node
+/// as its node name in the catalog.
 pub fn client(input: &Input<'_>, settings: &Value) -> Value {
     let (names, spec) = (&input.names, input.spec());
-    let mut container =
-        container(spec, input.defaults, &spec.client.resources.or(&ClientAgent::default_resources()), "spec.nodeName");
+    let mut container = container(
+        spec,
+        input.defaults,
+        &spec.client.resources.or(&ClientAgent::default_resources()),
+        "spec.nodeName",
+    );
     if spec.client.network == ClientNetwork::HostPort {
         for port in container["ports"].as_array_mut().into_iter().flatten() {
             if [PORT_HTTP, PORT_DNS].iter().any(|open| port["containerPort"] == *open) {
@@ -65,7 +75,10 @@ pub fn client(input: &Input<'_>, settings: &Value) -> Value {
     };
     if is_on_node {
         let path = format!("/var/lib/concord/{}-{}", names.namespace, names.cluster);
-        push(&mut pod["volumes"], json!({"name": "data", "hostPath": {"path": path, "type": "DirectoryOrCreate"}}));
+        push(
+            &mut pod["volumes"],
+            json!({"name": "data", "hostPath": {"path": path, "type": "DirectoryOrCreate"}}),
+        );
         let mounts = pod["containers"][0]["volumeMounts"].as_array_mut();
         for mount in mounts.into_iter().flatten().filter(|mount| mount["name"] == "data") {
             *mount = data_on_node();
@@ -96,19 +109,20 @@ pub fn choose_client_nodes(pod: &mut Value, spec: &ConsulClusterSpec) {
 /// Adds the Secrets for pulling the image.
 pub fn add_pull_secrets(pod: &mut Value, spec: &ConsulClusterSpec) {
     if !spec.image.pull_secrets.is_empty() {
-        pod["imagePullSecrets"] = spec.image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
+        pod["imagePullSecrets"] =
+            spec.image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
     }
 }
 
-/// Returns the volume for a client agent's data on its node. The path contains the node's name, because some nodes
-/// share a file system.
+/// Returns the volume for a client agent's data on its node. The path contains the node's name,
+/// because some nodes share a file system.
 fn data_on_node() -> Value {
     json!({"name": "data", "mountPath": "/consul/data", "subPathExpr": "$(NODE_NAME)"})
 }
 
-/// Returns the init container that changes the owner of the data directory to the agent's user, because the kubelet
-/// creates such directories for root. It also deletes data of an earlier cluster, unless that cluster's other data was
-/// retained.
+/// Returns the init container that changes the owner of the data directory to the agent's user,
+/// because the kubelet creates such directories for root. It also deletes data of an earlier
+/// cluster, unless that cluster's other data was retained.
 fn give_data(input: &Input<'_>) -> Value {
     let (spec, defaults) = (input.spec(), input.defaults);
     let created = input.cluster.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string());
@@ -146,9 +160,11 @@ fn changed(mut template: Value, changes: &PodTemplate) -> Value {
 pub fn image(spec: &ConsulClusterSpec, defaults: &Defaults) -> String {
     let own_repository = match defaults.image.split_once('@') {
         Some((repository, _)) => repository,
-        None => {
-            defaults.image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(&*defaults.image, |(r, _)| r)
-        }
+        None => defaults
+            .image
+            .rsplit_once(':')
+            .filter(|(_, tag)| !tag.contains('/'))
+            .map_or(&*defaults.image, |(r, _)| r),
     };
     let repository = spec.image.repository.as_deref().unwrap_or(own_repository);
     match (&spec.image.digest, &spec.version) {
@@ -159,7 +175,12 @@ pub fn image(spec: &ConsulClusterSpec, defaults: &Defaults) -> String {
     }
 }
 
-fn container(spec: &ConsulClusterSpec, defaults: &Defaults, resources: &Resources, node_name_field: &str) -> Value {
+fn container(
+    spec: &ConsulClusterSpec,
+    defaults: &Defaults,
+    resources: &Resources,
+    node_name_field: &str,
+) -> Value {
     let from_field = |path: &str| json!({"fieldRef": {"fieldPath": path}});
     json!({
         "name": "consul",
@@ -188,7 +209,8 @@ fn container(spec: &ConsulClusterSpec, defaults: &Defaults, resources: &Resource
             "httpGet": {"path": "/v1/agent/version", "port": "http"},
             "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6,
         },
-        // The last lines of the log explain why an agent stopped; the status of the cluster repeats them.
+        // The last lines of the log explain why an agent stopped; the status of the cluster repeats
+        // them.
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "resources": resources,
         "securityContext": {
@@ -226,15 +248,20 @@ fn pod(names: &Names, spec: &ConsulClusterSpec, component: &str, container: &Val
         ]}}],
     });
     if spec.tls.mode != TlsMode::None {
-        let own = spec
-            .tls
-            .secrets
-            .as_ref()
-            .map(|secrets| if component == "server" { &secrets.server } else { &secrets.client });
+        let own =
+            spec.tls.secrets.as_ref().map(|secrets| {
+                if component == "server" { &secrets.server } else { &secrets.client }
+            });
         let secret = own.cloned().unwrap_or_else(|| names.certificate_secret(component));
         let items = ["ca.crt", "tls.crt", "tls.key"].map(|file| json!({"key": file, "path": file}));
-        push(&mut pod["volumes"], json!({"name": "tls", "secret": {"secretName": secret, "items": items}}));
-        push(&mut pod["containers"][0]["volumeMounts"], json!({"name": "tls", "mountPath": TLS_DIR, "readOnly": true}));
+        push(
+            &mut pod["volumes"],
+            json!({"name": "tls", "secret": {"secretName": secret, "items": items}}),
+        );
+        push(
+            &mut pod["containers"][0]["volumeMounts"],
+            json!({"name": "tls", "mountPath": TLS_DIR, "readOnly": true}),
+        );
     }
     add_pull_secrets(&mut pod, spec);
     pod

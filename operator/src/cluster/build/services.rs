@@ -1,12 +1,14 @@
 //! The Services of a cluster.
 
 use model::mesh_pod::METRICS_PORT;
-use operator_api::names::{Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
+use operator_api::names::{
+    Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
+};
 use operator_api::{ConsulClusterSpec, HttpMode};
 use serde_json::{Value, json};
 
-/// Returns the headless Service. It includes server pods that are not ready, because servers need each other to become
-/// ready.
+/// Returns the headless Service. It includes server pods that are not ready, because servers need
+/// each other to become ready.
 pub fn headless(names: &Names, spec: &ConsulClusterSpec) -> Value {
     let mut ports = http_ports(spec);
     ports.extend([
@@ -91,10 +93,16 @@ pub fn dns(names: &Names, spec: &ConsulClusterSpec) -> Value {
     object
 }
 
-/// Returns the Service for the metrics of the node proxies. As long as its name resolves, they know that the mesh exists.
+/// Returns the Service for the metrics of the node proxies. As long as its name resolves, they know
+/// that the mesh exists.
 pub fn mesh(names: &Names) -> Value {
     let ports = [port("metrics", METRICS_PORT, METRICS_PORT, "TCP")];
-    service(names, &names.mesh(), "mesh", &json!({"selector": names.component_selector("mesh"), "ports": ports}))
+    service(
+        names,
+        &names.mesh(),
+        "mesh",
+        &json!({"selector": names.component_selector("mesh"), "ports": ports}),
+    )
 }
 
 fn http_ports(spec: &ConsulClusterSpec) -> Vec<Value> {

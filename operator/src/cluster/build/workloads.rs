@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::{Input, config, pods};
 
-/// Returns the StatefulSet of the servers. All pods start at the same time, because none is ready before a majority
-/// runs. Only the operator deletes pods to replace them, because the order matters for the quorum.
+/// Returns the StatefulSet of the servers. All pods start at the same time, because none is ready
+/// before a majority runs. Only the operator deletes pods to replace them, because the order
+/// matters for the quorum.
 pub fn servers(input: &Input<'_>) -> Value {
     let (names, spec) = (&input.names, input.spec());
     let replicas = if spec.hibernate { 0 } else { input.plan_state.size_or(spec.server.replicas) };
@@ -40,8 +41,8 @@ pub fn servers(input: &Input<'_>) -> Value {
             "metadata": {"name": "data", "labels": names.component_selector("server")},
             "spec": claim,
         }]);
-        // Only the operator deletes volumes, after their server has left. Scaling or deleting the StatefulSet by
-        // mistake must not delete data.
+        // Only the operator deletes volumes, after their server has left. Scaling or deleting the
+        // StatefulSet by mistake must not delete data.
         object["spec"]["persistentVolumeClaimRetentionPolicy"] =
             json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
     }
@@ -65,7 +66,8 @@ pub fn clients(input: &Input<'_>) -> Value {
     })
 }
 
-/// Creates the disruption budget. Servers that are not ready do not count, so they never block draining a node.
+/// Creates the disruption budget. Servers that are not ready do not count, so they never block
+/// draining a node.
 pub fn disruption_budget(names: &Names, spec: &ConsulClusterSpec) -> Value {
     json!({
         "apiVersion": "policy/v1",

@@ -1,8 +1,9 @@
 //! Selection of the next disruptive action from the observed state. Pure: the time is an argument.
 //!
-//! [`plan`] gets the wanted state, the observed state and the decisions of earlier reconciliations ([`PlanState`], kept in
-//! the status). It returns at most one [`Action`] and the new memory, which is stored before the action is executed.
-//! Each action can be repeated, so another operator can continue after an interruption at any point.
+//! [`plan`] gets the wanted state, the observed state and the decisions of earlier reconciliations
+//! ([`PlanState`], kept in the status). It returns at most one [`Action`] and the new memory, which
+//! is stored before the action is executed. Each action can be repeated, so another operator can
+//! continue after an interruption at any point.
 
 mod quorum;
 mod request;
@@ -26,8 +27,8 @@ use super::request::Request;
 
 pub use quorum::is_lost;
 
-/// Time in seconds for which all servers must have been ready before the next healthy one is restarted. In the
-/// meantime, clients notice the restarted server.
+/// Time in seconds for which all servers must have been ready before the next healthy one is
+/// restarted. In the meantime, clients notice the restarted server.
 pub const SETTLED_SECONDS: i64 = 3;
 
 /// Parts of the spec that are relevant for planning.
@@ -100,7 +101,8 @@ impl PlanState {
 /// Decisions of earlier reconciliations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PlanState {
-    /// Current target number of servers, which approaches the requested number. 0 before the first reconciliation.
+    /// Current target number of servers, which approaches the requested number. 0 before the first
+    /// reconciliation.
     pub size: i32,
     /// The cluster was bootstrapped. After that, no server may bootstrap another one.
     pub bootstrapped: bool,
@@ -168,7 +170,13 @@ impl Plan {
 }
 
 /// Returns the status of an operation. An operation that continues keeps its start time.
-fn operation(type_: &str, step: &str, target: &str, old: Option<&Operation>, now: i64) -> Operation {
+fn operation(
+    type_: &str,
+    step: &str,
+    target: &str,
+    old: Option<&Operation>,
+    now: i64,
+) -> Operation {
     let old = old.filter(|old| old.type_ == type_ && old.target == target);
     Operation {
         type_: type_.to_owned(),
@@ -222,7 +230,8 @@ impl PlanInputs<'_> {
         self.observed.raft.as_ref().map_or(&[], |raft| &raft.servers)
     }
 
-    /// Returns the server of a pod in the Raft configuration, by its ID, or by its name until the ID is known.
+    /// Returns the server of a pod in the Raft configuration, by its ID, or by its name until the
+    /// ID is known.
     fn peer_of(&self, name: &str) -> Option<&RaftServer> {
         let id = self.pod(name).and_then(|pod| pod.id.as_deref());
         self.peers().iter().find(|peer| match id {
@@ -239,24 +248,36 @@ impl PlanInputs<'_> {
     /// Reports whether all requested servers exist, vote and are ready.
     fn all_well(&self) -> bool {
         let size = usize::try_from(self.plan_state.size).unwrap_or_default();
-        self.observed.leader().is_some() && self.observed.healthy_count() == size && self.observed.voters() >= size
+        self.observed.leader().is_some()
+            && self.observed.healthy_count() == size
+            && self.observed.voters() >= size
     }
 
     /// Reports whether all servers have been healthy for [`SETTLED_SECONDS`].
     fn all_settled(&self) -> bool {
-        let settled = |pod: &ServerPod| pod.ready_since.is_some_and(|since| self.now - since >= SETTLED_SECONDS);
+        let settled = |pod: &ServerPod| {
+            pod.ready_since.is_some_and(|since| self.now - since >= SETTLED_SECONDS)
+        };
         self.all_well() && self.observed.pods.iter().all(settled)
     }
 
-    /// Returns the best new leader other than `but`: a healthy voter, preferably with the current template.
+    /// Returns the best new leader other than `but`: a healthy voter, preferably with the current
+    /// template.
     fn successor(&self, but: &str) -> Option<String> {
         let current = |peer: &&RaftServer| {
             let pod = self.observed.pods.iter().find(|pod| pod.id.as_deref() == Some(&*peer.id));
             pod.is_some_and(|pod| pod.revision == self.observed.revision)
         };
-        let able: Vec<&RaftServer> =
-            self.peers().iter().filter(|peer| peer.voter && peer.node != but && self.is_well(peer)).collect();
-        able.iter().copied().find(current).or_else(|| able.first().copied()).map(|peer| peer.id.to_string())
+        let able: Vec<&RaftServer> = self
+            .peers()
+            .iter()
+            .filter(|peer| peer.voter && peer.node != but && self.is_well(peer))
+            .collect();
+        able.iter()
+            .copied()
+            .find(current)
+            .or_else(|| able.first().copied())
+            .map(|peer| peer.id.to_string())
     }
 
     fn operation(&self, type_: &str) -> Option<&Operation> {
@@ -268,7 +289,11 @@ impl PlanInputs<'_> {
 pub fn plan(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState, now: i64) -> Plan {
     let mut next = remembered(desired, observed, plan_state);
     let inputs = PlanInputs { desired, observed, plan_state: &next, now };
-    let (step, finished) = if observed.raft.is_none() { quorum::without_leader(&inputs) } else { with_leader(&inputs) };
+    let (step, finished) = if observed.raft.is_none() {
+        quorum::without_leader(&inputs)
+    } else {
+        with_leader(&inputs)
+    };
     let recovery = match (&finished, &step) {
         (Some(_), _) => None,
         (None, Some(step)) if step.type_ == quorum::RECOVER => {
@@ -282,7 +307,8 @@ pub fn plan(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState, now
     if let Some(restart) = restart {
         next.restart = restart;
     }
-    next.operation = step.as_ref().map(|step| operation(step.type_, step.step, &step.target, old.as_ref(), now));
+    next.operation =
+        step.as_ref().map(|step| operation(step.type_, step.step, &step.target, old.as_ref(), now));
     next.size = step.as_ref().and_then(|step| step.size).unwrap_or(next.size);
     let finished = finished.map(|(succeeded, message)| RequestResult {
         id: desired.request.as_ref().map(|request| request.id.clone()).unwrap_or_default(),
@@ -315,19 +341,24 @@ fn remembered(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState) -
     let mut next = plan_state.clone();
     if next.size == 0 {
         // If the memory is empty but servers exist, they must not be removed at once.
-        next.size = if observed.servers.desired > 0 { observed.servers.desired } else { desired.replicas };
+        next.size =
+            if observed.servers.desired > 0 { observed.servers.desired } else { desired.replicas };
     }
     if observed.leader().is_some() {
-        let voters = observed.raft.iter().flat_map(|raft| &raft.servers).filter(|server| server.voter);
+        let voters =
+            observed.raft.iter().flat_map(|raft| &raft.servers).filter(|server| server.voter);
         next.voters = voters.map(|server| server.id.to_string()).collect();
-        next.bootstrapped |= i32::try_from(next.voters.len()).is_ok_and(|voters| voters >= next.size);
+        next.bootstrapped |=
+            i32::try_from(next.voters.len()).is_ok_and(|voters| voters >= next.size);
     }
     next
 }
 
 /// Formats a time as in the status.
 pub fn time_text(seconds: i64) -> String {
-    k8s_openapi::jiff::Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default()
+    k8s_openapi::jiff::Timestamp::from_second(seconds)
+        .map(|time| time.to_string())
+        .unwrap_or_default()
 }
 
 /// Parses a time from the status, in seconds since 1970; 0 if it is invalid.

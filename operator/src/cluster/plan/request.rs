@@ -9,7 +9,9 @@ const TRANSFER: &str = "TransferLeader";
 /// Returns the next step of the request, and its result if it has ended.
 pub fn next(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     match inputs.desired.request.as_ref().map(|request| &request.act) {
-        Some(Act::RotateGossipKey {} | Act::RotateCertificates { authority: true }) if inputs.desired.follows => {
+        Some(Act::RotateGossipKey {} | Act::RotateCertificates { authority: true })
+            if inputs.desired.follows =>
+        {
             let reason = "the primary datacenter manages the gossip key and the CA: submit the request there";
             (None, Some((false, reason.to_owned())))
         }
@@ -20,7 +22,9 @@ pub fn next(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
         Some(Act::RecoverQuorum { .. }) => {
             let leader = inputs.observed.leader().unwrap_or_default();
             let ending = match inputs.operation(super::quorum::RECOVER) {
-                Some(_) => (true, format!("{leader} leads the remaining servers; the others rejoin")),
+                Some(_) => {
+                    (true, format!("{leader} leads the remaining servers; the others rejoin"))
+                }
                 None => (false, format!("nothing to recover: {leader} is the leader")),
             };
             (None, Some(ending))
@@ -57,7 +61,8 @@ fn restart(inputs: &PlanInputs<'_>, name: &str) -> (Option<Step>, Option<Request
             false => (Some(Step::wait(RESTART, "AwaitServers", name)), None),
         };
     }
-    // An unhealthy server cannot become the leader, and restarting one while others are down can lose the quorum.
+    // An unhealthy server cannot become the leader, and restarting one while others are down can
+    // lose the quorum.
     if pod.terminating || (pod.ready && !inputs.all_settled()) {
         return (Some(Step::wait(RESTART, "AwaitServers", name)), None);
     }
@@ -71,8 +76,8 @@ fn restart(inputs: &PlanInputs<'_>, name: &str) -> (Option<Step>, Option<Request
 /// Restarts all servers through a new pod template, which contains the request's ID.
 fn restart_all(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     let id = inputs.desired.request.as_ref().map(|request| request.id.as_str()).unwrap_or_default();
-    // The first reconciliation only stores the ID. The next one changes the template, and a later one observes the
-    // change.
+    // The first reconciliation only stores the ID. The next one changes the template, and a later
+    // one observes the change.
     let applied = inputs.observed.restarted_by == id && inputs.observed.servers.current;
     if applied && update::outdated(inputs).is_empty() && inputs.all_well() {
         return (None, Some((true, "every server was restarted".to_owned())));

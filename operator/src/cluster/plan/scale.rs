@@ -6,8 +6,8 @@ const DOWN: &str = "ScaleDown";
 const UP: &str = "ScaleUp";
 const REPLACE: &str = "ReplaceServer";
 
-/// Removes a server from the Raft configuration if its pod came back with another disk. Requires that every pod has
-/// reported its ID, so that a server that is only down is not removed.
+/// Removes a server from the Raft configuration if its pod came back with another disk. Requires
+/// that every pod has reported its ID, so that a server that is only down is not removed.
 pub fn stale_peer(inputs: &PlanInputs<'_>) -> Option<Step> {
     let pods = &inputs.observed.pods;
     let complete = i32::try_from(pods.len()).is_ok_and(|count| count >= inputs.plan_state.size)
@@ -15,9 +15,13 @@ pub fn stale_peer(inputs: &PlanInputs<'_>) -> Option<Step> {
     if inputs.desired.has_others || !complete {
         return None;
     }
-    let stale = inputs.peers().iter().find(|peer| pods.iter().all(|pod| pod.id.as_deref() != Some(&*peer.id)))?;
+    let stale = inputs
+        .peers()
+        .iter()
+        .find(|peer| pods.iter().all(|pod| pod.id.as_deref() != Some(&*peer.id)))?;
     let id = stale.id.to_string();
-    (!stale.leader).then(|| Step::new(REPLACE, "RemovePeer", &id, Action::RemovePeer { id: id.clone() }))
+    (!stale.leader)
+        .then(|| Step::new(REPLACE, "RemovePeer", &id, Action::RemovePeer { id: id.clone() }))
 }
 
 /// Cleans up after the removal of a server: deletes its pod, then its volume.
@@ -29,7 +33,8 @@ pub fn finish_removal(inputs: &PlanInputs<'_>) -> Option<Step> {
     if inputs.pod(target).is_some() {
         return Some(Step::wait(DOWN, "AwaitPodGone", target));
     }
-    let claim = inputs.observed.claims.iter().find(|claim| claim.name == format!("data-{target}"))?;
+    let claim =
+        inputs.observed.claims.iter().find(|claim| claim.name == format!("data-{target}"))?;
     match (inputs.desired.deletes_volumes, claim.terminating) {
         (false, _) => None,
         (true, true) => Some(Step::wait(DOWN, "AwaitVolumeGone", target)),
@@ -40,14 +45,16 @@ pub fn finish_removal(inputs: &PlanInputs<'_>) -> Option<Step> {
     }
 }
 
-/// Replaces the volume of a server that cannot start because its volume is lost, if the others have a majority without
-/// it.
+/// Replaces the volume of a server that cannot start because its volume is lost, if the others have
+/// a majority without it.
 pub fn lost_volume(inputs: &PlanInputs<'_>) -> Option<Step> {
     let timeout = inputs.desired.replace_after?;
     let claims = inputs.observed.claims.iter().filter(|claim| claim.lost && !claim.terminating);
     let (claim, pod) = claims
         .filter_map(|claim| Some((claim, inputs.pod(claim.name.strip_prefix("data-")?)?)))
-        .find(|(_, pod)| !pod.ready && pod.unschedulable_since.is_some_and(|since| inputs.now - since >= timeout))?;
+        .find(|(_, pod)| {
+            !pod.ready && pod.unschedulable_since.is_some_and(|since| inputs.now - since >= timeout)
+        })?;
     let old = inputs.peers().iter().find(|peer| peer.node == pod.name);
     if old.is_some_and(|peer| peer.leader) || !majority_without(inputs, &pod.name) {
         return Some(Step::wait(REPLACE, "AwaitOthers", &pod.name));
@@ -69,8 +76,9 @@ fn majority_without(inputs: &PlanInputs<'_>, pod: &str) -> bool {
 
 /// Returns the next step towards the wanted number of servers.
 ///
-/// New servers all start at the same time: they have no vote until they have caught up, so they cannot affect the
-/// quorum. Servers are removed one at a time, in descending order, as a StatefulSet requires.
+/// New servers all start at the same time: they have no vote until they have caught up, so they
+/// cannot affect the quorum. Servers are removed one at a time, in descending order, as a
+/// StatefulSet requires.
 pub fn resize(inputs: &PlanInputs<'_>) -> Option<Step> {
     let (size, desired) = (inputs.plan_state.size, inputs.desired.replicas);
     if size > desired {
@@ -84,18 +92,24 @@ pub fn resize(inputs: &PlanInputs<'_>) -> Option<Step> {
 }
 
 fn shrink(inputs: &PlanInputs<'_>, target: &str) -> Step {
-    let Some(peer) = inputs.peer_of(target) else { return Step::resize(DOWN, target, inputs.plan_state.size - 1) };
+    let Some(peer) = inputs.peer_of(target) else {
+        return Step::resize(DOWN, target, inputs.plan_state.size - 1);
+    };
     if !majority_without(inputs, target) {
         return Step::wait(DOWN, "AwaitOthers", target);
     }
     if peer.leader {
         return match inputs.successor(target) {
-            Some(id) => Step::new(DOWN, "TransferLeader", target, Action::TransferLeader { to: Some(id) }),
+            Some(id) => {
+                Step::new(DOWN, "TransferLeader", target, Action::TransferLeader { to: Some(id) })
+            }
             None => Step::wait(DOWN, "AwaitOthers", target),
         };
     }
     match inputs.pod(target).filter(|pod| pod.ready) {
         Some(pod) => Step::new(DOWN, "Leave", target, Action::Leave { pod: pod.name.clone() }),
-        None => Step::new(DOWN, "RemovePeer", target, Action::RemovePeer { id: peer.id.to_string() }),
+        None => {
+            Step::new(DOWN, "RemovePeer", target, Action::RemovePeer { id: peer.id.to_string() })
+        }
     }
 }

@@ -1,7 +1,9 @@
-//! Simulation of the plan with random faults. It checks invariants, and that each run reaches the wanted state.
+//! Simulation of the plan with random faults. It checks invariants, and that each run reaches the
+//! wanted state.
 //!
-//! The simulation models pods, volumes and voters. Actions take several steps, and any reconciliation can be the last
-//! one of an operator, so that the next one only has the stored state.
+//! The simulation models pods, volumes and voters. Actions take several steps, and any
+//! reconciliation can be the last one of an operator, so that the next one only has the stored
+//! state.
 
 use model::{RaftConfiguration, RaftServer};
 use proptest::prelude::{Just, ProptestConfig, Strategy, prop, prop_oneof, proptest};
@@ -55,7 +57,8 @@ struct World {
 impl World {
     fn new(size: i32) -> Self {
         let count = u32::try_from(size).expect("a size");
-        let pod = Pod { revision: 0, created: 0, starts_in: 0, leaving: None, ready_since: Some(0) };
+        let pod =
+            Pod { revision: 0, created: 0, starts_in: 0, leaving: None, ready_since: Some(0) };
         Self {
             now: 1_800_000_000,
             size,
@@ -94,8 +97,13 @@ impl World {
                 None if ordinal < size => {
                     disk.get_or_insert(Disk { id: None, lost: false });
                     let (revision, created) = (self.revision, self.now);
-                    self.pods[ordinal] =
-                        Some(Pod { revision, created, starts_in: 2, leaving: None, ready_since: None });
+                    self.pods[ordinal] = Some(Pod {
+                        revision,
+                        created,
+                        starts_in: 2,
+                        leaving: None,
+                        ready_since: None,
+                    });
                 }
                 None => {}
                 Some(pod) => match &mut pod.leaving {
@@ -116,7 +124,11 @@ impl World {
         if !self.has_majority() {
             self.leader = None;
         } else if self.leader.is_none_or(|leader| !self.is_up(leader)) {
-            self.leader = self.peers.iter().find(|peer| peer.voter && self.is_up(peer.id)).map(|peer| peer.id);
+            self.leader = self
+                .peers
+                .iter()
+                .find(|peer| peer.voter && self.is_up(peer.id))
+                .map(|peer| peer.id);
         }
         if self.leader.is_some() {
             self.add_and_promote();
@@ -132,16 +144,23 @@ impl World {
 
     /// Adds new servers as non-voters and promotes them after a delay.
     fn add_and_promote(&mut self) {
-        let up: Vec<u32> =
-            self.disks.iter().flatten().filter_map(|disk| disk.id).filter(|id| self.is_up(*id)).collect();
+        let up: Vec<u32> = self
+            .disks
+            .iter()
+            .flatten()
+            .filter_map(|disk| disk.id)
+            .filter(|id| self.is_up(*id))
+            .collect();
         for id in &up {
             if self.peers.iter().all(|peer| peer.id != *id) {
                 self.peers.push(Peer { id: *id, voter: false, since: self.now });
             }
         }
         let now = self.now;
-        if let Some(peer) =
-            self.peers.iter_mut().find(|peer| !peer.voter && up.contains(&peer.id) && now - peer.since >= 10)
+        if let Some(peer) = self
+            .peers
+            .iter_mut()
+            .find(|peer| !peer.voter && up.contains(&peer.id) && now - peer.since >= 10)
         {
             peer.voter = true;
         }
@@ -166,7 +185,9 @@ impl World {
                 terminating: pod.leaving.is_some(),
             })
         };
-        let node = |id: u32| self.disks.iter().position(|disk| disk.as_ref().is_some_and(|disk| disk.id == Some(id)));
+        let node = |id: u32| {
+            self.disks.iter().position(|disk| disk.as_ref().is_some_and(|disk| disk.id == Some(id)))
+        };
         let peer = |peer: &Peer| RaftServer {
             id: text(peer.id).as_str().into(),
             node: node(peer.id).map_or_else(|| "(unknown)".to_owned(), name),
@@ -176,15 +197,26 @@ impl World {
         };
         let claim = |(ordinal, disk): (usize, &Option<Disk>)| {
             let disk = disk.as_ref()?;
-            Some(Claim { name: format!("data-{}", name(ordinal)), lost: disk.lost, ..Claim::default() })
+            Some(Claim {
+                name: format!("data-{}", name(ordinal)),
+                lost: disk.lost,
+                ..Claim::default()
+            })
         };
         let servers = self.peers.iter().map(peer).collect();
         Observed {
-            servers: Workload { exists: true, current: true, desired: self.size, ..Workload::default() },
+            servers: Workload {
+                exists: true,
+                current: true,
+                desired: self.size,
+                ..Workload::default()
+            },
             revision: Some(self.revision.to_string()),
             pods: self.pods.iter().enumerate().filter_map(server).collect(),
             claims: self.disks.iter().enumerate().filter_map(claim).collect(),
-            raft: self.leader.map(|_| RaftConfiguration { servers, ..RaftConfiguration::default() }),
+            raft: self
+                .leader
+                .map(|_| RaftConfiguration { servers, ..RaftConfiguration::default() }),
             ..Observed::default()
         }
     }
@@ -195,7 +227,9 @@ impl World {
 
     /// Executes an action and checks that it is allowed.
     fn act(&mut self, action: &Action) {
-        let number = |id: &str| id.strip_prefix("id-").and_then(|text| text.parse::<u32>().ok()).expect("an id");
+        let number = |id: &str| {
+            id.strip_prefix("id-").and_then(|text| text.parse::<u32>().ok()).expect("an id")
+        };
         let worked = self.has_majority();
         match action {
             Action::None => {}
@@ -205,7 +239,10 @@ impl World {
                     let ordinal = self.ordinal(pod);
                     let id = self.disks[ordinal].as_ref().and_then(|disk| disk.id);
                     let voters = self.peers.iter().filter(|peer| peer.voter).count();
-                    assert!(id.is_none() || id != self.leader || voters == 1, "the leader was restarted as such");
+                    assert!(
+                        id.is_none() || id != self.leader || voters == 1,
+                        "the leader was restarted as such"
+                    );
                     if let Some(pod) = &mut self.pods[ordinal] {
                         pod.leaving.get_or_insert(0);
                     }
@@ -232,9 +269,11 @@ impl World {
                 self.peers.retain(|peer| peer.id != id);
             }
             Action::DeleteVolume { claim, pod } => {
-                let ordinal = self.ordinal(claim.strip_prefix("data-").expect("a claim of the cluster"));
+                let ordinal =
+                    self.ordinal(claim.strip_prefix("data-").expect("a claim of the cluster"));
                 let disk = self.disks[ordinal].take();
-                let is_member = disk.is_some_and(|disk| self.peers.iter().any(|peer| Some(peer.id) == disk.id));
+                let is_member =
+                    disk.is_some_and(|disk| self.peers.iter().any(|peer| Some(peer.id) == disk.id));
                 assert!(!is_member, "the volume of a member was deleted");
                 if pod.is_some() {
                     self.pods[ordinal] = None;
@@ -244,7 +283,9 @@ impl World {
         assert!(!worked || self.peers.iter().any(|peer| peer.voter), "no voter is left");
         // One server may already be down because of a fault; the action must not lose the quorum.
         assert!(
-            !worked || self.has_majority() || matches!(action, Action::Restart { .. }) && self.size <= 2,
+            !worked
+                || self.has_majority()
+                || matches!(action, Action::Restart { .. }) && self.size <= 2,
             "{action:?} cost the majority"
         );
     }
@@ -304,14 +345,18 @@ fn run(events: &[(Event, usize)]) {
         world.size = plan_state.size;
     };
     for (number, (event, passes)) in events.iter().enumerate() {
-        // Only faults that the cluster can tolerate are injected. The recovery tests cover the others.
-        let is_whole = world.has_majority() && world.peers.iter().all(|peer| peer.voter && world.is_up(peer.id));
+        // Only faults that the cluster can tolerate are injected. The recovery tests cover the
+        // others.
+        let is_whole = world.has_majority()
+            && world.peers.iter().all(|peer| peer.voter && world.is_up(peer.id));
         match event {
             Event::Resize(size) => desired.replicas = *size,
             Event::NewTemplate => world.revision += 1,
             Event::Restart => {
-                desired.request =
-                    Some(Request { id: number.to_string(), act: Act::Restart { pod: Some("s-0".to_owned()) } });
+                desired.request = Some(Request {
+                    id: number.to_string(),
+                    act: Act::Restart { pod: Some("s-0".to_owned()) },
+                });
             }
             Event::KillPod(ordinal) if is_whole && world.peers.len() > 2 => {
                 if let Some(pod) = world.pods.get_mut(*ordinal) {
@@ -319,7 +364,9 @@ fn run(events: &[(Event, usize)]) {
                 }
             }
             Event::LoseVolume(ordinal) if is_whole && world.peers.len() > 2 => {
-                if let (Some(Some(disk)), Some(pod)) = (world.disks.get_mut(*ordinal), world.pods.get_mut(*ordinal)) {
+                if let (Some(Some(disk)), Some(pod)) =
+                    (world.disks.get_mut(*ordinal), world.pods.get_mut(*ordinal))
+                {
                     disk.lost = true;
                     *pod = None;
                 }

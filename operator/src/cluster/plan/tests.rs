@@ -25,8 +25,8 @@ fn claim(ordinal: i32) -> Claim {
     Claim { name: format!("data-s-{ordinal}"), size: "1Gi".to_owned(), ..Claim::default() }
 }
 
-/// Returns servers with consecutive ordinals from 0, each with its readiness and revision; all are voters. `leader` is
-/// an ordinal.
+/// Returns servers with consecutive ordinals from 0, each with its readiness and revision; all are
+/// voters. `leader` is an ordinal.
 fn observed(pods: &[(bool, &str)], leader: Option<i32>) -> Observed {
     let ordinals = || (0..).zip(pods);
     let peer = |ordinal: i32| RaftServer {
@@ -39,7 +39,9 @@ fn observed(pods: &[(bool, &str)], leader: Option<i32>) -> Observed {
     Observed {
         servers: Workload { exists: true, current: true, ..Workload::default() },
         revision: Some("new".to_owned()),
-        pods: ordinals().map(|(ordinal, (ready, revision))| pod(ordinal, *ready, revision)).collect(),
+        pods: ordinals()
+            .map(|(ordinal, (ready, revision))| pod(ordinal, *ready, revision))
+            .collect(),
         claims: ordinals().map(|(ordinal, _)| claim(ordinal)).collect(),
         raft: leader.map(|_| RaftConfiguration {
             servers: ordinals().map(|(ordinal, _)| peer(ordinal)).collect(),
@@ -95,10 +97,22 @@ fn an_up_to_date_cluster_is_left_alone() {
 #[test]
 fn followers_restart_first_and_the_leader_last_after_a_transfer() {
     let three = desired(3);
-    assert_eq!(act(&three, &observed(&[(true, "old"), (true, "old"), (true, "old")], Some(2)), 3), restart(1));
-    assert_eq!(act(&three, &observed(&[(true, "old"), (true, "new"), (true, "old")], Some(2)), 3), restart(0));
-    assert_eq!(act(&three, &observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2)), 3), transfer(0));
-    assert_eq!(act(&three, &observed(&[(true, "new"), (true, "new"), (true, "old")], Some(0)), 3), restart(2));
+    assert_eq!(
+        act(&three, &observed(&[(true, "old"), (true, "old"), (true, "old")], Some(2)), 3),
+        restart(1)
+    );
+    assert_eq!(
+        act(&three, &observed(&[(true, "old"), (true, "new"), (true, "old")], Some(2)), 3),
+        restart(0)
+    );
+    assert_eq!(
+        act(&three, &observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2)), 3),
+        transfer(0)
+    );
+    assert_eq!(
+        act(&three, &observed(&[(true, "new"), (true, "new"), (true, "old")], Some(0)), 3),
+        restart(2)
+    );
     // A single server has no follower to transfer leadership to.
     assert_eq!(act(&desired(1), &observed(&[(true, "old")], Some(0)), 1), restart(0));
 }
@@ -106,7 +120,10 @@ fn followers_restart_first_and_the_leader_last_after_a_transfer() {
 #[test]
 fn no_healthy_server_is_restarted_while_another_is_unhealthy() {
     let three = desired(3);
-    assert_eq!(act(&three, &observed(&[(true, "old"), (false, "new"), (true, "old")], Some(2)), 3), Action::None);
+    assert_eq!(
+        act(&three, &observed(&[(true, "old"), (false, "new"), (true, "old")], Some(2)), 3),
+        Action::None
+    );
     assert_eq!(act(&three, &observed(&[(true, "old"), (true, "old")], Some(0)), 3), Action::None);
     assert_eq!(act(&three, &observed(&[(true, "old"); 3], None), 3), Action::None);
     let mut fresh = observed(&[(true, "old"); 3], Some(2));
@@ -117,8 +134,14 @@ fn no_healthy_server_is_restarted_while_another_is_unhealthy() {
 #[test]
 fn an_unhealthy_outdated_server_is_replaced_first() {
     let three = desired(3);
-    assert_eq!(act(&three, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(2)), 3), restart(0));
-    assert_eq!(act(&three, &observed(&[(false, "old"), (true, "old"), (true, "old")], None), 3), Action::None);
+    assert_eq!(
+        act(&three, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(2)), 3),
+        restart(0)
+    );
+    assert_eq!(
+        act(&three, &observed(&[(false, "old"), (true, "old"), (true, "old")], None), 3),
+        Action::None
+    );
     // The template never worked: no pod is ready, so replacing one can only help.
     assert_eq!(act(&three, &observed(&[(false, "old"); 3], None), 3), restart(0));
 }
@@ -135,11 +158,15 @@ fn supervised_updates_wait_before_the_leader_and_windows_before_all_servers() {
     let last = observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2));
     let supervised = PlanSpec { supervised: true, ..desired(3) };
     assert_eq!(act(&supervised, &last, 3), Action::None);
-    let asked = PlanSpec { request: request(Act::Restart { pod: Some("s-2".to_owned()) }), ..supervised };
+    let asked =
+        PlanSpec { request: request(Act::Restart { pod: Some("s-2".to_owned()) }), ..supervised };
     assert_eq!(act(&asked, &last, 3), transfer(0));
     let closed = PlanSpec { window_open: false, ..desired(3) };
     assert_eq!(act(&closed, &observed(&[(true, "old"); 3], Some(0)), 3), Action::None);
-    assert_eq!(act(&closed, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(1)), 3), restart(0));
+    assert_eq!(
+        act(&closed, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(1)), 3),
+        restart(0)
+    );
 }
 
 #[test]
@@ -156,8 +183,8 @@ fn scaling_down_removes_servers_one_by_one_with_their_volumes() {
     assert_eq!(act(&three, &observed(&[(true, "new"); 5], Some(4)), 5), transfer(0));
     let leave = Action::Leave { pod: "s-4".to_owned() };
     assert_eq!(act(&three, &observed(&[(true, "new"); 5], Some(0)), 5), leave);
-    // After the server has left, the StatefulSet shrinks, the pod and the volume are deleted, and the next server
-    // follows.
+    // After the server has left, the StatefulSet shrinks, the pod and the volume are deleted, and
+    // the next server follows.
     let mut left = observed(&[(true, "new"); 5], Some(0));
     left.raft.as_mut().expect("a leader").servers.pop();
     let shrunk = plan(&three, &left, &plan_state(5), NOW);
@@ -168,7 +195,10 @@ fn scaling_down_removes_servers_one_by_one_with_their_volumes() {
     let gone = plan(&three, &left, &ending.plan_state, NOW);
     assert_eq!(gone.action, Action::DeleteVolume { claim: "data-s-4".to_owned(), pod: None });
     left.claims.pop();
-    assert_eq!(plan(&three, &left, &gone.plan_state, NOW).action, Action::Leave { pod: "s-3".to_owned() });
+    assert_eq!(
+        plan(&three, &left, &gone.plan_state, NOW).action,
+        Action::Leave { pod: "s-3".to_owned() }
+    );
 }
 
 #[test]
@@ -217,13 +247,18 @@ fn a_lost_majority_is_recovered_only_when_confirmed() {
     }
     assert!(is_lost(&lost, &plan_state(3).voters, 3));
     assert_eq!(act(&desired(3), &lost, 3), Action::None);
-    let asked =
-        |confirm: &str| PlanSpec { request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }), ..desired(3) };
+    let asked = |confirm: &str| PlanSpec {
+        request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }),
+        ..desired(3)
+    };
     let refused = plan(&asked("other"), &lost, &plan_state(3), NOW).finished.expect("it ends");
     assert!(!refused.succeeded && refused.message.contains("\"c\""), "{refused:?}");
     let first = plan(&asked("c"), &lost, &plan_state(3), NOW);
     assert_eq!(first.action, Action::None);
-    assert_eq!(first.plan_state.recovery.as_ref().expect("written down").peers, ["id-0@10.0.0.0:8300"]);
+    assert_eq!(
+        first.plan_state.recovery.as_ref().expect("written down").peers,
+        ["id-0@10.0.0.0:8300"]
+    );
     let second = plan(&asked("c"), &lost, &first.plan_state, NOW + 1);
     assert_eq!(second.action, restart(0));
     lost.pods[0].created = NOW + 1;

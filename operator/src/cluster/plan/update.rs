@@ -1,5 +1,6 @@
-//! Rolling restart after the servers' template changed. Unhealthy servers come first, then followers. The leader is
-//! last and transfers leadership first. A healthy server is only restarted while all others are healthy.
+//! Rolling restart after the servers' template changed. Unhealthy servers come first, then
+//! followers. The leader is last and transfers leadership first. A healthy server is only restarted
+//! while all others are healthy.
 
 use super::request::restart_of_all;
 use super::{Action, PlanInputs, Step};
@@ -34,18 +35,25 @@ pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
     Some(replace_leader(inputs, UPDATE, last))
 }
 
-/// Returns the pods that do not have the current template, once the StatefulSet controller has observed it.
+/// Returns the pods that do not have the current template, once the StatefulSet controller has
+/// observed it.
 pub fn outdated<'a>(inputs: &PlanInputs<'a>) -> Vec<&'a ServerPod> {
     let observed = inputs.observed;
-    let Some(revision) = observed.revision.as_ref().filter(|_| observed.servers.current) else { return Vec::new() };
-    let is_outdated = |pod: &&ServerPod| !pod.terminating && pod.revision.as_ref().is_some_and(|own| own != revision);
+    let Some(revision) = observed.revision.as_ref().filter(|_| observed.servers.current) else {
+        return Vec::new();
+    };
+    let is_outdated = |pod: &&ServerPod| {
+        !pod.terminating && pod.revision.as_ref().is_some_and(|own| own != revision)
+    };
     observed.pods.iter().filter(is_outdated).collect()
 }
 
 /// Restarts the leader after it has transferred leadership, if there is a successor.
 pub fn replace_leader(inputs: &PlanInputs<'_>, type_: &'static str, pod: &ServerPod) -> Step {
     match inputs.successor(&pod.name) {
-        Some(id) => Step::new(type_, "TransferLeader", &pod.name, Action::TransferLeader { to: Some(id) }),
+        Some(id) => {
+            Step::new(type_, "TransferLeader", &pod.name, Action::TransferLeader { to: Some(id) })
+        }
         None => Step { type_, ..restart(pod) },
     }
 }

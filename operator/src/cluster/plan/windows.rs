@@ -6,13 +6,17 @@ const MINUTE: i64 = 60;
 const DAY: i64 = 24 * 60 * MINUTE;
 const DAYS: [Day; 7] = [Day::Thu, Day::Fri, Day::Sat, Day::Sun, Day::Mon, Day::Tue, Day::Wed];
 
-/// Reports whether a time is in one of the windows; always true without windows. `now` is in seconds since 1970.
+/// Reports whether a time is in one of the windows; always true without windows. `now` is in
+/// seconds since 1970.
 pub fn is_open(windows: &[Window], now: i64) -> bool {
     windows.is_empty() || windows.iter().any(|window| contains(window, now))
 }
 
 fn contains(window: &Window, now: i64) -> bool {
-    let minutes = window.start.split(':').fold(0, |sum, part| sum * 60 + part.parse::<i64>().unwrap_or_default());
+    let minutes = window
+        .start
+        .split(':')
+        .fold(0, |sum, part| sum * 60 + part.parse::<i64>().unwrap_or_default());
     // Today's window, or yesterday's if it has not ended.
     [0, 1].iter().any(|ago| {
         let day = now.div_euclid(DAY) - ago;

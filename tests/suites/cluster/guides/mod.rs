@@ -1,8 +1,9 @@
 //! Runs the commands of the documentation as they stand in its pages, so that they stay correct.
 //!
-//! Each page has a bash session with its own network, where the default ports are free. The root file system is read-only
-//! there, except for a temporary folder. A command must print the output that the page shows, or else succeed. Until then
-//! it is repeated, as readers do when an agent has just started. `page.rs` describes the comments for exceptions.
+//! Each page has a bash session with its own network, where the default ports are free. The root
+//! file system is read-only there, except for a temporary folder. A command must print the output
+//! that the page shows, or else succeed. Until then it is repeated, as readers do when an agent has
+//! just started. `page.rs` describes the comments for exceptions.
 
 mod page;
 
@@ -67,10 +68,19 @@ fn every_command_runs_or_has_a_reason_not_to() {
     paths.sort();
     let pages: Vec<(&str, Page)> = paths.iter().map(|path| (path.as_str(), read(path))).collect();
     for (path, page) in pages.iter().filter(|(_, page)| page.run + page.not_run.len() > 0) {
-        println!("{path}: {} blocks run, {} do not {:?}", page.run, page.not_run.len(), page.not_run);
+        println!(
+            "{path}: {} blocks run, {} do not {:?}",
+            page.run,
+            page.not_run.len(),
+            page.not_run
+        );
     }
     let with_commands = pages.iter().filter(|(_, page)| page.run > 0);
-    assert_eq!(with_commands.map(|(path, _)| *path).collect::<Vec<_>>(), PAGES, "add the page to `pages!`");
+    assert_eq!(
+        with_commands.map(|(path, _)| *path).collect::<Vec<_>>(),
+        PAGES,
+        "add the page to `pages!`"
+    );
 }
 
 fn root() -> PathBuf {
@@ -108,10 +118,20 @@ impl Session {
         let program = program.path().canonicalize().expect("the program exists");
         std::os::unix::fs::symlink(program, bin.join("consul")).expect("a link");
         // HTTP errors are failures, and the output has no progress.
-        std::fs::write(home.join(".curlrc"), "fail\nsilent\nshow-error\n").expect("the settings of curl");
+        std::fs::write(home.join(".curlrc"), "fail\nsilent\nshow-error\n")
+            .expect("the settings of curl");
         let path = std::env::var("PATH").expect("PATH is set");
         let mut bash = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "unshare", "--user", "--map-root-user", "--net", "--mount", "--pid"])
+            .args([
+                "--pdeathsig",
+                "KILL",
+                "unshare",
+                "--user",
+                "--map-root-user",
+                "--net",
+                "--mount",
+                "--pid",
+            ])
             .args(["--mount-proc", "--fork", "--kill-child", "bash", "-c", ENTER, "bash"])
             .arg(dir.path())
             .env_clear()
@@ -152,7 +172,8 @@ impl Session {
 }
 
 impl Drop for Session {
-    /// Ends bash, and everything that it started with it. If the test failed, shows the output of its commands.
+    /// Ends bash, and everything that it started with it. If the test failed, shows the output of
+    /// its commands.
     fn drop(&mut self) {
         if !std::thread::panicking() {
             // If bash has already ended, so has the rest.
@@ -163,13 +184,16 @@ impl Drop for Session {
         for (name, log) in &self.logs {
             let text = text_of(log);
             let lines: Vec<&str> = text.lines().collect();
-            eprintln!("{name}\n  {}", lines[lines.len().saturating_sub(PRINTED_LINES)..].join("\n  "));
+            eprintln!(
+                "{name}\n  {}",
+                lines[lines.len().saturating_sub(PRINTED_LINES)..].join("\n  ")
+            );
         }
     }
 }
 
-/// True if an output contains what a page shows. Numbers, spaces and line ends may differ, and a word with `...` stands for
-/// any text.
+/// True if an output contains what a page shows. Numbers, spaces and line ends may differ, and a
+/// word with `...` stands for any text.
 fn contains(output: &str, rendered: &str) -> bool {
     let (output, rendered) = (without_numbers(output), without_numbers(rendered));
     let words: Vec<&str> = rendered.split(' ').collect();
@@ -183,7 +207,11 @@ fn contains(output: &str, rendered: &str) -> bool {
 
 /// Replaces each number by 0, and white space by one space.
 fn without_numbers(text: &str) -> String {
-    let mut text = text.split_whitespace().collect::<Vec<_>>().join(" ").replace(|it: char| it.is_ascii_digit(), "0");
+    let mut text = text
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+        .replace(|it: char| it.is_ascii_digit(), "0");
     while text.contains("00") {
         text = text.replace("00", "0");
     }

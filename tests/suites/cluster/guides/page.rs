@@ -1,10 +1,12 @@
 //! The commands in a page of the documentation.
 //!
-//! Blocks of the languages `sh` and `console` contain commands. In a `console` block, commands begin with `$ `, and the
-//! lines below a command are its output. Comments, which readers do not see, mark what is special:
+//! Blocks of the languages `sh` and `console` contain commands. In a `console` block, commands
+//! begin with `$ `, and the lines below a command are its output. Comments, which readers do not
+//! see, mark what is special:
 //!
 //! - `<!-- not run: REASON -->` directly before a block excludes it.
-//! - `<!-- run: COMMANDS -->` contains commands for the test only, for example to start an agent that the page assumes.
+//! - `<!-- run: COMMANDS -->` contains commands for the test only, for example to start an agent
+//!   that the page assumes.
 
 use std::io::Write as _;
 use std::process::{Command as Process, Stdio};
@@ -49,9 +51,14 @@ impl Page {
                 reason = Some(text.to_owned());
                 continue;
             } else if let Some(language) = line.trim_start().strip_prefix("```") {
-                let block: Vec<Line> = lines.by_ref().take_while(|(_, line)| line.trim() != "```").collect();
+                let block: Vec<Line> =
+                    lines.by_ref().take_while(|(_, line)| line.trim() != "```").collect();
                 match (language, reason.take()) {
-                    ("", _) => return Err(format!("{number}: the block has no language; use sh, console or text")),
+                    ("", _) => {
+                        return Err(format!(
+                            "{number}: the block has no language; use sh, console or text"
+                        ));
+                    }
                     ("sh" | "console", Some(reason)) => page.not_run.push(reason),
                     ("sh" | "console", None) => {
                         page.commands.extend(commands(&block, language == "console")?);
@@ -87,13 +94,16 @@ fn commands(lines: &[Line], has_output: bool) -> Result<Vec<Command>, String> {
     let mut lines = lines.iter().peekable();
     while let Some(&(line, first)) = lines.next() {
         let first = if has_output { first.strip_prefix("$ ") } else { Some(first) };
-        let mut text = first.ok_or_else(|| format!("{line}: expected `$ ` and a command"))?.trim().to_owned();
+        let mut text =
+            first.ok_or_else(|| format!("{line}: expected `$ ` and a command"))?.trim().to_owned();
         while !is_complete(&text) {
-            let (_, next) = lines.next().ok_or_else(|| format!("{line}: the command is incomplete"))?;
+            let (_, next) =
+                lines.next().ok_or_else(|| format!("{line}: the command is incomplete"))?;
             text = format!("{text}\n{next}");
         }
         let mut output = String::new();
-        while has_output && let Some((_, line)) = lines.next_if(|(_, line)| !line.starts_with("$ ")) {
+        while has_output && let Some((_, line)) = lines.next_if(|(_, line)| !line.starts_with("$ "))
+        {
             output = format!("{output}{line}\n");
         }
         if !text.is_empty() {
@@ -103,7 +113,8 @@ fn commands(lines: &[Line], has_output: bool) -> Result<Vec<Command>, String> {
     Ok(commands)
 }
 
-/// Asks bash whether a command ends here, and not in a later line. An open here-document is only a warning to bash.
+/// Asks bash whether a command ends here, and not in a later line. An open here-document is only a
+/// warning to bash.
 fn is_complete(text: &str) -> bool {
     if text.chars().all(|it| it.is_alphanumeric() || " -_=.:/".contains(it)) {
         return true;
@@ -120,7 +131,11 @@ fn commands_are_found_with_their_lines_and_output() {
     let text = "<!-- run: agent & -->\n```sh\ncat > f <<EOF\na\nEOF\n\nrun \\\n  it\n```\n```hcl\na = 1\n```\n\
         <!-- run:\nhidden\n-->\n```console\n$ one 'a\nb'\nits output\nin two lines\n$ two\n```\n\
         <!-- not run: needs systemd -->\n```sh\nsystemctl\n```\n";
-    let command = |line, text: &str, output: &str| Command { line, text: text.to_owned(), output: output.to_owned() };
+    let command = |line, text: &str, output: &str| Command {
+        line,
+        text: text.to_owned(),
+        output: output.to_owned(),
+    };
     let page = Page {
         commands: vec![
             command(1, "agent &", ""),

@@ -1,4 +1,5 @@
-//! The node proxy with simulated pods: connections between them go through the mesh, without a proxy in any pod.
+//! The node proxy with simulated pods: connections between them go through the mesh, without a
+//! proxy in any pod.
 
 mod transparency;
 
@@ -37,7 +38,9 @@ impl Part {
     fn start(agent: &Agent, arguments: &[&str]) -> Self {
         let mut command = Command::new(Program::ours().path());
         command.args(["connect", "node-proxy", "-log-level=err"]).args(arguments);
-        command.env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string()).stdin(Stdio::null());
+        command
+            .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())
+            .stdin(Stdio::null());
         Self(command.spawn().expect("the program starts"))
     }
 
@@ -49,10 +52,17 @@ impl Part {
 }
 
 /// Sends a request with a token. Returns the status and the body.
-fn send_request(agent: &Agent, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
+fn send_request(
+    agent: &Agent,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let headers = [("X-Consul-Token", token)];
-    let reply = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes()).expect("a response");
+    let reply = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())
+        .expect("a response");
     (reply.status, serde_json::from_str(&reply.text()).unwrap_or_default())
 }
 
@@ -69,7 +79,11 @@ fn register(agent: &Agent, pod: &Pod, service: &str) {
         "concord-k8s-node": "node", "concord-pod-uid": pod.uid,
         "concord-service-addresses": format!("{SERVICE}:80=8080"),
     });
-    let meta = if service == "api" { meta } else { json!({"concord-k8s-node": "node", "concord-pod-uid": pod.uid}) };
+    let meta = if service == "api" {
+        meta
+    } else {
+        json!({"concord-k8s-node": "node", "concord-pod-uid": pod.uid})
+    };
     register_proxy(agent, pod, service, 15008, &meta);
 }
 
@@ -97,12 +111,16 @@ struct Seen {
 /// Length of the line with which [`serve`] greets.
 const GREETING_BYTES: usize = 48;
 
-/// Returns whether a pod has an open connection from one port to another. `network` is the file of its namespace.
+/// Returns whether a pod has an open connection from one port to another. `network` is the file of
+/// its namespace.
 fn has_socket(network: &str, from: u16, to: u16) -> bool {
-    let table = |name: &str| std::fs::read_to_string(network.replace("ns/net", name)).unwrap_or_default();
+    let table =
+        |name: &str| std::fs::read_to_string(network.replace("ns/net", name)).unwrap_or_default();
     (table("net/tcp") + &table("net/tcp6")).lines().any(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        fields[1].ends_with(&format!(":{from:04X}")) && fields[2].ends_with(&format!(":{to:04X}")) && fields[3] == "01"
+        fields[1].ends_with(&format!(":{from:04X}"))
+            && fields[2].ends_with(&format!(":{to:04X}"))
+            && fields[3] == "01"
     })
 }
 
@@ -119,7 +137,8 @@ fn greet(network: &str, mut stream: &TcpStream) -> std::io::Result<()> {
     stream.write_all(format!("{line:<GREETING_BYTES$}").as_bytes())
 }
 
-/// Serves connections on a port of a pod until the test ends: greets each caller, then echoes what it receives.
+/// Serves connections on a port of a pod until the test ends: greets each caller, then echoes what
+/// it receives.
 fn serve(pod: &Pod, port: u16) {
     let (listener, network) = (listen(pod, port), pod.network());
     std::thread::spawn(move || {
@@ -137,13 +156,18 @@ fn serve(pod: &Pod, port: u16) {
 fn call(pod: &Pod, address: &str) -> Result<(TcpStream, Seen), String> {
     let address: SocketAddr = address.parse().expect("an address");
     let wrong = |error: std::io::Error| error.to_string();
-    let mut stream = pod.inside(|| TcpStream::connect_timeout(&address, Duration::from_secs(5))).map_err(wrong)?;
+    let mut stream = pod
+        .inside(|| TcpStream::connect_timeout(&address, Duration::from_secs(5)))
+        .map_err(wrong)?;
     stream.set_read_timeout(Some(Duration::from_secs(20))).map_err(wrong)?;
     let mut greeting = [0; GREETING_BYTES];
     stream.read_exact(&mut greeting).map_err(wrong)?;
     let greeting = String::from_utf8_lossy(&greeting);
     let (caller, is_proxied) = greeting.trim().split_once(' ').expect("a greeting");
-    Ok((stream, Seen { caller: caller.parse().expect("an address"), is_proxied: is_proxied == "true" }))
+    Ok((
+        stream,
+        Seen { caller: caller.parse().expect("an address"), is_proxied: is_proxied == "true" },
+    ))
 }
 
 /// Connects from a pod, and fails unless the connection goes through the mesh.
@@ -178,7 +202,10 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
 
     agent.put("/v1/connect/intentions/exact?source=web&destination=api", r#"{"Action": "deny"}"#);
     let mut byte = [0];
-    assert!(matches!((&by_service).read(&mut byte), Ok(0) | Err(_)), "an intention closes the connection");
+    assert!(
+        matches!((&by_service).read(&mut byte), Ok(0) | Err(_)),
+        "an intention closes the connection"
+    );
     call(&web, &direct).map(drop).expect_err("an intention denies it");
 
     agent.put("/v1/connect/intentions/exact?source=web&destination=api", r#"{"Action": "allow"}"#);
@@ -206,10 +233,16 @@ fn the_mesh_entry_can_forbid_destinations_outside_of_the_mesh() {
     let _helper = Part::start(&agent, &["-helper", &socket]);
     let _proxy = Part::start(&agent, &["-node=node", &socket]);
     for is_forbidden in [true, false] {
-        put(&agent, "/v1/config", &json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": is_forbidden}}));
-        eventually("the entry decides", TIMEOUT, || match call(&web, &format!("{}:8080", outside.address)) {
-            found if found.is_err() == is_forbidden => Ok(()),
-            found => Err(format!("{found:?}")),
+        put(
+            &agent,
+            "/v1/config",
+            &json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": is_forbidden}}),
+        );
+        eventually("the entry decides", TIMEOUT, || {
+            match call(&web, &format!("{}:8080", outside.address)) {
+                found if found.is_err() == is_forbidden => Ok(()),
+                found => Err(format!("{found:?}")),
+            }
         });
     }
 }
@@ -227,8 +260,10 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let start = |node: &str| {
         let socket = format!("-socket={}", dir.path().join(node).display());
-        let (address, network) = (format!("-node-address={node}"), format!("-node-network={}", outside.network()));
-        let helper = Part::start(&agent, &["-helper", &socket, &address, &network, "-refuse-plaintext"]);
+        let (address, network) =
+            (format!("-node-address={node}"), format!("-node-network={}", outside.network()));
+        let helper =
+            Part::start(&agent, &["-helper", &socket, &address, &network, "-refuse-plaintext"]);
         (helper, Part::start(&agent, &["-node=node", &socket]))
     };
     let (_helper, proxy) = start(&outside.address.to_string());
@@ -240,10 +275,11 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
 
     // Another proxy takes over, for which the caller is not the node.
     let (_helper, other) = start("192.0.2.1");
-    let refusal = eventually("connections to be refused", TIMEOUT, || match call(&outside, &direct) {
-        Err(error) => Ok(error),
-        Ok(_) => Err("the caller is connected".to_owned()),
-    });
+    let refusal =
+        eventually("connections to be refused", TIMEOUT, || match call(&outside, &direct) {
+            Err(error) => Ok(error),
+            Ok(_) => Err("the caller is connected".to_owned()),
+        });
     assert!(refusal.contains("refused"), "{refusal}");
     proxy.terminate();
     call(&outside, &direct).map(drop).expect_err("the other proxy still serves the pod");
@@ -263,8 +299,10 @@ struct RefusingNode {
 
 impl RefusingNode {
     fn start(node: &Pod) -> Self {
-        let (agent, dir) =
-            (Agent::server(&Program::ours(), &["-node=n1"]), tempfile::tempdir().expect("a temporary folder"));
+        let (agent, dir) = (
+            Agent::server(&Program::ours(), &["-node=n1"]),
+            tempfile::tempdir().expect("a temporary folder"),
+        );
         let path = dir.path().display();
         let list = r#"{"cniVersion": "1.0.0", "name": "net", "plugins": [{"type": "bridge"}]}"#;
         for (name, content) in [("net.conflist", list), ("bridge", "")] {
@@ -278,19 +316,23 @@ impl RefusingNode {
             format!("-cni-net-dir={path}"),
             format!("-cni-socket={path}/plugin.sock"),
         ];
-        let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["-helper", "-refuse-plaintext"]).collect();
+        let flags: Vec<&str> =
+            flags.iter().map(String::as_str).chain(["-helper", "-refuse-plaintext"]).collect();
         Self { _helper: Part::start(&agent, &flags), agent, dir }
     }
 
     fn start_proxy(&self) -> Part {
-        Part::start(&self.agent, &["-node=node", &format!("-socket={}/helper.sock", self.dir.path().display())])
+        Part::start(
+            &self.agent,
+            &["-node=node", &format!("-socket={}/helper.sock", self.dir.path().display())],
+        )
     }
 
     /// Waits until the network plugin is installed. Returns the network configuration.
     fn wait_for_plugin(&self) -> String {
         eventually("the plugin to be installed", TIMEOUT, || {
-            let list =
-                std::fs::read_to_string(self.dir.path().join("net.conflist")).map_err(|error| error.to_string())?;
+            let list = std::fs::read_to_string(self.dir.path().join("net.conflist"))
+                .map_err(|error| error.to_string())?;
             if list.contains("concord-mesh") { Ok(list) } else { Err(list) }
         })
     }
@@ -302,9 +344,11 @@ impl RefusingNode {
     }
 }
 
-/// Returns whether a connection from a pod to an address is accepted. Anything else than a refusal is an error of the test.
+/// Returns whether a connection from a pod to an address is accepted. Anything else than a refusal
+/// is an error of the test.
 fn is_accepted(from: &Pod, address: &str) -> bool {
-    match from.inside(|| TcpStream::connect_timeout(&address.parse().expect("an address"), TIMEOUT)) {
+    match from.inside(|| TcpStream::connect_timeout(&address.parse().expect("an address"), TIMEOUT))
+    {
         Ok(_) => true,
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => false,
         Err(error) => panic!("{address}: {error}"),
@@ -324,12 +368,20 @@ fn open_paths(node: &Pod, outside: &Pod) -> Vec<String> {
     note("probe".to_owned(), is_accepted(node, "10.88.0.3:8080"));
     note("node, other port".to_owned(), is_accepted(node, "10.88.0.3:9090"));
     let mut user = Command::new("bash");
-    user.args(["-c", "exec 3<>/dev/tcp/10.88.0.3/8080"]).uid(65534).current_dir("/").stderr(Stdio::null());
-    note("other user of the node".to_owned(), node.inside(|| user.status()).expect("bash").success());
+    user.args(["-c", "exec 3<>/dev/tcp/10.88.0.3/8080"])
+        .uid(65534)
+        .current_dir("/")
+        .stderr(Stdio::null());
+    note(
+        "other user of the node".to_owned(),
+        node.inside(|| user.status()).expect("bash").success(),
+    );
     note("exception".to_owned(), is_accepted(outside, "10.88.0.3:9100"));
     note("IPv6".to_owned(), is_accepted(outside, "[fd00::3]:6060"));
     for ttl in [62, 63, 65, 66, 255, 64] {
-        outside.inside(|| std::fs::write("/proc/sys/net/ipv4/ip_default_ttl", ttl.to_string())).expect("a setting");
+        outside
+            .inside(|| std::fs::write("/proc/sys/net/ipv4/ip_default_ttl", ttl.to_string()))
+            .expect("a setting");
         for (path, address) in [("pod", "10.88.0.3:8080"), ("node port", "10.88.0.1:30080")] {
             note(format!("{path}, TTL {ttl}"), is_accepted(outside, address));
         }
@@ -360,7 +412,8 @@ fn no_path_into_a_pod_accepts_plain_callers() {
     });
     register_proxy(&mesh.agent, &api, "api", 15008, &meta);
     let is_served = |wanted| wait_until_accepted(&outside, "10.88.0.3:15008", wanted);
-    let is_closed = |state: &str| assert_eq!(open_paths(&node, &outside), ["probe", "exception"], "{state}");
+    let is_closed =
+        |state: &str| assert_eq!(open_paths(&node, &outside), ["probe", "exception"], "{state}");
     let mut proxy = mesh.start_proxy();
     is_served(true);
     wait_until_accepted(&outside, "10.88.0.3:8080", false);
@@ -400,9 +453,12 @@ fn pods_with_envoy_neither_accept_nor_make_plain_calls() {
     register_proxy(&mesh.agent, &web, "web", 20000, &meta);
     let _proxy = mesh.start_proxy();
     for (from, to, port) in [(&web, &api, 8080), (&api, &web, 9090)] {
-        eventually("a call through the mesh", TIMEOUT, || call_in_mesh(from, &format!("{}:{port}", to.address)));
+        eventually("a call through the mesh", TIMEOUT, || {
+            call_in_mesh(from, &format!("{}:{port}", to.address))
+        });
     }
-    let accepted = [8080, 9090, 20000].map(|port| is_accepted(&node, &format!("{}:{port}", web.address)));
+    let accepted =
+        [8080, 9090, 20000].map(|port| is_accepted(&node, &format!("{}:{port}", web.address)));
     assert_eq!(accepted, [false, false, true], "only the port of Envoy is open");
 }
 
@@ -419,7 +475,10 @@ fn a_pod_that_starts_before_its_registration_refuses_plain_callers() {
     let plugin = start_plugin(&api, &format!("{}/plugin.sock", mesh.dir.path().display()));
     assert!(plugin.wait_with_output().expect("it ends").status.success());
     assert!(!is_accepted(&outside, "10.88.0.3:8080"));
-    assert!(configuration.contains("alwaysWaits"), "without a proxy, pods must not start: {configuration}");
+    assert!(
+        configuration.contains("alwaysWaits"),
+        "without a proxy, pods must not start: {configuration}"
+    );
     mesh.list("kubernetes-mesh-members", &["shop", &format!("excluded/{}", api.uid)]);
     wait_until_accepted(&outside, "10.88.0.3:8080", true);
 }
@@ -452,8 +511,12 @@ fn start_plugin(pod: &Pod, socket: &str) -> Child {
     });
     let mut command = Command::new(Program::ours().path());
     command.arg0("concord-mesh").env("CNI_COMMAND", "ADD").env("CNI_NETNS", pod.network());
-    command.env("CNI_ARGS", format!("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-1;K8S_POD_UID={}", pod.uid));
-    let mut plugin = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program starts");
+    command.env(
+        "CNI_ARGS",
+        format!("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-1;K8S_POD_UID={}", pod.uid),
+    );
+    let mut plugin =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program starts");
     let mut input = plugin.stdin.take().expect("its input");
     input.write_all(configuration.to_string().as_bytes()).expect("it reads its configuration");
     plugin
@@ -480,9 +543,13 @@ fn a_pod_starts_when_its_connections_are_redirected() {
 
     let plugin = start_plugin(&web, &path("plugin.sock"));
     let socket = format!("-socket={}", path("helper.sock"));
-    let directories = ["cni-bin-dir", "cni-net-dir"].map(|flag| format!("-{flag}={}", dir.path().display()));
+    let directories =
+        ["cni-bin-dir", "cni-net-dir"].map(|flag| format!("-{flag}={}", dir.path().display()));
     let plugin_socket = format!("-cni-socket={}", path("plugin.sock"));
-    let _helper = Part::start(&agent, &["-helper", &socket, &directories[0], &directories[1], &plugin_socket]);
+    let _helper = Part::start(
+        &agent,
+        &["-helper", &socket, &directories[0], &directories[1], &plugin_socket],
+    );
     let _proxy = Part::start(&agent, &["-node=node", &socket]);
     let output = plugin.wait_with_output().expect("it ends");
     let result: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -493,7 +560,8 @@ fn a_pod_starts_when_its_connections_are_redirected() {
     });
     call_in_mesh(&web, &format!("{}:8080", api.address)).expect("the first call");
     eventually("the plugin to be installed", TIMEOUT, || {
-        let list = std::fs::read_to_string(path("net.conflist")).map_err(|error| error.to_string())?;
+        let list =
+            std::fs::read_to_string(path("net.conflist")).map_err(|error| error.to_string())?;
         if list.contains("concord-mesh") { Ok(()) } else { Err(list) }
     });
 }
@@ -504,7 +572,10 @@ fn with_acls() -> (Agent, Agent) {
         r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" }} }}"#
     );
     let server = Agent::server(&Program::ours(), &["-node=n1", &acl]);
-    let client = Agent::start(&Program::ours(), &["-node=n2", &format!("-retry-join={}", server.address()), &acl]);
+    let client = Agent::start(
+        &Program::ours(),
+        &["-node=n2", &format!("-retry-join={}", server.address()), &acl],
+    );
     client.wait_for_leader();
     eventually("the management token", TIMEOUT, || {
         match send_request(&client, ROOT, "GET", "/v1/agent/self", &Value::Null) {
@@ -515,13 +586,18 @@ fn with_acls() -> (Agent, Agent) {
     (server, client)
 }
 
-/// Creates the objects with which the operator lets the proxy of a node log in. Returns the ID of the policy.
+/// Creates the objects with which the operator lets the proxy of a node log in. Returns the ID of
+/// the policy.
 fn allow_login(agent: &Agent, signer: &Signer) -> String {
     let config = json!({
         "JWTValidationPubKeys": [signer.public_key], "BoundAudiences": ["mesh"],
         "ClaimMappings": {"/kubernetes.io/node/name": "node"},
     });
-    put(agent, "/v1/acl/auth-method", &json!({"Name": "mesh", "Type": "jwt", "MaxTokenTTL": "1h", "Config": config}));
+    put(
+        agent,
+        "/v1/acl/auth-method",
+        &json!({"Name": "mesh", "Type": "jwt", "MaxTokenTTL": "1h", "Config": config}),
+    );
     let rule = json!({"AuthMethod": "mesh", "BindType": "policy", "BindName": "node", "Selector": "value.node == \"node.example\""});
     put(agent, "/v1/acl/binding-rule", &rule);
     let policy = put(agent, "/v1/acl/policy", &json!({"Name": "node", "Rules": rules(&[])}));
@@ -529,15 +605,18 @@ fn allow_login(agent: &Agent, signer: &Signer) -> String {
 }
 
 fn rules(services: &[&str]) -> String {
-    let own: Value = services.iter().map(|name| ((*name).to_owned(), json!({"policy": "write"}))).collect();
+    let own: Value =
+        services.iter().map(|name| ((*name).to_owned(), json!({"policy": "write"}))).collect();
     let all = json!({"": {"policy": "read"}});
     json!({"node_prefix": all, "service_prefix": all, "service": own}).to_string()
 }
 
 /// Returns the accessor IDs of the tokens that logins have created.
 fn logins(agent: &Agent) -> Vec<String> {
-    let (_, tokens) = send_request(agent, ROOT, "GET", "/v1/acl/tokens?authmethod=mesh", &Value::Null);
-    let accessors = tokens.as_array().expect("a list").iter().map(|token| token["AccessorID"].as_str());
+    let (_, tokens) =
+        send_request(agent, ROOT, "GET", "/v1/acl/tokens?authmethod=mesh", &Value::Null);
+    let accessors =
+        tokens.as_array().expect("a list").iter().map(|token| token["AccessorID"].as_str());
     accessors.map(|accessor| accessor.expect("an ID").to_owned()).collect()
 }
 
@@ -555,7 +634,9 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     let _helper = Part::start(&agent, &["-helper", &socket]);
     let file = format!("-bearer-token-file={}", credential.display());
     let proxy = Part::start(&agent, &["-node=node", &socket, "-login-method=mesh", &file]);
-    let first = eventually("a login", TIMEOUT, || logins(&server).pop().ok_or_else(|| "no token".to_owned()));
+    let first = eventually("a login", TIMEOUT, || {
+        logins(&server).pop().ok_or_else(|| "no token".to_owned())
+    });
 
     let allow = |services: &[&str]| {
         let changed = json!({"ID": policy, "Name": "node", "Rules": rules(services)});
@@ -572,7 +653,11 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     // The permissions that the agent has cached for the token do not include this service.
     allow(&["web", "api"]);
     register(&server, &web, "web");
-    put(&server, "/v1/connect/intentions/exact?source=web&destination=api", &json!({"Action": "allow"}));
+    put(
+        &server,
+        "/v1/connect/intentions/exact?source=web&destination=api",
+        &json!({"Action": "allow"}),
+    );
     let direct = format!("{}:8080", api.address);
     let by_mesh = || call_in_mesh(&web, &direct);
     // Less than the 30 s for which the agent keeps them.
@@ -584,15 +669,28 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     assert_eq!(status, 200, "{token}");
     let token = token["SecretID"].as_str().expect("a token");
     let leaf = |service: &str| {
-        send_request(&server, token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), &Value::Null).0
+        send_request(
+            &server,
+            token,
+            "GET",
+            &format!("/v1/agent/connect/ca/leaf/{service}"),
+            &Value::Null,
+        )
+        .0
     };
     assert_eq!((leaf("api"), leaf("db")), (200, 403));
     assert_eq!(send_request(&server, token, "POST", "/v1/acl/logout", &Value::Null).0, 200);
 
     // As after a restored snapshot.
     send_request(&server, ROOT, "DELETE", &format!("/v1/acl/token/{first}"), &Value::Null);
-    put(&server, "/v1/connect/intentions/exact?source=web&destination=api", &json!({"Action": "deny"}));
-    eventually("another login", TIMEOUT, || logins(&server).pop().ok_or_else(|| "no token".to_owned()));
+    put(
+        &server,
+        "/v1/connect/intentions/exact?source=web&destination=api",
+        &json!({"Action": "deny"}),
+    );
+    eventually("another login", TIMEOUT, || {
+        logins(&server).pop().ok_or_else(|| "no token".to_owned())
+    });
     eventually("the intention", TIMEOUT, || {
         call(&web, &direct).err().ok_or_else(|| "the caller is connected".to_owned())
     });
@@ -607,11 +705,16 @@ fn a_pod_that_uses_the_port_of_the_proxy_accepts_callers_again_when_it_leaves() 
     let _taken = api.inside(|| TcpListener::bind("0.0.0.0:15001").expect("a free port"));
     let mesh = RefusingNode::start(&node);
     mesh.list("kubernetes-mesh-members", &["shop"]);
-    let meta = json!({"concord-k8s-node": "node", "concord-pod-uid": api.uid, "external-k8s-ns": "shop"});
+    let meta =
+        json!({"concord-k8s-node": "node", "concord-pod-uid": api.uid, "external-k8s-ns": "shop"});
     register_proxy(&mesh.agent, &api, "api", 15008, &meta);
     let _proxy = mesh.start_proxy();
     wait_until_accepted(&node, "10.88.0.3:8080", false);
     mesh.list("kubernetes-mesh-members", &[]);
-    put(&mesh.agent, "/v1/catalog/deregister", &json!({"Node": "kubernetes", "ServiceID": api.uid}));
+    put(
+        &mesh.agent,
+        "/v1/catalog/deregister",
+        &json!({"Node": "kubernetes", "ServiceID": api.uid}),
+    );
     wait_until_accepted(&node, "10.88.0.3:8080", true);
 }

@@ -1,4 +1,5 @@
-//! Connections behave the same with and without the mesh, and depend on as little of it as possible.
+//! Connections behave the same with and without the mesh, and depend on as little of it as
+//! possible.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,8 +11,8 @@ use tests::proxies::assert_echo;
 use tests::{Agent, Program, eventually};
 
 use super::{
-    Part, RefusingNode, TIMEOUT, call, call_in_mesh, greet, is_accepted, listen, put, register_proxy, serve,
-    wait_until_accepted,
+    Part, RefusingNode, TIMEOUT, call, call_in_mesh, greet, is_accepted, listen, put,
+    register_proxy, serve, wait_until_accepted,
 };
 
 /// Addresses that lead to the port 8080 of the second pod: its own, and those of a Service.
@@ -41,7 +42,8 @@ const BEHAVIORS: [Behavior; 8] = [
 ];
 
 fn abort(stream: TcpStream) {
-    setsockopt(&stream, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 }).expect("an option");
+    setsockopt(&stream, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 })
+        .expect("an option");
     drop(stream);
 }
 
@@ -66,13 +68,19 @@ fn half_close(first: &TcpStream, mut second: TcpStream) -> String {
     format!("{before}, {}", rest(first))
 }
 
-/// Starts a node and two pods with both versions of IP. The node forwards the addresses of a Service to the second pod.
+/// Starts a node and two pods with both versions of IP. The node forwards the addresses of a
+/// Service to the second pod.
 fn dual_stack() -> [Pod; 3] {
     let [node, web, api] = node_with_pods();
     node.run("ip address add fd00::1/64 dev bridge0 nodad");
-    node.inside(|| std::fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1")).expect("a setting");
-    node.run("iptables -t nat -A PREROUTING -p tcp -d 10.96.0.7 -j DNAT --to-destination 10.88.0.3:8080");
-    node.run("ip6tables -t nat -A PREROUTING -p tcp -d fd96::7 -j DNAT --to-destination [fd00::3]:8080");
+    node.inside(|| std::fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1"))
+        .expect("a setting");
+    node.run(
+        "iptables -t nat -A PREROUTING -p tcp -d 10.96.0.7 -j DNAT --to-destination 10.88.0.3:8080",
+    );
+    node.run(
+        "ip6tables -t nat -A PREROUTING -p tcp -d fd96::7 -j DNAT --to-destination [fd00::3]:8080",
+    );
     for (pod, address) in [(&web, "fd00::2"), (&api, "fd00::3")] {
         pod.run(&format!("ip address add {address}/64 dev eth0 nodad"));
         pod.run("ip -6 route add default via fd00::1");
@@ -82,7 +90,8 @@ fn dual_stack() -> [Pod; 3] {
     api.run("ip -6 route add fd00::2 via fd00::1");
     api.inside(|| {
         for setting in ["ipv4/conf/all", "ipv4/conf/eth0", "ipv6/conf/eth0"] {
-            std::fs::write(format!("/proc/sys/net/{setting}/accept_redirects"), "0").expect("a setting");
+            std::fs::write(format!("/proc/sys/net/{setting}/accept_redirects"), "0")
+                .expect("a setting");
         }
     });
     [node, web, api]
@@ -95,10 +104,13 @@ fn register_with(agent: &Agent, pod: &Pod, service: &str, mut meta: Value) {
     register_proxy(agent, pod, service, 15008, &meta);
 }
 
-/// Connects a pod with the listener of another one. Returns the results of all behaviors for all addresses.
+/// Connects a pod with the listener of another one. Returns the results of all behaviors for all
+/// addresses.
 fn observe(web: &Pod, api: &Pod, listener: &TcpListener, is_proxied: bool) -> Vec<String> {
     let mut results = Vec::new();
-    for (address, (name, behavior)) in ADDRESSES.iter().flat_map(|address| BEHAVIORS.map(|it| (address, it))) {
+    for (address, (name, behavior)) in
+        ADDRESSES.iter().flat_map(|address| BEHAVIORS.map(|it| (address, it)))
+    {
         let (listener, network) = (listener.try_clone().expect("a copy"), api.network());
         let accepting = std::thread::spawn(move || {
             let (server, _) = listener.accept()?;
@@ -109,7 +121,11 @@ fn observe(web: &Pod, api: &Pod, listener: &TcpListener, is_proxied: bool) -> Ve
         let (caller, seen) = call(web, address).expect(address);
         let server = accepting.join().expect("a thread").expect("a connection");
         assert_eq!(seen.is_proxied, is_proxied, "{address}");
-        let ends = (seen.caller, server.local_addr().expect("an address"), caller.peer_addr().expect("an address"));
+        let ends = (
+            seen.caller,
+            server.local_addr().expect("an address"),
+            caller.peer_addr().expect("an address"),
+        );
         results.push(format!("{address}, {name}: {ends:?} {}", behavior(caller, server)));
     }
     results
@@ -138,11 +154,18 @@ fn sockets_behave_the_same_with_and_without_the_mesh() {
     }
 
     // The one difference: the proxy accepts a connection before it knows that the port is closed.
-    let closed = web.inside(|| TcpStream::connect("10.88.0.3:7070")).and_then(|mut it| it.read(&mut [0]));
+    let closed =
+        web.inside(|| TcpStream::connect("10.88.0.3:7070")).and_then(|mut it| it.read(&mut [0]));
     assert_eq!(closed.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
 
-    put(&mesh.agent, "/v1/connect/intentions/exact?source=web&destination=api", &json!({"Action": "deny"}));
-    eventually("the intention", TIMEOUT, || call(&web, "10.88.0.3:9090").err().ok_or("connected".to_owned()));
+    put(
+        &mesh.agent,
+        "/v1/connect/intentions/exact?source=web&destination=api",
+        &json!({"Action": "deny"}),
+    );
+    eventually("the intention", TIMEOUT, || {
+        call(&web, "10.88.0.3:9090").err().ok_or("connected".to_owned())
+    });
     call(&web, "[fd00::3]:9090").expect_err("the intention also applies to IPv6");
 }
 
@@ -157,18 +180,29 @@ fn connections_that_leave_the_mesh_do_not_depend_on_the_proxy() {
     wait_until_accepted(&node, "10.88.0.2:15008", true);
     // A pod becomes a destination when it joins, and is none after it has left.
     register_with(&mesh.agent, &api, "api", json!({}));
-    let in_mesh = eventually("a call through the mesh", TIMEOUT, || call_in_mesh(&web, "10.88.0.3:8080"));
-    put(&mesh.agent, "/v1/catalog/deregister", &json!({"Node": "kubernetes", "ServiceID": api.uid}));
+    let in_mesh =
+        eventually("a call through the mesh", TIMEOUT, || call_in_mesh(&web, "10.88.0.3:8080"));
+    put(
+        &mesh.agent,
+        "/v1/catalog/deregister",
+        &json!({"Node": "kubernetes", "ServiceID": api.uid}),
+    );
     // The proxy would accept the connection.
-    eventually("a refusal by the destination", TIMEOUT, || match web.inside(|| TcpStream::connect("10.88.0.3:7070")) {
-        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(()),
-        other => Err(format!("{other:?}")),
+    eventually("a refusal by the destination", TIMEOUT, || {
+        match web.inside(|| TcpStream::connect("10.88.0.3:7070")) {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
 
     let outside = ["10.88.0.1:8080", "[fd00::1]:8080"];
     let open = outside.map(|address| call(&web, address).expect(address).0);
     drop(proxy);
-    assert_eq!(rest(&in_mesh), "0 bytes, Err(ConnectionReset)", "a connection that is cut does not look complete");
+    assert_eq!(
+        rest(&in_mesh),
+        "0 bytes, Err(ConnectionReset)",
+        "a connection that is cut does not look complete"
+    );
     for (stream, address) in open.iter().zip(outside) {
         assert_echo(stream, "still here").expect(address);
         call(&web, address).expect(address);
@@ -181,7 +215,11 @@ fn callers_are_checked_while_the_servers_are_down() {
     serve(&api, 8080);
     serve(&web, 8080);
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
-    put(&agent, "/v1/connect/intentions/exact?source=api&destination=web", &json!({"Action": "deny"}));
+    put(
+        &agent,
+        "/v1/connect/intentions/exact?source=api&destination=web",
+        &json!({"Action": "deny"}),
+    );
     // A third pod has ended, which the catalog cannot learn any more.
     let ended = json!({"Node": "kubernetes", "Address": "127.0.0.1", "Service": {
         "Kind": "connect-proxy", "Service": "api-sidecar-proxy", "Address": "10.88.0.1", "Port": 15008,
@@ -189,13 +227,17 @@ fn callers_are_checked_while_the_servers_are_down() {
         "Meta": {"concord-k8s-node": "other", "concord-pod-uid": "a", "concord-service-addresses": "10.96.0.7:80=8080/sticky"},
     }});
     put(&agent, "/v1/catalog/register", &ended);
-    // Each pod calls itself through a Service, so that the proxy has not seen the other one as its caller.
-    for (pod, service, addresses) in [(&web, "web", "10.96.0.8:80=8080"), (&api, "api", "10.96.0.7:80=8080/sticky")] {
+    // Each pod calls itself through a Service, so that the proxy has not seen the other one as its
+    // caller.
+    for (pod, service, addresses) in
+        [(&web, "web", "10.96.0.8:80=8080"), (&api, "api", "10.96.0.7:80=8080/sticky")]
+    {
         register_with(&agent, pod, service, json!({"concord-service-addresses": addresses}));
     }
     let dir = tempfile::tempdir().expect("a temporary folder");
     let socket = format!("-socket={}", dir.path().join("helper.sock").display());
-    let _parts = [Part::start(&agent, &["-helper", &socket]), Part::start(&agent, &["-node=node", &socket])];
+    let _parts =
+        [Part::start(&agent, &["-helper", &socket]), Part::start(&agent, &["-node=node", &socket])];
     for (pod, address) in [(&web, "10.96.0.8:80"), (&api, "10.96.0.7:80")] {
         eventually("a call through the mesh", TIMEOUT, || call_in_mesh(pod, address));
     }
@@ -216,11 +258,16 @@ fn ports_can_accept_plain_callers_or_stay_outside_of_the_mesh() {
     eventually("a call through the mesh", TIMEOUT, || call_in_mesh(&web, "10.88.0.3:8080"));
     for host in ["10.88.0.3", "[fd00::3]"] {
         assert!(!call(&web, &format!("{host}:9090")).expect("a plain call").1.is_proxied);
-        assert_eq!([8080, 9090].map(|port| is_accepted(&node, &format!("{host}:{port}"))), [false, true]);
+        assert_eq!(
+            [8080, 9090].map(|port| is_accepted(&node, &format!("{host}:{port}"))),
+            [false, true]
+        );
     }
     register_with(&mesh.agent, &api, "api", json!({"concord-plaintext-ports": "*"}));
     for host in ["10.88.0.3", "[fd00::3]"] {
         wait_until_accepted(&node, &format!("{host}:8080"), true);
-        eventually("a call through the mesh", TIMEOUT, || call_in_mesh(&web, &format!("{host}:9090")));
+        eventually("a call through the mesh", TIMEOUT, || {
+            call_in_mesh(&web, &format!("{host}:9090"))
+        });
     }
 }

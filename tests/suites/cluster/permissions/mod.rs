@@ -12,15 +12,19 @@ use tests::{Agent, Program, eventually, http};
 
 const MANAGEMENT: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
 const LIMIT: Duration = Duration::from_secs(60);
-const WRITE_WEB: &str = r#"service "web" { policy = "write" } service "web-sidecar-proxy" { policy = "write" }"#;
+const WRITE_WEB: &str =
+    r#"service "web" { policy = "write" } service "web-sidecar-proxy" { policy = "write" }"#;
 
 /// Server `n1` with ACLs and the default policy `deny`.
 struct Guarded(Agent);
 
 impl Guarded {
     fn start() -> Self {
-        let tokens = format!("tokens {{ initial_management = {MANAGEMENT:?} agent = {MANAGEMENT:?} }}");
-        let acl = format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" token_ttl = "1s" {tokens} }}"#);
+        let tokens =
+            format!("tokens {{ initial_management = {MANAGEMENT:?} agent = {MANAGEMENT:?} }}");
+        let acl = format!(
+            r#"-hcl=acl {{ enabled = true default_policy = "deny" token_ttl = "1s" {tokens} }}"#
+        );
         let guarded = Self(Agent::server(&Program::ours(), &["-node=n1", &acl]));
         eventually("the node is registered", LIMIT, || {
             let response = guarded.call("GET", "health/node/n1", MANAGEMENT, &Value::Null);
@@ -31,8 +35,14 @@ impl Guarded {
 
     fn call(&self, method: &str, path: &str, token: &str, body: &Value) -> http::Response {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-        http::request(self.0.address().port(8500), method, &format!("/v1/{path}"), &[("X-Consul-Token", token)], &body)
-            .unwrap_or_else(|error| panic!("{method} {path}: {error}"))
+        http::request(
+            self.0.address().port(8500),
+            method,
+            &format!("/v1/{path}"),
+            &[("X-Consul-Token", token)],
+            &body,
+        )
+        .unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
 
     /// Sends a request with the management token, which must succeed.
@@ -61,6 +71,10 @@ impl Guarded {
         let response = self.call("PUT", path, token, body);
         let status = if path == "txn" { 409 } else { 403 };
         let text = response.text().replace("\\\"", "\"");
-        assert!(response.status == status && text.contains(permission), "{path} {body}: {} {text}", response.status);
+        assert!(
+            response.status == status && text.contains(permission),
+            "{path} {body}: {} {text}",
+            response.status
+        );
     }
 }

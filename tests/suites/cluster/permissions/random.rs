@@ -1,5 +1,5 @@
-//! Property test of the agent API: no local registration changes that the token may not write. The same property of the
-//! catalog, transactions and RPC is tested in the crate `server`.
+//! Property test of the agent API: no local registration changes that the token may not write. The
+//! same property of the catalog, transactions and RPC is tested in the crate `server`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,14 +23,20 @@ fn request(random: &mut SmallRng) -> (String, Value) {
     let check = json!({"CheckID": pick(&CHECKS), "TTL": "1h"});
     let proxy = json!({"DestinationServiceName": pick(&NAMES)});
     let (id, name, enable) = (pick(&IDS), pick(&NAMES), pick(&["true", "false"]));
-    let service = |field: &str, value| ("service/register".to_owned(), json!({"ID": id, "Name": name, field: value}));
+    let service = |field: &str, value| {
+        ("service/register".to_owned(), json!({"ID": id, "Name": name, field: value}))
+    };
     match kind {
         0 => service("Port", json!(1)),
         1 | 2 => service("Check", check),
         3 => service("Connect", json!({"SidecarService": {"Name": pick(&NAMES), "Check": check}})),
-        4 => service("Connect", json!({"SidecarService": {"Name": "proxy", "Proxy": proxy, "Check": check}})),
+        4 => service(
+            "Connect",
+            json!({"SidecarService": {"Name": "proxy", "Proxy": proxy, "Check": check}}),
+        ),
         5 => {
-            let body = json!({"ID": id, "Name": name, "Kind": "connect-proxy", "Port": 1, "Proxy": proxy});
+            let body =
+                json!({"ID": id, "Name": name, "Kind": "connect-proxy", "Port": 1, "Proxy": proxy});
             ("service/register".to_owned(), body)
         }
         6 => {
@@ -38,7 +44,10 @@ fn request(random: &mut SmallRng) -> (String, Value) {
             ("check/register".to_owned(), body)
         }
         7 => (format!("service/deregister/{id}"), Value::Null),
-        8 | 9 => (format!("check/{}/{}", pick(&["deregister", "pass", "fail"]), pick(&CHECKS)), Value::Null),
+        8 | 9 => (
+            format!("check/{}/{}", pick(&["deregister", "pass", "fail"]), pick(&CHECKS)),
+            Value::Null,
+        ),
         10 => (format!("service/maintenance/{id}?enable={enable}"), Value::Null),
         _ => (format!("maintenance?enable={enable}"), Value::Null),
     }
@@ -46,7 +55,9 @@ fn request(random: &mut SmallRng) -> (String, Value) {
 
 fn registrations(agent: &Guarded) -> BTreeMap<String, Value> {
     let of = |kind: &'static str| {
-        let Value::Object(rows) = agent.get(&format!("agent/{kind}")) else { panic!("not an object") };
+        let Value::Object(rows) = agent.get(&format!("agent/{kind}")) else {
+            panic!("not an object")
+        };
         rows.into_iter().map(move |(id, row)| (format!("{kind} {id}"), row))
     };
     of("services").chain(of("checks")).collect()
@@ -75,14 +86,22 @@ fn no_registration_changes_that_the_token_may_not_write() {
         for id in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let (old, new) = (before.get(id), after.get(id));
             // A sidecar and its checks are removed with their service.
-            let parent = path.strip_prefix("service/deregister/").map(|parent| format!("{parent}-sidecar-proxy"));
-            let is_sidecar = |row: &Value| parent.as_deref() == row.get("ServiceID").unwrap_or(&row["ID"]).as_str();
+            let parent = path
+                .strip_prefix("service/deregister/")
+                .map(|parent| format!("{parent}-sidecar-proxy"));
+            let is_sidecar = |row: &Value| {
+                parent.as_deref() == row.get("ServiceID").unwrap_or(&row["ID"]).as_str()
+            };
             if old == new || (new.is_none() && old.is_some_and(is_sidecar)) {
                 continue;
             }
             let destination = new.and_then(|new| new["Proxy"]["DestinationServiceName"].as_str());
             let is_permitted = old.into_iter().chain(new).map(owner).chain(destination).all(has);
-            assert!(is_permitted, "seed {SEED}, {:?}, {path} {body}: {old:?} became {new:?}", GRANTS[number]);
+            assert!(
+                is_permitted,
+                "seed {SEED}, {:?}, {path} {body}: {old:?} became {new:?}",
+                GRANTS[number]
+            );
             changes += 1;
         }
     }

@@ -8,12 +8,15 @@ use tests::eventually;
 
 use super::{Guarded, LIMIT};
 
-const READ_ALL: &str =
-    r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" } agent_prefix "" { policy = "read" }"#;
+const READ_ALL: &str = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" } agent_prefix "" { policy = "read" }"#;
 
 fn delete(agent: &Guarded, secret: &str) {
     let token = agent.call("GET", "acl/token/self", secret, &Value::Null).json();
-    agent.manage("DELETE", &format!("acl/token/{}", token["AccessorID"].as_str().expect("an ID")), &Value::Null);
+    agent.manage(
+        "DELETE",
+        &format!("acl/token/{}", token["AccessorID"].as_str().expect("an ID")),
+        &Value::Null,
+    );
 }
 
 #[test]
@@ -21,7 +24,8 @@ fn cached_results_end_with_their_token() {
     let agent = Guarded::start();
     agent.manage("PUT", "agent/service/register", &json!({"Name": "web"}));
     agent.manage("POST", "query", &json!({"Name": "web", "Service": {"Service": "web"}}));
-    for path in ["health/service/web?cached", "catalog/services?cached", "query/web/execute?cached"] {
+    for path in ["health/service/web?cached", "catalog/services?cached", "query/web/execute?cached"]
+    {
         let token = agent.token(READ_ALL);
         assert_eq!(agent.call("GET", path, &token, &Value::Null).status, 200, "{path}");
         delete(&agent, &token);
@@ -35,7 +39,8 @@ fn cached_results_end_with_their_token() {
 #[test]
 fn streams_end_with_their_token() {
     let agent = Guarded::start();
-    for path in ["agent/monitor?loglevel=err", "agent/metrics/stream", "health/service/web?stream"] {
+    for path in ["agent/monitor?loglevel=err", "agent/metrics/stream", "health/service/web?stream"]
+    {
         let token = agent.token(READ_ALL);
         let mut stream = TcpStream::connect(agent.0.address().port(8500)).expect("connected");
         stream.set_read_timeout(Some(LIMIT)).expect("a timeout");

@@ -63,8 +63,7 @@ fn service_json(service: &Value) -> Value {
 
 fn tagged(service: &Value) -> Value {
     let Some(given) = service["TaggedAddresses"].as_object() else { return json!({}) };
-    let address =
-        |address: &Value| json!({"Address": field_or(address, "Address", ""), "Port": field_or(address, "Port", 0)});
+    let address = |address: &Value| json!({"Address": field_or(address, "Address", ""), "Port": field_or(address, "Port", 0)});
     Value::Object(given.iter().map(|(name, given)| (name.clone(), address(given))).collect())
 }
 
@@ -130,12 +129,17 @@ fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
         "Status",
         "TCP",
     ];
-    let mut rendered: Map<String, Value> =
-        TEXTS.iter().map(|field| ((*field).to_owned(), hide_named(&field_or(check, field, "")))).collect();
+    let mut rendered: Map<String, Value> = TEXTS
+        .iter()
+        .map(|field| ((*field).to_owned(), hide_named(&field_or(check, field, ""))))
+        .collect();
     for field in ["DeregisterCriticalServiceAfter", "Interval", "TTL", "Timeout"] {
         let nanos = check[field].as_str().and_then(|text| parse_nanos(text).ok());
         let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok()).unwrap_or_default();
-        rendered.insert(field.to_owned(), format_duration(std::time::Duration::from_nanos(nanos)).into());
+        rendered.insert(
+            field.to_owned(),
+            format_duration(std::time::Duration::from_nanos(nanos)).into(),
+        );
     }
     for field in ["GRPCUseTLS", "TLSSkipVerify"] {
         rendered.insert(field.to_owned(), field_or(check, field, false));

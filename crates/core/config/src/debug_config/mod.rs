@@ -1,5 +1,5 @@
-//! Effective configuration for `/v1/agent/self`, without secrets. It has the fields of Consul 1.8 and later ones. The
-//! agent adds the runtime values: node ID, version and Raft timing.
+//! Effective configuration for `/v1/agent/self`, without secrets. It has the fields of Consul 1.8
+//! and later ones. The agent adds the runtime values: node ID, version and Raft timing.
 
 mod cipher_suites;
 mod definitions;
@@ -67,9 +67,10 @@ fn of_key(key: &str, value: &Value) -> Value {
     match (kind_of(key), value) {
         (_, Value::Null) => zero(key),
         (Kind::Duration, Value::String(text)) => duration(text),
-        (Kind::DurationMap, Value::Object(map)) => {
-            map.iter().map(|(name, text)| (name.clone(), duration(text.as_str().unwrap_or_default()))).collect()
-        }
+        (Kind::DurationMap, Value::Object(map)) => map
+            .iter()
+            .map(|(name, text)| (name.clone(), duration(text.as_str().unwrap_or_default())))
+            .collect(),
         (Kind::TextMap, Value::Object(map)) => {
             let hidden = |(name, text): (&String, &Value)| {
                 (name.clone(), if is_secret(name) { HIDDEN.into() } else { text.clone() })
@@ -93,13 +94,16 @@ fn zero(key: &str) -> Value {
 }
 
 fn duration(text: &str) -> Value {
-    let nanos = parse_nanos(text).ok().and_then(|nanos| u64::try_from(nanos).ok()).unwrap_or_default();
+    let nanos =
+        parse_nanos(text).ok().and_then(|nanos| u64::try_from(nanos).ok()).unwrap_or_default();
     format_duration(std::time::Duration::from_nanos(nanos)).into()
 }
 
 /// Hides the secret values in an entry such as `provider=aws secret_access_key=...`.
 fn without_secrets(item: &Value) -> Value {
-    let Some(text) = item.as_str().filter(|text| text.contains("provider=")) else { return item.clone() };
+    let Some(text) = item.as_str().filter(|text| text.contains("provider=")) else {
+        return item.clone();
+    };
     secrets::hide_arguments(text).into()
 }
 

@@ -1,4 +1,5 @@
-//! Secrets inside of free-form values, such as the headers of a check or the settings of a provider.
+//! Secrets inside of free-form values, such as the headers of a check or the settings of a
+//! provider.
 
 use model::without_password;
 use serde_json::Value;
@@ -19,9 +20,13 @@ fn hide(value: &Value, is_hidden: bool) -> Value {
         Value::String(text) => without_password(text, HIDDEN).into(),
         Value::Array(items) => items.iter().map(|item| hide(item, is_hidden)).collect(),
         Value::Object(fields) => {
-            let is_named =
-                |name: &str| is_secret(name) || MORE_NAMES.iter().any(|part| name.to_lowercase().contains(part));
-            fields.iter().map(|(name, value)| (name.clone(), hide(value, is_hidden || is_named(name)))).collect()
+            let is_named = |name: &str| {
+                is_secret(name) || MORE_NAMES.iter().any(|part| name.to_lowercase().contains(part))
+            };
+            fields
+                .iter()
+                .map(|(name, value)| (name.clone(), hide(value, is_hidden || is_named(name))))
+                .collect()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
     }
@@ -55,6 +60,9 @@ mod tests {
     #[test]
     fn quoted_secrets_are_hidden_completely() {
         let entry = "provider=os password='x y=z' tag_value=\"a b\"\tsecret=x";
-        assert_eq!(hide_arguments(entry), r#"provider=os password=hidden tag_value="a b" secret=hidden"#);
+        assert_eq!(
+            hide_arguments(entry),
+            r#"provider=os password=hidden tag_value="a b" secret=hidden"#
+        );
     }
 }

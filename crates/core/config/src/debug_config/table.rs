@@ -75,7 +75,10 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("AutopilotUpgradeVersionTag", Key("autopilot.upgrade_version_tag")),
     ("BindAddr", Of(|c| json!(c.bind_addr))),
     ("Bootstrap", Of(|c| (c.bootstrap_expect == 1 || c.bootstrap && !c.dev_mode).into())),
-    ("BootstrapExpect", Of(|c| if c.bootstrap_expect == 1 { 0 } else { c.bootstrap_expect }.into())),
+    (
+        "BootstrapExpect",
+        Of(|c| if c.bootstrap_expect == 1 { 0 } else { c.bootstrap_expect }.into()),
+    ),
     ("CAFile", Key("ca_file")),
     ("CAPath", Key("ca_path")),
     ("Cache", With(cache)),
@@ -121,7 +124,10 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("DNSServiceTTL", Key("dns_config.service_ttl")),
     ("DNSUDPAnswerLimit", Key("dns_config.udp_answer_limit")),
     ("DNSUseCache", Key("dns_config.use_cache")),
-    ("DataDir", Of(|c| c.data_dir.as_ref().map(|dir| dir.display().to_string()).unwrap_or_default().into())),
+    (
+        "DataDir",
+        Of(|c| c.data_dir.as_ref().map(|dir| dir.display().to_string()).unwrap_or_default().into()),
+    ),
     ("Datacenter", Of(|c| c.datacenter.as_str().into())),
     ("DefaultIntentionPolicy", Key("default_intention_policy")),
     ("DefaultQueryTime", Key("default_query_time")),
@@ -138,7 +144,10 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("EnableAgentTLSForChecks", Key("enable_agent_tls_for_checks")),
     ("EnableCentralServiceConfig", Key("enable_central_service_config")),
     ("EnableDebug", Key("enable_debug")),
-    ("EnableLocalScriptChecks", Of(|c| (c.enable_script_checks || c.enable_local_script_checks).into())),
+    (
+        "EnableLocalScriptChecks",
+        Of(|c| (c.enable_script_checks || c.enable_local_script_checks).into()),
+    ),
     ("EnableRemoteScriptChecks", Key("enable_script_checks")),
     ("EnableUI", Key("ui_config.enabled")),
     ("EncryptKey", Hidden),
@@ -149,7 +158,10 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("ExposeMinPort", Key("ports.expose_min_port")),
     ("GRPCAddrs", Of(grpc_addrs)),
     ("GRPCPort", Key("ports.grpc")),
-    ("GRPCTLSAddrs", Of(|c| c.grpc_tls_addrs().iter().map(|address| format!("tcp://{address}")).collect())),
+    (
+        "GRPCTLSAddrs",
+        Of(|c| c.grpc_tls_addrs().iter().map(|address| format!("tcp://{address}")).collect()),
+    ),
     ("GRPCTLSPort", Of(|c| port(c.grpc_tls_addrs().first().map(std::net::SocketAddr::port)))),
     ("GossipLANGossipInterval", Key("gossip_lan.gossip_interval")),
     ("GossipLANGossipNodes", Key("gossip_lan.gossip_nodes")),
@@ -256,7 +268,10 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("Telemetry.CirconusBrokerID", Key("telemetry.circonus_broker_id")),
     ("Telemetry.CirconusBrokerSelectTag", Key("telemetry.circonus_broker_select_tag")),
     ("Telemetry.CirconusCheckDisplayName", Key("telemetry.circonus_check_display_name")),
-    ("Telemetry.CirconusCheckForceMetricActivation", Key("telemetry.circonus_check_force_metric_activation")),
+    (
+        "Telemetry.CirconusCheckForceMetricActivation",
+        Key("telemetry.circonus_check_force_metric_activation"),
+    ),
     ("Telemetry.CirconusCheckID", Key("telemetry.circonus_check_id")),
     ("Telemetry.CirconusCheckInstanceID", Key("telemetry.circonus_check_instance_id")),
     ("Telemetry.CirconusCheckSearchTag", Key("telemetry.circonus_check_search_tag")),
@@ -307,7 +322,9 @@ fn http_addrs(config: &Config) -> Value {
 }
 
 fn tls(protocol: &crate::tls::TlsProtocol, verify_server_hostname: bool) -> Value {
-    let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|it| it.display().to_string()).unwrap_or_default();
+    let path = |path: &Option<std::path::PathBuf>| {
+        path.as_ref().map(|it| it.display().to_string()).unwrap_or_default()
+    };
     json!({
         "CAFile": path(&protocol.ca_file),
         "CAPath": path(&protocol.ca_path),

@@ -1,4 +1,5 @@
-//! The rows of `auto_encrypt` and `auto_config`: how agents without a certificate get one from the servers.
+//! The rows of `auto_encrypt` and `auto_config`: how agents without a certificate get one from the
+//! servers.
 
 use super::Kind::{Bool, Duration, Text, TextList, TextMap};
 use super::{Kind, Setting, Support};
@@ -59,7 +60,12 @@ pub(super) static INTRODUCTION: &[Setting] = &[
         "[]",
         "Public keys that validate JWTs, in PEM format.",
     ),
-    row("auto_config.authorization.static.jwks_url", Text, "\"\"", "URL of the JSON Web Key Set that validates JWTs."),
+    row(
+        "auto_config.authorization.static.jwks_url",
+        Text,
+        "\"\"",
+        "URL of the JSON Web Key Set that validates JWTs.",
+    ),
     row(
         "auto_config.authorization.static.jwks_ca_cert",
         Text,
@@ -84,8 +90,18 @@ pub(super) static INTRODUCTION: &[Setting] = &[
         "[]",
         "Accepted signature algorithms; defaults to all secure ones.",
     ),
-    row("auto_config.authorization.static.bound_audiences", TextList, "[]", "Accepted audiences of the JWT."),
-    row("auto_config.authorization.static.bound_issuer", Text, "\"\"", "Required issuer of the JWT."),
+    row(
+        "auto_config.authorization.static.bound_audiences",
+        TextList,
+        "[]",
+        "Accepted audiences of the JWT.",
+    ),
+    row(
+        "auto_config.authorization.static.bound_issuer",
+        Text,
+        "\"\"",
+        "Required issuer of the JWT.",
+    ),
     row(
         "auto_config.authorization.static.claim_mappings",
         TextMap,
@@ -122,6 +138,11 @@ pub(super) static INTRODUCTION: &[Setting] = &[
         "\"0s\"",
         "Allowed difference between the clocks.",
     ),
-    row("auto_config.authorization.static.allow_reuse", Bool, "false", "Has no function in this agent.")
-        .support(Support::NoOp),
+    row(
+        "auto_config.authorization.static.allow_reuse",
+        Bool,
+        "false",
+        "Has no function in this agent.",
+    )
+    .support(Support::NoOp),
 ];

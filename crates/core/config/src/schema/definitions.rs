@@ -1,4 +1,5 @@
-//! The fields of service and check definitions: their names in files and in the HTTP registration they turn into.
+//! The fields of service and check definitions: their names in files and in the HTTP registration
+//! they turn into.
 
 /// One field of a definition.
 #[derive(Clone, Copy, Debug)]
@@ -38,14 +39,16 @@ pub enum FieldKind {
     Free,
     /// A command line for a shell, which becomes a list of words.
     Shell,
-    /// Name of a namespace or partition. Only the default one is accepted, because the service would take its place there.
+    /// Name of a namespace or partition. Only the default one is accepted, because the service
+    /// would take its place there.
     Tenancy,
     /// Accepted with a warning that gives this reason.
     NoEffect(&'static str),
 }
 
 use FieldKind::{
-    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Shell, Tenancy, Text, TextList, TextListMap, TextMap,
+    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Shell, Tenancy, Text, TextList,
+    TextListMap, TextMap,
 };
 
 const fn field(name: &'static str, json: &'static str, kind: FieldKind) -> Field {
@@ -58,8 +61,8 @@ const MANAGED_PROXY: &str = "managed proxies were removed in Consul 1.6; use sid
 const ALIASES: [(&str, &str); 3] =
     [("script_args", "args"), ("check_id", "id"), ("docker_container", "docker_container_id")];
 
-/// Returns the field of a name, which may be written as in files (`tls_skip_verify`) or as in the HTTP API
-/// (`TLSSkipVerify`), in any letter case.
+/// Returns the field of a name, which may be written as in files (`tls_skip_verify`) or as in the
+/// HTTP API (`TLSSkipVerify`), in any letter case.
 pub(crate) fn field_named<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
     let find = |name: &str| fields.iter().find(|field| is_same(field.name, name));
     find(name).or_else(|| find(ALIASES.iter().find(|(alias, _)| is_same(alias, name))?.1))
@@ -128,7 +131,8 @@ static HTTP_HANDLER: [Field; 5] = [
     field("tls_skip_verify", "tls_skip_verify", Bool),
 ];
 
-static PORT: [Field; 3] = [field("name", "Name", Text), field("port", "Port", Int), field("default", "Default", Bool)];
+static PORT: [Field; 3] =
+    [field("name", "Name", Text), field("port", "Port", Int), field("default", "Default", Bool)];
 
 static ADDRESS: [Field; 2] = [field("address", "Address", Text), field("port", "Port", Int)];
 
@@ -159,8 +163,10 @@ static PROXY: [Field; 14] = [
     field("access_logs", "AccessLogs", Free),
 ];
 
-static TRANSPARENT_PROXY: [Field; 2] =
-    [field("outbound_listener_port", "OutboundListenerPort", Int), field("dialed_directly", "DialedDirectly", Bool)];
+static TRANSPARENT_PROXY: [Field; 2] = [
+    field("outbound_listener_port", "OutboundListenerPort", Int),
+    field("dialed_directly", "DialedDirectly", Bool),
+];
 
 static UPSTREAM: [Field; 13] = [
     field("destination_type", "DestinationType", Text),
@@ -180,7 +186,8 @@ static UPSTREAM: [Field; 13] = [
 
 static MESH_GATEWAY: [Field; 1] = [field("mode", "Mode", Text)];
 
-static EXPOSE: [Field; 2] = [field("checks", "Checks", Bool), field("paths", "Paths", Many(&EXPOSED_PATH))];
+static EXPOSE: [Field; 2] =
+    [field("checks", "Checks", Bool), field("paths", "Paths", Many(&EXPOSED_PATH))];
 
 static EXPOSED_PATH: [Field; 4] = [
     field("path", "Path", Text),

@@ -1,8 +1,9 @@
-//! Every key of the configuration, declared once: name, type, default, meaning, flag, and how far Concord has it.
+//! Every key of the configuration, declared once: name, type, default, meaning, flag, and how far
+//! Concord has it.
 //!
-//! `schema/settings.rs` lists the supported settings, `schema/ignored.rs` Consul's other settings, and
-//! `schema/renamed.rs` their old names. `schema/definitions.rs` has the fields of service and check definitions. Files,
-//! flags, help and output all use these tables.
+//! `schema/settings.rs` lists the supported settings, `schema/ignored.rs` Consul's other settings,
+//! and `schema/renamed.rs` their old names. `schema/definitions.rs` has the fields of service and
+//! check definitions. Files, flags, help and output all use these tables.
 
 mod auto_config;
 mod definitions;
@@ -51,7 +52,8 @@ pub enum Support {
     NoOp,
     /// Accepted with a warning that gives this reason, unless it has the default value.
     NoEffect(&'static str),
-    /// An error that gives this reason, unless it has the default value, because ignoring it would grant access.
+    /// An error that gives this reason, unless it has the default value, because ignoring it would
+    /// grant access.
     Refused(&'static str),
 }
 
@@ -78,7 +80,16 @@ pub struct Setting {
 
 impl Setting {
     const fn new(key: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Self {
-        Self { key, alias: "", kind, default, flag: "", doc, reloadable: false, support: Support::Works }
+        Self {
+            key,
+            alias: "",
+            kind,
+            default,
+            flag: "",
+            doc,
+            reloadable: false,
+            support: Support::Works,
+        }
     }
 
     const fn flag(self, flag: &'static str) -> Self {
@@ -101,14 +112,19 @@ impl Setting {
 /// Returns all rows.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
     let own = settings::SETTINGS.iter().chain(auto_config::INTRODUCTION);
-    own.chain(peering::PEERING).chain(tls::FLAT).chain(tls::BLOCKS.as_flattened()).chain(ignored::FOREIGN)
+    own.chain(peering::PEERING)
+        .chain(tls::FLAT)
+        .chain(tls::BLOCKS.as_flattened())
+        .chain(ignored::FOREIGN)
 }
 
 /// Returns the row of a key (ignoring case) or of its alias.
 #[must_use]
 pub fn setting(key: &str) -> Option<&'static Setting> {
-    settings()
-        .find(|row| row.key.eq_ignore_ascii_case(key) || (!row.alias.is_empty() && row.alias.eq_ignore_ascii_case(key)))
+    settings().find(|row| {
+        row.key.eq_ignore_ascii_case(key)
+            || (!row.alias.is_empty() && row.alias.eq_ignore_ascii_case(key))
+    })
 }
 
 /// Returns the row that a flag of `consul agent` sets.

@@ -87,7 +87,11 @@ mod tests {
             ("Advertise_Addrs.rpc", json!("[::1]:8300"), json!("::1")),
             ("recursor", json!("8.8.8.8"), json!(["8.8.8.8"])),
             ("recursor", json!(["8.8.8.8"]), json!(["8.8.8.8"])),
-            ("retry_join_ec2", json!({"tag_key": "a", "region": ""}), json!(["provider=aws tag_key=\"a\""])),
+            (
+                "retry_join_ec2",
+                json!({"tag_key": "a", "region": ""}),
+                json!(["provider=aws tag_key=\"a\""]),
+            ),
             ("retry_join_gce", json!([{}]), json!([])),
             ("statsd_addr", json!("h:1"), json!("h:1")),
         ] {
@@ -99,7 +103,11 @@ mod tests {
     #[test]
     fn every_new_name_exists_and_no_old_one_does() {
         for row in RENAMED {
-            assert!(super::super::setting(row.new).is_some_and(|setting| setting.key == row.new), "{}", row.new);
+            assert!(
+                super::super::setting(row.new).is_some_and(|setting| setting.key == row.new),
+                "{}",
+                row.new
+            );
             assert!(super::super::setting(row.old).is_none(), "{}", row.old);
         }
     }

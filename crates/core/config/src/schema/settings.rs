@@ -1,9 +1,16 @@
 //! Supported settings.
 
-use super::Kind::{Any, Bool, Definitions, Duration, DurationMap, Float, Int, Text, TextList, TextMap};
+use super::Kind::{
+    Any, Bool, Definitions, Duration, DurationMap, Float, Int, Text, TextList, TextMap,
+};
 use super::{CHECK, HEADER, SERVICE, Setting, WATCH};
 
-const fn row(key: &'static str, kind: super::Kind, default: &'static str, doc: &'static str) -> Setting {
+const fn row(
+    key: &'static str,
+    kind: super::Kind,
+    default: &'static str,
+    doc: &'static str,
+) -> Setting {
     Setting::new(key, kind, default, doc)
 }
 

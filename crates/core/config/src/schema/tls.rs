@@ -3,8 +3,7 @@
 use super::Kind::{Bool, Text};
 use super::{Kind, Setting, Support};
 
-const AUTO_CERT: &str =
-    "if tls.grpc has no certificate, servers show one of the mesh on ports.grpc_tls, and clients that of auto_encrypt";
+const AUTO_CERT: &str = "if tls.grpc has no certificate, servers show one of the mesh on ports.grpc_tls, and clients that of auto_encrypt";
 
 const fn row(key: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting::new(key, kind, default, doc).reloadable()
@@ -16,7 +15,8 @@ const CERT_FILE: &str = "PEM file with this agent's certificate chain.";
 const KEY_FILE: &str = "PEM file with the private key.";
 const MIN_VERSION: &str = "Minimum TLS version: TLSv1_2 or TLSv1_3 (older ones mean TLSv1_2).";
 const SUITES: &str = "TLS 1.2 cipher suites, separated by commas; defaults to all secure ones.";
-const INCOMING: &str = "Require TLS and a certificate from a trusted authority on incoming connections.";
+const INCOMING: &str =
+    "Require TLS and a certificate from a trusted authority on incoming connections.";
 const OUTGOING: &str = "Use TLS for all connections to servers.";
 const HOSTNAME: &str = "Require server certificates to be valid for server.<datacenter>.<domain>.";
 
@@ -27,10 +27,14 @@ macro_rules! block {
             row(concat!("tls.", $block, ".ca_path"), Text, "null", CA_PATH).support($support),
             row(concat!("tls.", $block, ".cert_file"), Text, "null", CERT_FILE).support($support),
             row(concat!("tls.", $block, ".key_file"), Text, "null", KEY_FILE).support($support),
-            row(concat!("tls.", $block, ".tls_min_version"), Text, "null", MIN_VERSION).support($support),
-            row(concat!("tls.", $block, ".tls_cipher_suites"), Text, "null", SUITES).support($support),
-            row(concat!("tls.", $block, ".verify_incoming"), Bool, "null", INCOMING).support($support),
-            row(concat!("tls.", $block, ".verify_outgoing"), Bool, "null", OUTGOING).support($support),
+            row(concat!("tls.", $block, ".tls_min_version"), Text, "null", MIN_VERSION)
+                .support($support),
+            row(concat!("tls.", $block, ".tls_cipher_suites"), Text, "null", SUITES)
+                .support($support),
+            row(concat!("tls.", $block, ".verify_incoming"), Bool, "null", INCOMING)
+                .support($support),
+            row(concat!("tls.", $block, ".verify_outgoing"), Bool, "null", OUTGOING)
+                .support($support),
         ]
     };
 }
@@ -41,7 +45,12 @@ pub(super) static FLAT: &[Setting] = &[
     row("ca_path", Text, "\"\"", CA_PATH),
     row("cert_file", Text, "\"\"", CERT_FILE),
     row("key_file", Text, "\"\"", KEY_FILE),
-    row("tls_min_version", Text, "\"tls12\"", "Minimum TLS version: tls12 or tls13 (tls10 and tls11 mean tls12)."),
+    row(
+        "tls_min_version",
+        Text,
+        "\"tls12\"",
+        "Minimum TLS version: tls12 or tls13 (tls10 and tls11 mean tls12).",
+    ),
     row("tls_cipher_suites", Text, "\"\"", SUITES),
     row("verify_incoming", Bool, "false", INCOMING),
     row("verify_incoming_rpc", Bool, "false", "Same as verify_incoming, for RPC only."),

@@ -1,6 +1,7 @@
-//! Address templates in the language of go-sockaddr: `{{ GetPrivateIP }}`, or a pipeline that begins with a list of
-//! interfaces and narrows it down: `{{ GetAllInterfaces | include "name" "^eth" | sort "size" | limit 1 | attr "address" }}`.
-//! `range`, `with` and `if` work as in Go's templates. Pure: the interfaces are facts of the [`Host`].
+//! Address templates in the language of go-sockaddr: `{{ GetPrivateIP }}`, or a pipeline that
+//! begins with a list of interfaces and narrows it down: `{{ GetAllInterfaces | include "name"
+//! "^eth" | sort "size" | limit 1 | attr "address" }}`. `range`, `with` and `if` work as in Go's
+//! templates. Pure: the interfaces are facts of the [`Host`].
 
 mod run;
 mod syntax;
@@ -37,14 +38,17 @@ pub enum TemplateError {
         cause: String,
     },
     /// A pipeline that ends with interfaces, not with text.
-    #[error("template {0:?} gives interfaces; end it with attr \"address\" or join \"address\" \" \"")]
+    #[error(
+        "template {0:?} gives interfaces; end it with attr \"address\" or join \"address\" \" \""
+    )]
     NoText(String),
     /// The host has no such address.
     #[error("template {0:?}: this host has no such address")]
     NoAddress(String),
 }
 
-/// Evaluates a template. Parts without an address are empty; a template without any address is an error.
+/// Evaluates a template. Parts without an address are empty; a template without any address is an
+/// error.
 pub(crate) fn evaluate(host: &Host, text: &str) -> Result<String, TemplateError> {
     let done = run::evaluate(host, text)?;
     if done.trim().is_empty() && !text.trim().is_empty() {
@@ -81,9 +85,12 @@ fn source(host: &Host, words: &[&str]) -> Option<Value> {
     })
 }
 
-/// Returns the reachable private or public addresses: those of the default route first, and IPv4 before IPv6.
+/// Returns the reachable private or public addresses: those of the default route first, and IPv4
+/// before IPv6.
 fn usable(host: &Host, private: bool) -> Vec<Interface> {
-    let wanted = |found: &&Interface| address_has(found.ip, "forwardable") && is_private_network(found.ip) == private;
+    let wanted = |found: &&Interface| {
+        address_has(found.ip, "forwardable") && is_private_network(found.ip) == private
+    };
     let mut found: Vec<Interface> = host.interfaces.iter().filter(wanted).cloned().collect();
     found.sort_by_key(|found| (found.name != host.default_interface, found.ip.is_ipv6()));
     found
@@ -95,7 +102,8 @@ fn addresses(found: &[Interface]) -> Vec<IpAddr> {
 
 /// Returns the addresses of an interface, with IPv4 first.
 fn of_interface(host: &Host, name: &str) -> Vec<IpAddr> {
-    let mut ips: Vec<IpAddr> = host.interfaces.iter().filter(|i| i.name == name).map(|i| i.ip).collect();
+    let mut ips: Vec<IpAddr> =
+        host.interfaces.iter().filter(|i| i.name == name).map(|i| i.ip).collect();
     ips.sort_by_key(IpAddr::is_ipv6);
     ips
 }
@@ -110,7 +118,9 @@ fn step(host: &Host, words: &[&str], found: Vec<Interface>) -> Option<Stepped> {
         ["exclude", by, value] => interfaces(chosen(found, by, value, false)),
         ["sort", by] => interfaces(sorted(host, found, by)),
         ["unique", by] => interfaces(unique(found, by)),
-        ["limit", number] => interfaces(count(number).map(|count| found.into_iter().take(count).collect())),
+        ["limit", number] => {
+            interfaces(count(number).map(|count| found.into_iter().take(count).collect()))
+        }
         ["offset", number] => interfaces(
             match number.strip_prefix('-') {
                 Some(last) => count(last).map(|last| found.len().saturating_sub(last)),
@@ -118,12 +128,15 @@ fn step(host: &Host, words: &[&str], found: Vec<Interface>) -> Option<Stepped> {
             }
             .map(|first| found.into_iter().skip(first).collect()),
         ),
-        ["math", what, by] => interfaces(found.into_iter().map(|found| with_offset(found, what, by)).collect()),
+        ["math", what, by] => {
+            interfaces(found.into_iter().map(|found| with_offset(found, what, by)).collect())
+        }
         ["attr" | "Attr", what] => {
             found.first().map_or(Ok(String::new()), |found| attribute(found, what)).map(Value::Text)
         }
         ["join", what, between] => {
-            let all: Result<Vec<String>, String> = found.iter().map(|found| attribute(found, what)).collect();
+            let all: Result<Vec<String>, String> =
+                found.iter().map(|found| attribute(found, what)).collect();
             all.map(|all| Value::Text(all.join(between)))
         }
         _ => return None,
@@ -134,7 +147,12 @@ fn count(text: &str) -> Result<usize, String> {
     text.parse().map_err(|_| format!("{text:?} is not a number"))
 }
 
-fn chosen(found: Vec<Interface>, by: &str, value: &str, wanted: bool) -> Result<Vec<Interface>, String> {
+fn chosen(
+    found: Vec<Interface>,
+    by: &str,
+    value: &str,
+    wanted: bool,
+) -> Result<Vec<Interface>, String> {
     let fits: Box<dyn Fn(&Interface) -> bool> = match by.to_ascii_lowercase().as_str() {
         "name" => {
             let regex = regex(value)?;
@@ -155,19 +173,28 @@ fn chosen(found: Vec<Interface>, by: &str, value: &str, wanted: bool) -> Result<
             Box::new(move |found| is_within(found.ip, &networks))
         }
         "size" => {
-            let bits: u8 =
-                value.trim_start_matches('/').parse().map_err(|_| format!("{value:?} is not a size as 24"))?;
+            let bits: u8 = value
+                .trim_start_matches('/')
+                .parse()
+                .map_err(|_| format!("{value:?} is not a size as 24"))?;
             Box::new(move |found| found.prefix == bits)
         }
         "type" => {
             let types: Vec<String> = value.split('|').map(str::to_ascii_lowercase).collect();
-            if let Some(other) = types.iter().find(|found| !["ip", "ipv4", "ipv6"].contains(&found.as_str())) {
+            if let Some(other) =
+                types.iter().find(|found| !["ip", "ipv4", "ipv6"].contains(&found.as_str()))
+            {
                 return Err(format!("{other:?} is not one of IP, IPv4 and IPv6"));
             }
-            Box::new(move |found| types.iter().any(|wanted| wanted == "ip" || (wanted == "ipv4") == found.ip.is_ipv4()))
+            Box::new(move |found| {
+                types
+                    .iter()
+                    .any(|wanted| wanted == "ip" || (wanted == "ipv4") == found.ip.is_ipv4())
+            })
         }
         "flag" | "flags" => {
-            let flags: Vec<String> = value.split('|').map(|flag| flag.trim().to_ascii_lowercase()).collect();
+            let flags: Vec<String> =
+                value.split('|').map(|flag| flag.trim().to_ascii_lowercase()).collect();
             let known = [&INTERFACE_FLAGS[..], &ADDRESS_FLAGS].concat();
             if let Some(other) = flags.iter().find(|flag| !known.contains(&flag.as_str())) {
                 return Err(format!("{other:?} is not one of the flags {}", known.join(", ")));
@@ -175,7 +202,9 @@ fn chosen(found: Vec<Interface>, by: &str, value: &str, wanted: bool) -> Result<
             Box::new(move |found| has_flags(found, &flags))
         }
         _ => {
-            return Err(format!("{by:?} is not one of name, address, network, rfc, size, type and flag"));
+            return Err(format!(
+                "{by:?} is not one of name, address, network, rfc, size, type and flag"
+            ));
         }
     };
     Ok(found.into_iter().filter(|found| fits(found) == wanted).collect())
@@ -186,7 +215,8 @@ fn regex(text: &str) -> Result<Pattern, String> {
 }
 
 /// Flags of interfaces. An interface that is down has no address here.
-const INTERFACE_FLAGS: [&str; 6] = ["up", "down", "broadcast", "loopback", "point-to-point", "multicast"];
+const INTERFACE_FLAGS: [&str; 6] =
+    ["up", "down", "broadcast", "loopback", "point-to-point", "multicast"];
 /// Flags of addresses.
 const ADDRESS_FLAGS: [&str; 8] = [
     "loopback",
@@ -199,10 +229,11 @@ const ADDRESS_FLAGS: [&str; 8] = [
     "unspecified",
 ];
 
-/// Returns whether the interface has all given interface flags, or the address any given address flag, as in
-/// go-sockaddr.
+/// Returns whether the interface has all given interface flags, or the address any given address
+/// flag, as in go-sockaddr.
 fn has_flags(found: &Interface, wanted: &[String]) -> bool {
-    let of_interface: Vec<&String> = wanted.iter().filter(|flag| INTERFACE_FLAGS.contains(&flag.as_str())).collect();
+    let of_interface: Vec<&String> =
+        wanted.iter().filter(|flag| INTERFACE_FLAGS.contains(&flag.as_str())).collect();
     let of_address = wanted.iter().filter(|flag| ADDRESS_FLAGS.contains(&flag.as_str()));
     let interface_has = |flag: &str| match flag {
         "up" | "down" => true,
@@ -218,7 +249,8 @@ fn address_has(ip: IpAddr, flag: &str) -> bool {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    let multicast = |local: &str| local.parse::<Network>().is_ok_and(|network| network.contains(ip));
+    let multicast =
+        |local: &str| local.parse::<Network>().is_ok_and(|network| network.contains(ip));
     match flag {
         "loopback" => ip.is_loopback(),
         "multicast" => ip.is_multicast(),
@@ -226,13 +258,18 @@ fn address_has(ip: IpAddr, flag: &str) -> bool {
         "link-local unicast" => link_local,
         "link-local multicast" => multicast("224.0.0.0/24") || multicast("ff02::/16"),
         "interface-local multicast" => multicast("ff01::/16"),
-        "global unicast" => !ip.is_loopback() && !link_local && !ip.is_multicast() && !ip.is_unspecified(),
+        "global unicast" => {
+            !ip.is_loopback() && !link_local && !ip.is_multicast() && !ip.is_unspecified()
+        }
         _ => !is_within(ip, NOT_FORWARDABLE),
     }
 }
 
 fn is_within(ip: IpAddr, networks: &[&str]) -> bool {
-    networks.iter().filter_map(|text| text.parse::<Network>().ok()).any(|network| network.contains(ip))
+    networks
+        .iter()
+        .filter_map(|text| text.parse::<Network>().ok())
+        .any(|network| network.contains(ip))
 }
 
 fn sorted(host: &Host, mut found: Vec<Interface>, by: &str) -> Result<Vec<Interface>, String> {
@@ -248,14 +285,20 @@ fn sorted(host: &Host, mut found: Vec<Interface>, by: &str) -> Result<Vec<Interf
             // A longer prefix is a smaller network, which comes first.
             "size" => Box::new(|a, b| b.prefix.cmp(&a.prefix)),
             "private" => Box::new(|a, b| is_private_network(b.ip).cmp(&is_private_network(a.ip))),
-            "default" => Box::new(|a, b| (b.name == host.default_interface).cmp(&(a.name == host.default_interface))),
+            "default" => Box::new(|a, b| {
+                (b.name == host.default_interface).cmp(&(a.name == host.default_interface))
+            }),
             other => {
-                return Err(format!("{other:?} is not one of address, default, name, private, size and type"));
+                return Err(format!(
+                    "{other:?} is not one of address, default, name, private, size and type"
+                ));
             }
         };
         compares.push(if descending { Box::new(move |a, b| compare(b, a)) } else { compare });
     }
-    found.sort_by(|a, b| compares.iter().fold(Ordering::Equal, |known, compare| known.then_with(|| compare(a, b))));
+    found.sort_by(|a, b| {
+        compares.iter().fold(Ordering::Equal, |known, compare| known.then_with(|| compare(a, b)))
+    });
     Ok(found)
 }
 
@@ -288,14 +331,15 @@ fn attribute(found: &Interface, what: &str) -> Result<String, String> {
         "broadcast" if found.ip.is_ipv4() => network.last().to_string(),
         "flags" => found.flags.join("|"),
         _ => {
-            let known = "address, broadcast, flags, mask_bits, name, network, size, string and type";
+            let known =
+                "address, broadcast, flags, mask_bits, name, network, size, string and type";
             return Err(format!("{what:?} is not one of {known}"));
         }
     })
 }
 
-/// Applies an offset to the address of an interface: `address +1`, `network +10` (from its first address), `network -1`
-/// (from its last) or `mask 24`.
+/// Applies an offset to the address of an interface: `address +1`, `network +10` (from its first
+/// address), `network -1` (from its last) or `mask 24`.
 fn with_offset(mut found: Interface, what: &str, by: &str) -> Result<Interface, String> {
     let number: i128 = by.parse().map_err(|_| format!("{by:?} is not a number as +1"))?;
     let network = Network::of(found.ip, found.prefix);
@@ -317,7 +361,9 @@ fn with_offset(mut found: Interface, what: &str, by: &str) -> Result<Interface, 
     let outside = || format!("{by:?} leads out of all addresses");
     found.ip = match from {
         IpAddr::V4(ip) => {
-            let moved = i128::from(ip.to_bits()).checked_add(number).and_then(|bits| u32::try_from(bits).ok());
+            let moved = i128::from(ip.to_bits())
+                .checked_add(number)
+                .and_then(|bits| u32::try_from(bits).ok());
             Ipv4Addr::from_bits(moved.ok_or_else(outside)?).into()
         }
         IpAddr::V6(ip) => {
@@ -333,7 +379,8 @@ fn with_offset(mut found: Interface, what: &str, by: &str) -> Result<Interface, 
 }
 
 impl Host {
-    /// Replaces `{{ ... }}` by the addresses it names, separated by spaces; other text is returned as it is.
+    /// Replaces `{{ ... }}` by the addresses it names, separated by spaces; other text is returned
+    /// as it is.
     ///
     /// # Errors
     /// Fails when the template is invalid or its result is empty.
@@ -377,8 +424,14 @@ mod tests {
             ("GetPublicIP", "8.8.4.4"),
             ("GetInterfaceIP \"eth0\"", "10.1.2.3"),
             ("GetInterfaceIPs `eth0`", "10.1.2.3 fe80::1"),
-            ("GetAllInterfaces | include \"name\" \"^eth\" | include \"type\" \"IPv4\" | attr \"address\"", "10.1.2.3"),
-            ("GetAllInterfaces|include \"network\" \"172.16.0.0/12\"|attr \"address\"", "172.20.0.9"),
+            (
+                "GetAllInterfaces | include \"name\" \"^eth\" | include \"type\" \"IPv4\" | attr \"address\"",
+                "10.1.2.3",
+            ),
+            (
+                "GetAllInterfaces|include \"network\" \"172.16.0.0/12\"|attr \"address\"",
+                "172.20.0.9",
+            ),
             (
                 "GetAllInterfaces | include \"rfc\" \"1918\" | sort \"-address\" | limit 1 | attr \"address\"",
                 "192.168.9.2",
@@ -393,14 +446,23 @@ mod tests {
             ("GetDefaultInterfaces | attr \"size\"", "256"),
             ("GetDefaultInterfaces | attr \"broadcast\"", "8.8.4.255"),
             ("GetDefaultInterfaces | attr \"string\"", "8.8.4.4/24"),
-            ("GetPrivateInterfaces | exclude \"name\" \"tun.*\" | join \"address\" \",\"", "10.1.2.3,172.20.0.9"),
+            (
+                "GetPrivateInterfaces | exclude \"name\" \"tun.*\" | join \"address\" \",\"",
+                "10.1.2.3,172.20.0.9",
+            ),
             ("GetPrivateInterfaces | sort \"size\" | offset 1 | attr \"address\"", "10.1.2.3"),
             ("GetDefaultInterfaces | attr \"address\"", "8.8.4.4"),
             ("GetAllInterfaces | sort \"default,address\" | attr \"name\"", "eth1"),
             ("GetPublicInterfaces | attr \"network\"", "8.8.4.0/24"),
             ("GetInterfaceIP \"eth1\"", "8.8.4.4"),
-            ("GetAllInterfaces | include \"name\" \"eth1\" | math \"network\" \"+1\" | attr \"address\"", "8.8.4.1"),
-            ("GetAllInterfaces | include \"name\" \"eth1\" | math \"address\" \"-2\" | attr \"address\"", "8.8.4.2"),
+            (
+                "GetAllInterfaces | include \"name\" \"eth1\" | math \"network\" \"+1\" | attr \"address\"",
+                "8.8.4.1",
+            ),
+            (
+                "GetAllInterfaces | include \"name\" \"eth1\" | math \"address\" \"-2\" | attr \"address\"",
+                "8.8.4.2",
+            ),
             ("GetAllInterfaces | unique \"name\" | join \"name\" \" \"", "lo eth0 eth1 eth2 tun0"),
             ("GetAllInterfaces | include \"size\" \"16\" | attr \"address\"", "10.1.2.3"),
             ("GetPrivateInterfaces | offset -2 | limit 1 | join \"address\" \" \"", "172.20.0.9"),
@@ -443,7 +505,10 @@ mod tests {
         ] {
             assert_eq!(evaluate(&host(), template).as_deref(), Ok(wanted), "{template}");
         }
-        let nested = "{{ $all := . }}".to_owned() + &"{{ range $all }}".repeat(9) + "x" + &"{{ end }}".repeat(9);
+        let nested = "{{ $all := . }}".to_owned()
+            + &"{{ range $all }}".repeat(9)
+            + "x"
+            + &"{{ end }}".repeat(9);
         for (template, part) in [
             ("{{ if GetPrivateIP }}x", "needs one end"),
             ("{{ end }}", "needs one end"),
@@ -463,20 +528,36 @@ mod tests {
     fn says_why_it_cannot() {
         for (pipeline, part) in [
             ("GetInterfaceIP \"eth9\"", "this host has no such address"),
-            ("GetAllInterfaces | include \"name\" \"none\" | attr \"address\"", "this host has no such address"),
+            (
+                "GetAllInterfaces | include \"name\" \"none\" | attr \"address\"",
+                "this host has no such address",
+            ),
             ("GetAllInterfaces | sort", "\"sort\" is not known; there are GetPrivateIP(s)"),
             ("GetAllInterfaces | sort \"colour\"", "not one of address, default"),
             ("GetAllInterfaces", "gives interfaces; end it with attr"),
             ("GetPrivateIP | limit 1", "it comes after a text"),
             ("GetAllInterfaces | limit x | attr \"address\"", "\"x\" is not a number"),
-            ("GetAllInterfaces | include \"name\" \"(\" | attr \"address\"", "is not a regular expression"),
-            ("GetAllInterfaces | include \"network\" \"10\" | attr \"address\"", "invalid CIDR address: 10"),
-            ("GetAllInterfaces | include \"flag\" \"red\" | attr \"address\"", "not one of the flags up"),
-            ("GetAllInterfaces | math \"mask\" \"33\" | attr \"address\"", "is not a prefix length"),
+            (
+                "GetAllInterfaces | include \"name\" \"(\" | attr \"address\"",
+                "is not a regular expression",
+            ),
+            (
+                "GetAllInterfaces | include \"network\" \"10\" | attr \"address\"",
+                "invalid CIDR address: 10",
+            ),
+            (
+                "GetAllInterfaces | include \"flag\" \"red\" | attr \"address\"",
+                "not one of the flags up",
+            ),
+            (
+                "GetAllInterfaces | math \"mask\" \"33\" | attr \"address\"",
+                "is not a prefix length",
+            ),
             ("printf \"%s\" .", "is not known"),
             ("", "is not known"),
         ] {
-            let message = evaluate(&host(), &format!("{{{{ {pipeline} }}}}")).unwrap_err().to_string();
+            let message =
+                evaluate(&host(), &format!("{{{{ {pipeline} }}}}")).unwrap_err().to_string();
             assert!(message.contains(part), "{pipeline}: {message}");
         }
     }

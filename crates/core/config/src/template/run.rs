@@ -83,7 +83,8 @@ impl Run<'_> {
             Node::Text(text) => self.out.push_str(text),
             Node::Print(pipeline) => {
                 let text = self.value(pipeline)?.text();
-                self.out.push_str(&text.ok_or_else(|| TemplateError::NoText(pipeline.source.clone()))?);
+                self.out
+                    .push_str(&text.ok_or_else(|| TemplateError::NoText(pipeline.source.clone()))?);
             }
             Node::Set(name, value) => {
                 let value = self.value(value)?;
@@ -94,7 +95,9 @@ impl Run<'_> {
                 self.nodes(if is_true { body } else { otherwise })?;
             }
             Node::With { variable, value, body, otherwise } => match self.value(value)? {
-                value if value.is_true() => self.within(value.clone(), vec![(variable, value)], body)?,
+                value if value.is_true() => {
+                    self.within(value.clone(), vec![(variable, value)], body)?
+                }
                 _ => self.nodes(otherwise)?,
             },
             Node::Range { number, element, list, body, otherwise } => {
@@ -102,7 +105,10 @@ impl Run<'_> {
                     Value::Interfaces(found) => found,
                     _ => {
                         let cause = "it is no list of interfaces".to_owned();
-                        return Err(TemplateError::Argument { function: list.source.clone(), cause });
+                        return Err(TemplateError::Argument {
+                            function: list.source.clone(),
+                            cause,
+                        });
                     }
                 };
                 if found.is_empty() {
@@ -118,8 +124,14 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Evaluates a block in which the dot and some variables have other values. Variables without a name are left out.
-    fn within(&mut self, dot: Value, variables: Vec<(&String, Value)>, body: &[Node]) -> Result<(), TemplateError> {
+    /// Evaluates a block in which the dot and some variables have other values. Variables without a
+    /// name are left out.
+    fn within(
+        &mut self,
+        dot: Value,
+        variables: Vec<(&String, Value)>,
+        body: &[Node],
+    ) -> Result<(), TemplateError> {
         let (outer, outer_dot) = (self.variables.len(), std::mem::replace(&mut self.dot, dot));
         let named = variables.into_iter().filter(|(name, _)| !name.is_empty());
         self.variables.extend(named.map(|(name, value)| (name.clone(), value)));
@@ -133,7 +145,8 @@ impl Run<'_> {
         let mut piped: Option<Value> = None;
         for call in &pipeline.calls {
             let Some((first, rest)) = call.split_first() else { continue };
-            let mut arguments = rest.iter().map(|term| self.term(term)).collect::<Result<Vec<_>, _>>()?;
+            let mut arguments =
+                rest.iter().map(|term| self.term(term)).collect::<Result<Vec<_>, _>>()?;
             arguments.extend(piped.take());
             piped = Some(match first {
                 Term::Word(name) if name.parse::<i64>().is_err() => self.call(name, &arguments)?,
@@ -157,7 +170,8 @@ impl Run<'_> {
             }),
             Term::Variable(name, fields) => {
                 let unknown = || {
-                    let parts: Vec<&str> = std::iter::once(name).chain(fields).map(String::as_str).collect();
+                    let parts: Vec<&str> =
+                        std::iter::once(name).chain(fields).map(String::as_str).collect();
                     TemplateError::Unknown(parts.join("."))
                 };
                 let found = match name.as_str() {
@@ -172,7 +186,9 @@ impl Run<'_> {
                 };
                 match (fields.as_slice(), found) {
                     ([], found) => Ok(found.clone()),
-                    ([field], Value::Interface(found)) => field_of(found, field).ok_or_else(unknown),
+                    ([field], Value::Interface(found)) => {
+                        field_of(found, field).ok_or_else(unknown)
+                    }
                     _ => Err(unknown()),
                 }
             }
@@ -184,15 +200,19 @@ impl Run<'_> {
             return Ok(value);
         }
         let texts: Vec<String> = arguments.iter().filter_map(Value::text).collect();
-        let words: Vec<&str> = std::iter::once(name).chain(texts.iter().map(String::as_str)).collect();
+        let words: Vec<&str> =
+            std::iter::once(name).chain(texts.iter().map(String::as_str)).collect();
         let rendered = words.join(" ");
         let found = match arguments.last() {
             Some(Value::Interfaces(found)) => found.clone(),
             Some(Value::Interface(found)) => vec![found.clone()],
             _ => return source(self.host, &words).ok_or_else(|| after_text(&words, rendered)),
         };
-        let argument = |cause: String| TemplateError::Argument { function: rendered.clone(), cause };
-        step(self.host, &words, found).ok_or_else(|| TemplateError::Unknown(rendered.clone()))?.map_err(argument)
+        let argument =
+            |cause: String| TemplateError::Argument { function: rendered.clone(), cause };
+        step(self.host, &words, found)
+            .ok_or_else(|| TemplateError::Unknown(rendered.clone()))?
+            .map_err(argument)
     }
 }
 
@@ -215,7 +235,8 @@ fn field_of(found: &Interface, field: &str) -> Option<Value> {
     }
 }
 
-/// Applies the comparison and logic functions of Go templates. Returns `None` for other names or arguments.
+/// Applies the comparison and logic functions of Go templates. Returns `None` for other names or
+/// arguments.
 fn compared(name: &str, arguments: &[Value]) -> Option<Value> {
     use std::cmp::Ordering::{Equal, Greater, Less};
     let order = |one: &Value, other: &Value| match (one, other) {
@@ -239,11 +260,17 @@ fn compared(name: &str, arguments: &[Value]) -> Option<Value> {
         ("gt", _) => ordered(&[Greater]),
         ("ge", _) => ordered(&[Greater, Equal]),
         ("not", [value]) => Some(Value::Bool(!value.is_true())),
-        ("and", [.., last]) => arguments.iter().find(|value| !value.is_true()).or(Some(last)).cloned(),
-        ("or", [.., last]) => arguments.iter().find(|value| value.is_true()).or(Some(last)).cloned(),
+        ("and", [.., last]) => {
+            arguments.iter().find(|value| !value.is_true()).or(Some(last)).cloned()
+        }
+        ("or", [.., last]) => {
+            arguments.iter().find(|value| value.is_true()).or(Some(last)).cloned()
+        }
         ("len", [Value::Interfaces(found)]) => i64::try_from(found.len()).ok().map(Value::Number),
         ("len", [Value::Text(text)]) => i64::try_from(text.len()).ok().map(Value::Number),
-        ("print", _) => arguments.iter().map(Value::text).collect::<Option<String>>().map(Value::Text),
+        ("print", _) => {
+            arguments.iter().map(Value::text).collect::<Option<String>>().map(Value::Text)
+        }
         _ => None,
     }
 }

@@ -50,7 +50,8 @@ enum Piece<'a> {
     Action(&'a str),
 }
 
-/// Splits a text at `{{` and `}}`. `{{- ` and ` -}}` trim adjacent white space; comments are omitted.
+/// Splits a text at `{{` and `}}`. `{{- ` and ` -}}` trim adjacent white space; comments are
+/// omitted.
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, TemplateError> {
     let (mut pieces, mut rest, mut trims) = (Vec::new(), text, false);
     while let Some((before, after)) = rest.split_once("{{") {
@@ -107,12 +108,14 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn misplaced(&self, action: &str) -> TemplateError {
-        let cause = "it does not fit the blocks around it; each if, with and range needs one end".to_owned();
+        let cause = "it does not fit the blocks around it; each if, with and range needs one end"
+            .to_owned();
         let function = if action.is_empty() { self.text.to_owned() } else { action.to_owned() };
         TemplateError::Argument { function, cause }
     }
 
-    /// Reads up to an `else` or `end` that belongs to no block inside, which is returned; empty at the end of the text.
+    /// Reads up to an `else` or `end` that belongs to no block inside, which is returned; empty at
+    /// the end of the text.
     fn block(&mut self, depth: usize) -> Result<(Vec<Node>, &'a str), TemplateError> {
         let mut nodes = Vec::new();
         while let Some(piece) = self.pieces.next() {
@@ -129,7 +132,9 @@ impl<'a> Parser<'a> {
                 "end" | "else" => return Ok((nodes, action)),
                 "if" | "with" | "range" => nodes.push(self.control(word, rest, depth + 1)?),
                 _ => nodes.push(match assignment(action) {
-                    (Some(variables), value) => Node::Set(variables.trim().to_owned(), pipeline(value)?),
+                    (Some(variables), value) => {
+                        Node::Set(variables.trim().to_owned(), pipeline(value)?)
+                    }
                     (None, value) => Node::Print(pipeline(value)?),
                 }),
             }
@@ -154,7 +159,8 @@ impl<'a> Parser<'a> {
             }
             // `else if` is a block in the else part that ends with the outer one.
             ("else", next) => {
-                let (word, rest) = next.trim_start().split_once(char::is_whitespace).unwrap_or((next, ""));
+                let (word, rest) =
+                    next.trim_start().split_once(char::is_whitespace).unwrap_or((next, ""));
                 if !matches!(word, "if" | "with") {
                     return Err(self.misplaced(end));
                 }
@@ -180,7 +186,9 @@ impl<'a> Parser<'a> {
 /// Returns the variables and the value of `$a, $b := value`.
 fn assignment(text: &str) -> (Option<&str>, &str) {
     match text.split_once(":=").or_else(|| text.split_once(" = ")) {
-        Some((variables, value)) if variables.trim_start().starts_with('$') => (Some(variables), value),
+        Some((variables, value)) if variables.trim_start().starts_with('$') => {
+            (Some(variables), value)
+        }
         _ => (None, text),
     }
 }
@@ -198,7 +206,8 @@ fn pipeline(text: &str) -> Result<Pipeline, TemplateError> {
 
 type CharStream<'a> = std::iter::Peekable<std::str::Chars<'a>>;
 
-/// Reads calls up to the end or a closing parenthesis; `None` if one of them is empty or a quote is not closed.
+/// Reads calls up to the end or a closing parenthesis; `None` if one of them is empty or a quote is
+/// not closed.
 fn calls(letters: &mut CharStream<'_>, depth: usize) -> Option<Vec<Vec<Term>>> {
     let mut calls = vec![Vec::new()];
     while let Some(letter) = letters.next_if(|letter| *letter != ')') {
@@ -226,7 +235,9 @@ fn quoted(letters: &mut CharStream<'_>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
         match letters.next()? {
-            '\\' if quote == '"' && letters.peek().is_some_and(|next| ['"', '\\'].contains(next)) => {
+            '\\' if quote == '"'
+                && letters.peek().is_some_and(|next| ['"', '\\'].contains(next)) =>
+            {
                 text.extend(letters.next());
             }
             letter if letter == quote => return Some(text),
@@ -237,7 +248,9 @@ fn quoted(letters: &mut CharStream<'_>, quote: char) -> Option<String> {
 
 fn word(letters: &mut CharStream<'_>, first: char) -> Term {
     let mut word = String::from(first);
-    while let Some(letter) = letters.next_if(|letter| !letter.is_whitespace() && !"|()\"`".contains(*letter)) {
+    while let Some(letter) =
+        letters.next_if(|letter| !letter.is_whitespace() && !"|()\"`".contains(*letter))
+    {
         word.push(letter);
     }
     if !word.starts_with(['$', '.']) {

@@ -1,5 +1,6 @@
 //! Valid and invalid configuration files with their exact output: `corpus/NAME.{hcl,json}` and
-//! `corpus/NAME.{hcl,json}.out`. `UPDATE=1 cargo test -p config` rewrites the output; review the diff.
+//! `corpus/NAME.{hcl,json}.out`. `UPDATE=1 cargo test -p config` rewrites the output; review the
+//! diff.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,11 @@ fn host() -> Host {
     let interface = |name: &str, ip: &str| Interface::new(name, ip.parse().unwrap());
     Host {
         name: "testhost".to_owned(),
-        interfaces: vec![interface("lo", "127.0.0.1"), interface("eth0", "10.0.0.5"), interface("eth1", "8.8.4.4")],
+        interfaces: vec![
+            interface("lo", "127.0.0.1"),
+            interface("eth0", "10.0.0.5"),
+            interface("eth1", "8.8.4.4"),
+        ],
         default_interface: "eth0".to_owned(),
     }
 }
@@ -22,7 +27,8 @@ fn outcome(path: &Path) -> String {
     let inputs = Inputs { files: vec![Source { name, format, text }], ..Inputs::default() };
     match load(&inputs, &host()) {
         Ok(loaded) => {
-            let warnings: String = loaded.warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
+            let warnings: String =
+                loaded.warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
             format!("{warnings}{:#?}\n", loaded.config)
         }
         Err(problems) => format!("{problems}\n"),
@@ -32,7 +38,8 @@ fn outcome(path: &Path) -> String {
 #[test]
 fn every_file_gives_its_text() {
     let dir = Path::new("tests/corpus");
-    let mut files: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<PathBuf> =
+        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension != "out"));
     files.sort();
     assert!(files.len() >= 20, "the corpus is missing");

@@ -1,4 +1,5 @@
-//! Whatever a configuration file holds, it is read or refused: never a panic, never more than a moment.
+//! Whatever a configuration file holds, it is read or refused: never a panic, never more than a
+//! moment.
 
 use std::fmt::Write as _;
 
@@ -15,7 +16,9 @@ fn outcomes(text: &str) -> [Result<String, String>; 2] {
     [Format::Hcl, Format::Json].map(|format| {
         let files = vec![Source { name: "x".to_owned(), format, text: text.to_owned() }];
         let loaded = load(&Inputs { files, ..Inputs::default() }, &host());
-        loaded.map(|loaded| loaded.debug_config().to_string()).map_err(|problems| problems.to_string())
+        loaded
+            .map(|loaded| loaded.debug_config().to_string())
+            .map_err(|problems| problems.to_string())
     })
 }
 
@@ -82,15 +85,21 @@ proptest! {
 #[test]
 fn the_seed_is_accepted() {
     let [hcl, json] = outcomes(SEED);
-    assert!(hcl.is_ok_and(|rendered| rendered.contains("sidecar") || rendered.contains("SidecarService")));
+    assert!(
+        hcl.is_ok_and(
+            |rendered| rendered.contains("sidecar") || rendered.contains("SidecarService")
+        )
+    );
     assert!(json.is_err());
 }
 
 #[test]
 fn deep_nesting_is_refused() {
-    for text in
-        ["a {".repeat(10_000), "a = [".repeat(10_000), format!("{}1{}", "{\"a\":".repeat(10_000), "}".repeat(10_000))]
-    {
+    for text in [
+        "a {".repeat(10_000),
+        "a = [".repeat(10_000),
+        format!("{}1{}", "{\"a\":".repeat(10_000), "}".repeat(10_000)),
+    ] {
         for outcome in outcomes(&text) {
             assert!(outcome.is_err());
         }

@@ -1,5 +1,6 @@
-//! Mutation test with 200,000 packets, identical in every run. Valid requests are changed by flipping, truncating,
-//! repeating and splicing bytes. Each result must be no response or a message that another implementation can decode.
+//! Mutation test with 200,000 packets, identical in every run. Valid requests are changed by
+//! flipping, truncating, repeating and splicing bytes. Each result must be no response or a message
+//! that another implementation can decode.
 
 use dns::{Context, DnsSettings, Question, Rejected, Transport, pack};
 use hickory_proto::op::Message;
@@ -11,7 +12,8 @@ use crate::support::{Catalog, request, sample};
 
 const PACKETS: usize = 200_000;
 const SEED: u64 = 53;
-/// Only one in this many responses is decoded by the other implementation, because it is slower than the tested code.
+/// Only one in this many responses is decoded by the other implementation, because it is slower
+/// than the tested code.
 const READ_EACH: usize = 8;
 
 /// Returns valid requests of all kinds.
@@ -57,7 +59,9 @@ fn corpus() -> Vec<Vec<u8>> {
     }
     let mut with_subnet = request("find.query.consul", RecordType::A, None);
     with_subnet[11] = 1;
-    with_subnet.extend_from_slice(&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 11, 0, 8, 0, 7, 0, 1, 24, 9, 10, 1, 2]);
+    with_subnet.extend_from_slice(&[
+        0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 11, 0, 8, 0, 7, 0, 1, 24, 9, 10, 1, 2,
+    ]);
     packets.push(with_subnet);
     packets
 }
@@ -94,13 +98,19 @@ fn mutate(packet: &mut Vec<u8>, others: &[Vec<u8>], random: &mut SmallRng) {
 }
 
 /// Returns the response, or `None` if there is none.
-fn answer(catalog: &Catalog, settings: &DnsSettings, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
+fn answer(
+    catalog: &Catalog,
+    settings: &DnsSettings,
+    packet: &[u8],
+    transport: Transport,
+) -> Option<Vec<u8>> {
     let question = match Question::read(packet) {
         Ok(question) => question,
         Err(Rejected::Silence) => return None,
         Err(Rejected::Reply(header)) => return Some(header.to_vec()),
     };
-    let context = Context { question: &question, settings, client: None, transport, unix_seconds: 1 };
+    let context =
+        Context { question: &question, settings, client: None, transport, unix_seconds: 1 };
     Some(pack(context, &catalog.draft(context, 1)))
 }
 
@@ -131,6 +141,9 @@ fn mutated_packets_are_answered_readably_or_not_at_all() {
     }
     // Check that the mutations produce a useful mix of valid and invalid requests.
     for (what, count) in [("silent", silent), ("refused", refused), ("answered", answered)] {
-        assert!(count > PACKETS / 50, "{silent} silent, {refused} refused, {answered} answered: too few {what}");
+        assert!(
+            count > PACKETS / 50,
+            "{silent} silent, {refused} refused, {answered} answered: too few {what}"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Golden test of names and types with their responses as text. `UPDATE_GOLDEN=1` updates the file, so that changes can
-//! be reviewed as a diff.
+//! Golden test of names and types with their responses as text. `UPDATE_GOLDEN=1` updates the file,
+//! so that changes can be reviewed as a diff.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -86,9 +86,15 @@ fn answers_are_as_recorded() {
     for line in QUESTIONS {
         let (name, types) = line.split_once(' ').expect("a name and types");
         for record_type in types.split(' ') {
-            let packet = request(name, record_type.parse::<RecordType>().expect("a type"), Some(4096));
-            let answer = show(&respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, 1));
-            let _ = write!(out, "{name} {record_type}\n  {}\n", answer.trim_end().replace('\n', "\n  "));
+            let packet =
+                request(name, record_type.parse::<RecordType>().expect("a type"), Some(4096));
+            let answer =
+                show(&respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, 1));
+            let _ = write!(
+                out,
+                "{name} {record_type}\n  {}\n",
+                answer.trim_end().replace('\n', "\n  ")
+            );
         }
     }
     let path = Path::new("tests/messages/golden/answers.txt");

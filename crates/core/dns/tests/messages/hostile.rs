@@ -14,7 +14,13 @@ fn respond(catalog: &Catalog, packet: &[u8], transport: Transport) -> Option<Vec
         Err(Rejected::Silence) => return None,
         Err(Rejected::Reply(header)) => return Some(header.to_vec()),
     };
-    let context = Context { question: &question, settings: &settings, client: None, transport, unix_seconds: 1 };
+    let context = Context {
+        question: &question,
+        settings: &settings,
+        client: None,
+        transport,
+        unix_seconds: 1,
+    };
     Some(pack(context, &catalog.draft(context, 1)))
 }
 
@@ -57,7 +63,9 @@ fn malformed_packets_are_refused_or_ignored() {
 fn client_subnets_are_repeated_with_scope_zero() {
     let mut packet = request("web.service.consul", RecordType::A, None);
     packet[11] = 1;
-    packet.extend_from_slice(&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 11, 0, 8, 0, 7, 0, 1, 24, 9, 10, 1, 2]);
+    packet.extend_from_slice(&[
+        0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 11, 0, 8, 0, 7, 0, 1, 24, 9, 10, 1, 2,
+    ]);
     let answer = respond(&sample(), &packet, Transport::Udp).expect("an answer");
     let opt = [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 11, 0, 8, 0, 7, 0, 1, 24, 0, 10, 1, 2];
     assert!(answer.ends_with(&opt), "{answer:?}");

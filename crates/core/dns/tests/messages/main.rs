@@ -1,5 +1,5 @@
-//! Tests of complete messages: each passes a catalog and a request, and decodes the response with another
-//! implementation.
+//! Tests of complete messages: each passes a catalog and a request, and decodes the response with
+//! another implementation.
 
 mod fuzz;
 mod golden;

@@ -48,14 +48,21 @@ fn plain_clients_get_three_answers() {
 #[test]
 fn limits_are_settings() {
     let catalog = sample();
-    let settings = DnsSettings { udp_answer_limit: 5, enable_truncate: true, ..DnsSettings::default() };
+    let settings =
+        DnsSettings { udp_answer_limit: 5, enable_truncate: true, ..DnsSettings::default() };
     let answer = send_request(&catalog, &settings, RecordType::A, None, Transport::Udp);
     assert_eq!((answer.answers.len(), answer.metadata.truncation), (5, true));
     let answer = send_request(&catalog, &settings, RecordType::A, None, Transport::Tcp);
     assert_eq!((answer.answers.len(), answer.metadata.truncation), (8, false));
     let settings = DnsSettings { a_record_limit: 2, ..DnsSettings::default() };
-    assert_eq!(send_request(&catalog, &settings, RecordType::A, None, Transport::Tcp).answers.len(), 2);
-    assert_eq!(send_request(&catalog, &settings, RecordType::SRV, None, Transport::Tcp).answers.len(), 8);
+    assert_eq!(
+        send_request(&catalog, &settings, RecordType::A, None, Transport::Tcp).answers.len(),
+        2
+    );
+    assert_eq!(
+        send_request(&catalog, &settings, RecordType::SRV, None, Transport::Tcp).answers.len(),
+        8
+    );
 }
 
 #[test]
@@ -66,12 +73,17 @@ fn a_response_is_never_truncated_to_nothing() {
         catalog.node(json!({"Node": node, "Address": "10.0.0.1", "Meta": {"long": "m".repeat(600), "short": "s"}}));
         catalog.service(node, json!({"ID": "m", "Service": "many", "Port": 1}), &[]);
     }
-    let answer = send_request(&catalog, &DnsSettings::default(), RecordType::SRV, None, Transport::Udp);
+    let answer =
+        send_request(&catalog, &DnsSettings::default(), RecordType::SRV, None, Transport::Udp);
     assert_eq!(answer.answers.len(), 1);
     // The address and the short text fit; the long text is omitted.
     assert_eq!(answer.additionals.len(), 2);
     let settings = DnsSettings { enable_truncate: true, ..DnsSettings::default() };
-    assert!(send_request(&catalog, &settings, RecordType::SRV, None, Transport::Udp).metadata.truncation);
+    assert!(
+        send_request(&catalog, &settings, RecordType::SRV, None, Transport::Udp)
+            .metadata
+            .truncation
+    );
 }
 
 #[test]
@@ -79,10 +91,10 @@ fn a_response_that_does_not_fit_sets_tc() {
     let mut catalog = Catalog::default();
     let label = "h".repeat(62);
     let host = format!("{label}.{label}.{label}.{label}");
-    let name = format!("{}.{}.{}.{}", "r".repeat(38), "s".repeat(63), "t".repeat(63), "u".repeat(63));
+    let name =
+        format!("{}.{}.{}.{}", "r".repeat(38), "s".repeat(63), "t".repeat(63), "u".repeat(63));
     catalog.node(json!({"Node": "x", "Address": host}));
-    let service =
-        json!({"ID": "m", "Service": "u".repeat(63), "Port": 1, "Tags": [name.rsplit_once('.').expect("dots").0]});
+    let service = json!({"ID": "m", "Service": "u".repeat(63), "Port": 1, "Tags": [name.rsplit_once('.').expect("dots").0]});
     catalog.service("x", service, &[]);
     let packet = request(&format!("{name}.service.consul"), RecordType::SRV, None);
     let bytes = respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, 1);
@@ -104,14 +116,20 @@ fn long_metadata_is_cut_into_strings() {
 
 #[test]
 fn ttls_are_settings() {
-    let ttls = [("*", 1), ("ma*", 2), ("man*", 3), ("mixed", 4)].map(|(name, ttl)| (name.to_owned(), ttl));
-    let settings = DnsSettings { node_ttl: 9, service_ttls: ttls.into_iter().collect(), ..DnsSettings::default() };
+    let ttls =
+        [("*", 1), ("ma*", 2), ("man*", 3), ("mixed", 4)].map(|(name, ttl)| (name.to_owned(), ttl));
+    let settings = DnsSettings {
+        node_ttl: 9,
+        service_ttls: ttls.into_iter().collect(),
+        ..DnsSettings::default()
+    };
     let ttl = |name: &str| {
         let packet = request(name, RecordType::A, None);
         let bytes = respond(&sample(), &settings, &packet, Transport::Udp, 1);
         Message::from_vec(&bytes).expect("a message").answers[0].ttl
     };
-    let names = ["web.service.consul", "many.service.consul", "mixed.service.consul", "a1.node.consul"];
+    let names =
+        ["web.service.consul", "many.service.consul", "mixed.service.consul", "a1.node.consul"];
     assert_eq!(names.map(ttl), [1, 3, 4, 9]);
 }
 
@@ -120,7 +138,8 @@ fn the_other_domain_works_and_targets_use_the_first() {
     let alt_domain = dns::Name::parse("Test.Zone").ok();
     let settings = DnsSettings { alt_domain, ..DnsSettings::default() };
     let packet = request("many.service.test.zone", RecordType::SRV, None);
-    let answer = Message::from_vec(&respond(&sample(), &settings, &packet, Transport::Udp, 1)).expect("a message");
+    let answer = Message::from_vec(&respond(&sample(), &settings, &packet, Transport::Udp, 1))
+        .expect("a message");
     assert_eq!(answer.answers[0].name.to_string(), "many.service.test.zone.");
     assert!(answer.answers[0].data.to_string().ends_with(".node.dc1.consul."));
 }

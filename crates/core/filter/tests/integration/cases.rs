@@ -1,5 +1,5 @@
-//! Filter expressions and the rows that they select. Each case was verified against Consul 1.8.7 with the same two
-//! instances in its catalog. The only deliberate difference is marked.
+//! Filter expressions and the rows that they select. Each case was verified against Consul 1.8.7
+//! with the same two instances in its catalog. The only deliberate difference is marked.
 
 use filter::{Filter, JsonRow, SERVICE_INSTANCE};
 use serde_json::{Value, json};
@@ -41,7 +41,9 @@ fn check(cases: &[(&str, &str)]) {
     let wrong: Vec<String> = cases
         .iter()
         .filter(|(text, expected)| outcome(text) != *expected)
-        .map(|(text, expected)| format!("{text}\n  expected {expected}\n  got      {}", outcome(text)))
+        .map(|(text, expected)| {
+            format!("{text}\n  expected {expected}\n  got      {}", outcome(text))
+        })
         .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
@@ -149,9 +151,15 @@ fn rows_are_selected() {
 }
 
 const REFUSED: &[(&str, &str)] = &[
-    ("   ", r##"1:4 (3): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##),
+    (
+        "   ",
+        r##"1:4 (3): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##,
+    ),
     ("Foo == 1", r##"Selector "Foo" is not valid"##),
-    ("ServicePort == ", r##"1:16 (15): no match found, expected: "-", "0", "\"", "`", [ \t\r\n], [1-9] or [a-zA-Z]"##),
+    (
+        "ServicePort == ",
+        r##"1:16 (15): no match found, expected: "-", "0", "\"", "`", [ \t\r\n], [1-9] or [a-zA-Z]"##,
+    ),
     (
         "ServicePort == abc",
         r##"Failed to coerce value "abc" for selector "ServicePort": strconv.ParseInt: parsing "abc": invalid syntax"##,
@@ -178,23 +186,53 @@ const REFUSED: &[(&str, &str)] = &[
     ("ServiceTags[0] == v1", r##"1:13 (12): rule "index": Invalid index"##),
     ("ServiceMeta[a] == b", r##"1:13 (12): rule "index": Invalid index"##),
     ("ServiceMeta.a.b == c", r##"Selector "ServiceMeta.a.b" is not valid"##),
-    ("ServiceMeta.a is empty", r##"Invalid match operator "Is Empty" for selector "ServiceMeta.a""##),
-    ("ServiceMeta.zz is not empty", r##"Invalid match operator "Is Not Empty" for selector "ServiceMeta.zz""##),
+    (
+        "ServiceMeta.a is empty",
+        r##"Invalid match operator "Is Empty" for selector "ServiceMeta.a""##,
+    ),
+    (
+        "ServiceMeta.zz is not empty",
+        r##"Invalid match operator "Is Not Empty" for selector "ServiceMeta.zz""##,
+    ),
     ("ServiceMeta == x", r##"Invalid match operator "Equal" for selector "ServiceMeta""##),
     ("ServiceMeta matches x", r##"Invalid match operator "Matches" for selector "ServiceMeta""##),
-    ("NodeMeta.x-y == z", r##"1:11 (10): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
-    (r##"ServiceTags matches "v""##, r##"Invalid match operator "Matches" for selector "ServiceTags""##),
+    (
+        "NodeMeta.x-y == z",
+        r##"1:11 (10): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
+    (
+        r##"ServiceTags matches "v""##,
+        r##"Invalid match operator "Matches" for selector "ServiceTags""##,
+    ),
     ("ServicePort is empty", r##"Invalid match operator "Is Empty" for selector "ServicePort""##),
     ("ServicePort contains 8", r##"Invalid match operator "In" for selector "ServicePort""##),
-    ("ServicePort not contains 8", r##"Invalid match operator "Not In" for selector "ServicePort""##),
+    (
+        "ServicePort not contains 8",
+        r##"Invalid match operator "Not In" for selector "ServicePort""##,
+    ),
     ("ServicePort matches 8", r##"Invalid match operator "Matches" for selector "ServicePort""##),
-    ("ServicePort not matches 8", r##"Invalid match operator "Not Matches" for selector "ServicePort""##),
+    (
+        "ServicePort not matches 8",
+        r##"Invalid match operator "Not Matches" for selector "ServicePort""##,
+    ),
     ("ServiceName is empty", r##"Invalid match operator "Is Empty" for selector "ServiceName""##),
-    ("ServiceName is  not   empty", r##"Invalid match operator "Is Not Empty" for selector "ServiceName""##),
+    (
+        "ServiceName is  not   empty",
+        r##"Invalid match operator "Is Not Empty" for selector "ServiceName""##,
+    ),
     ("ServiceName == web or Foo == 1", r##"Selector "Foo" is not valid"##),
-    ("ServiceName == web AND 1 == 1", r##"1:20 (19): no match found, expected: "and", "or", [ \t\r\n] or EOF"##),
-    ("ServiceName", r##"1:12 (11): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
-    ("ServiceName=web", r##"1:12 (11): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
+    (
+        "ServiceName == web AND 1 == 1",
+        r##"1:20 (19): no match found, expected: "and", "or", [ \t\r\n] or EOF"##,
+    ),
+    (
+        "ServiceName",
+        r##"1:12 (11): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
+    (
+        "ServiceName=web",
+        r##"1:12 (11): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
     (
         "ServiceName = web",
         r##"1:13 (12): no match found, expected: "!=", "==", "contains", "in", "is", "matches", "not" or [ \t\r\n]"##,
@@ -222,29 +260,56 @@ const REFUSED: &[(&str, &str)] = &[
         "ServiceEnableTagOverride is empty",
         r##"Invalid match operator "Is Empty" for selector "ServiceEnableTagOverride""##,
     ),
-    ("ServiceEnableTagOverride contains x", r##"Invalid match operator "In" for selector "ServiceEnableTagOverride""##),
+    (
+        "ServiceEnableTagOverride contains x",
+        r##"Invalid match operator "In" for selector "ServiceEnableTagOverride""##,
+    ),
     ("ServiceWeights == 1", r##"Invalid match operator "Equal" for selector "ServiceWeights""##),
-    ("ServiceWeights != 1", r##"Invalid match operator "Not Equal" for selector "ServiceWeights""##),
-    ("ServiceWeights is empty", r##"Invalid match operator "Is Empty" for selector "ServiceWeights""##),
+    (
+        "ServiceWeights != 1",
+        r##"Invalid match operator "Not Equal" for selector "ServiceWeights""##,
+    ),
+    (
+        "ServiceWeights is empty",
+        r##"Invalid match operator "Is Empty" for selector "ServiceWeights""##,
+    ),
     ("ServiceWeights.Foo == 1", r##"Selector "ServiceWeights.Foo" is not valid"##),
     (
         "ServiceTaggedAddresses.lan == 8",
         r##"Invalid match operator "Equal" for selector "ServiceTaggedAddresses.lan""##,
     ),
-    ("ServiceTaggedAddresses.lan.Foo == x", r##"Selector "ServiceTaggedAddresses.lan.Foo" is not valid"##),
-    ("x in ServiceTaggedAddresses.lan", r##"Invalid match operator "In" for selector "ServiceTaggedAddresses.lan""##),
-    ("ServiceConnect == false", r##"Invalid match operator "Equal" for selector "ServiceConnect""##),
+    (
+        "ServiceTaggedAddresses.lan.Foo == x",
+        r##"Selector "ServiceTaggedAddresses.lan.Foo" is not valid"##,
+    ),
+    (
+        "x in ServiceTaggedAddresses.lan",
+        r##"Invalid match operator "In" for selector "ServiceTaggedAddresses.lan""##,
+    ),
+    (
+        "ServiceConnect == false",
+        r##"Invalid match operator "Equal" for selector "ServiceConnect""##,
+    ),
     ("ServiceConnect.Proxy.Port == 1", r##"Selector "ServiceConnect.Proxy" is not valid"##),
-    ("ServiceProxy.Upstreams contains x", r##"Invalid match operator "In" for selector "ServiceProxy.Upstreams""##),
+    (
+        "ServiceProxy.Upstreams contains x",
+        r##"Invalid match operator "In" for selector "ServiceProxy.Upstreams""##,
+    ),
     ("ServiceProxy.Config.foo == x", r##"Selector "ServiceProxy.Config" is not valid"##),
-    ("ServiceProxy.Upstreams.Config.x == x", r##"Selector "ServiceProxy.Upstreams.Config" is not valid"##),
+    (
+        "ServiceProxy.Upstreams.Config.x == x",
+        r##"Selector "ServiceProxy.Upstreams.Config" is not valid"##,
+    ),
     (
         "ServiceProxy.Upstreams.LocalBindPort == x",
         r##"Failed to coerce value "x" for selector "ServiceProxy.Upstreams.LocalBindPort": strconv.ParseInt: parsing "x": invalid syntax"##,
     ),
     ("ServiceKind is empty", r##"Invalid match operator "Is Empty" for selector "ServiceKind""##),
     ("notServiceID == w1", r##"Selector "notServiceID" is not valid"##),
-    ("not(ServiceID == w1)", r##"1:4 (3): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
+    (
+        "not(ServiceID == w1)",
+        r##"1:4 (3): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
     (
         "ServiceID==w1andServicePort==80",
         r##"1:28 (27): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##,
@@ -252,9 +317,18 @@ const REFUSED: &[(&str, &str)] = &[
     ("ServiceID == w1 and(ServicePort==80)", r##"1:20 (19): no match found, expected: [ \t\r\n]"##),
     ("ServiceName.foo == x", r##"Selector "ServiceName.foo" is not valid"##),
     ("Node.Meta == x", r##"Selector "Node.Meta" is not valid"##),
-    ("()", r##"1:2 (1): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##),
-    ("and", r##"1:4 (3): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
-    ("not", r##"1:4 (3): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
+    (
+        "()",
+        r##"1:2 (1): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##,
+    ),
+    (
+        "and",
+        r##"1:4 (3): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
+    (
+        "not",
+        r##"1:4 (3): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
     (
         "not ",
         r##"1:5 (4): no match found, expected: "!=", "(", "-", "0", "==", "\"", "`", "contains", "in", "is", "matches", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##,
@@ -262,18 +336,33 @@ const REFUSED: &[(&str, &str)] = &[
     ("not == x", r##"Selector "not" is not valid"##),
     ("contains contains contains", r##"Selector "contains" is not valid"##),
     ("in in in", r##"Selector "in" is not valid"##),
-    ("ServiceName == a/b", r##"1:17 (16): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##),
-    ("ServiceName == a-b", r##"1:17 (16): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##),
+    (
+        "ServiceName == a/b",
+        r##"1:17 (16): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##,
+    ),
+    (
+        "ServiceName == a-b",
+        r##"1:17 (16): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##,
+    ),
     ("ServiceName == 80.", r##"1:18 (17): rule "number": Invalid number literal"##),
     ("ServiceName == 080", r##"1:17 (16): rule "number": Invalid number literal"##),
     ("ServiceName == -", r##"1:17 (16): no match found, expected: "0" or [1-9]"##),
     ("ServiceName == 1.5.2", r##"1:19 (18): rule "number": Invalid number literal"##),
-    ("ServiceName == 80 x", r##"1:19 (18): no match found, expected: "and", "or", [ \t\r\n] or EOF"##),
+    (
+        "ServiceName == 80 x",
+        r##"1:19 (18): no match found, expected: "and", "or", [ \t\r\n] or EOF"##,
+    ),
     ("80", r##"1:3 (2): no match found, expected: ".", [ \t\r\n] or [0-9]"##),
     ("80 ", r##"1:4 (3): no match found, expected: "in", "not" or [ \t\r\n]"##),
     ("80 == ServicePort", r##"1:4 (3): no match found, expected: "in", "not" or [ \t\r\n]"##),
-    (r##""ServiceName" == web"##, r##"1:15 (14): no match found, expected: "in", "not" or [ \t\r\n]"##),
-    ("a-b in ServiceTags", r##"1:2 (1): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##),
+    (
+        r##""ServiceName" == web"##,
+        r##"1:15 (14): no match found, expected: "in", "not" or [ \t\r\n]"##,
+    ),
+    (
+        "a-b in ServiceTags",
+        r##"1:2 (1): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]"##,
+    ),
     (r##""a" in"##, r##"1:7 (6): no match found, expected: [ \t\r\n]"##),
     (r##""a" in "##, r##"1:8 (7): rule "match": Invalid selector"##),
     ("a in ", r##"1:6 (5): rule "match": Invalid selector"##),
@@ -289,17 +378,29 @@ const REFUSED: &[(&str, &str)] = &[
     ("ServiceName is ", r##"1:16 (15): no match found, expected: "empty", "not" or [ \t\r\n]"##),
     ("ServiceName is not ", r##"1:20 (19): no match found, expected: "empty" or [ \t\r\n]"##),
     ("ServiceName is notempty", r##"1:19 (18): no match found, expected: [ \t\r\n]"##),
-    ("ServiceName not ", r##"1:17 (16): no match found, expected: "contains", "in", "matches" or [ \t\r\n]"##),
+    (
+        "ServiceName not ",
+        r##"1:17 (16): no match found, expected: "contains", "in", "matches" or [ \t\r\n]"##,
+    ),
     (
         "ServiceName i",
         r##"1:13 (12): no match found, expected: "!=", "==", "contains", "in", "is", "matches", "not" or [ \t\r\n]"##,
     ),
-    ("ServiceName ==", r##"1:15 (14): no match found, expected: "-", "0", "\"", "`", [ \t\r\n], [1-9] or [a-zA-Z]"##),
+    (
+        "ServiceName ==",
+        r##"1:15 (14): no match found, expected: "-", "0", "\"", "`", [ \t\r\n], [1-9] or [a-zA-Z]"##,
+    ),
     ("ServiceName contains", r##"1:21 (20): no match found, expected: [ \t\r\n]"##),
     (r##"ServiceName contains"w""##, r##"1:21 (20): no match found, expected: [ \t\r\n]"##),
     (r##""w"in ServiceName"##, r##"1:4 (3): no match found, expected: [ \t\r\n]"##),
-    (r##""w" in ServiceName)"##, r##"1:19 (18): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##),
-    ("ServiceName == web )", r##"1:20 (19): no match found, expected: "and", "or", [ \t\r\n] or EOF"##),
+    (
+        r##""w" in ServiceName)"##,
+        r##"1:19 (18): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##,
+    ),
+    (
+        "ServiceName == web )",
+        r##"1:20 (19): no match found, expected: "and", "or", [ \t\r\n] or EOF"##,
+    ),
     ("ServiceName == web and", r##"1:23 (22): no match found, expected: [ \t\r\n]"##),
     (
         "ServiceName == web and ",
@@ -326,17 +427,29 @@ const REFUSED: &[(&str, &str)] = &[
         "_x == b",
         r##"1:1 (0): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##,
     ),
-    ("ServiceName == é", r##"1:16 (15): no match found, expected: "-", "0", "\"", "`", [ \t\r\n], [1-9] or [a-zA-Z]"##),
+    (
+        "ServiceName == é",
+        r##"1:16 (15): no match found, expected: "-", "0", "\"", "`", [ \t\r\n], [1-9] or [a-zA-Z]"##,
+    ),
     (
         "é == x and ServiceName",
         r##"1:1 (0): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]"##,
     ),
-    ("(ServiceName == web)and ServicePort == 80", r##"1:21 (20): no match found, expected: [ \t\r\n] or EOF"##),
+    (
+        "(ServiceName == web)and ServicePort == 80",
+        r##"1:21 (20): no match found, expected: [ \t\r\n] or EOF"##,
+    ),
     ("ServiceTags is emptyx", r##"1:21 (20): no match found, expected: [ \t\r\n] or EOF"##),
     ("EnterpriseMeta == x", r##"Selector "EnterpriseMeta" is not valid"##),
-    ("ServiceName ==\nbad-x", r##"2:4 (18): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##),
+    (
+        "ServiceName ==\nbad-x",
+        r##"2:4 (18): no match found, expected: ".", "[", [ \t\r\n], [a-zA-Z0-9_] or EOF"##,
+    ),
     ("ServiceName == \"a\nb\"", r##"1:16 (15): rule "string": invalid syntax"##),
-    (r##"ServiceName == "é" x"##, r##"1:20 (20): no match found, expected: "and", "or", [ \t\r\n] or EOF"##),
+    (
+        r##"ServiceName == "é" x"##,
+        r##"1:20 (20): no match found, expected: "and", "or", [ \t\r\n] or EOF"##,
+    ),
 ];
 
 #[test]

@@ -1,4 +1,5 @@
-//! Malicious input for the parser: deep nesting, many operators, huge regular expressions and arbitrary text.
+//! Malicious input for the parser: deep nesting, many operators, huge regular expressions and
+//! arbitrary text.
 
 use filter::{DEPTH_MAX, Filter, FilterError, NODE, REGEX_COUNT_MAX, TEXT_BYTES_MAX};
 use proptest::prelude::*;
@@ -28,15 +29,22 @@ fn regular_expressions_are_limited() {
     let many = |count: usize| vec!["Node matches x"; count].join(" and ");
     assert!(parse(&many(REGEX_COUNT_MAX)).is_ok());
     assert!(matches!(parse(&many(REGEX_COUNT_MAX + 1)), Err(FilterError::TooBig(_))));
-    assert!(matches!(parse(r"Node matches `((\pL{900}){900}){900}`"), Err(FilterError::Regex { .. })));
+    assert!(matches!(
+        parse(r"Node matches `((\pL{900}){900}){900}`"),
+        Err(FilterError::Regex { .. })
+    ));
 }
 
 #[test]
 fn classes_that_are_slow_to_compile_are_limited() {
-    let is_too_large = |text: &str| parse(text).is_err_and(|error| error.to_string().contains("is too large"));
-    let classes = [r"\p{Any}", r"[\x00-\x{10FFFF}]", r"[\S]", r"[[:^alpha:]]", r"[a\W]", r"[\W&&\D]"];
+    let is_too_large =
+        |text: &str| parse(text).is_err_and(|error| error.to_string().contains("is too large"));
+    let classes =
+        [r"\p{Any}", r"[\x00-\x{10FFFF}]", r"[\S]", r"[[:^alpha:]]", r"[a\W]", r"[\W&&\D]"];
     for class in classes {
-        for pattern in [format!("(?i){}", class.repeat(100)), format!("(?si:{}){{0}}", class.repeat(100))] {
+        for pattern in
+            [format!("(?i){}", class.repeat(100)), format!("(?si:{}){{0}}", class.repeat(100))]
+        {
             assert!(is_too_large(&format!("Node matches `{pattern}`")), "{class}");
             assert!(filter::pattern::compile(&pattern).is_err(), "{class}");
         }
@@ -44,15 +52,20 @@ fn classes_that_are_slow_to_compile_are_limited() {
     // Classes do not nest in Go's syntax, so this is a single one.
     parse(&format!("Node matches `(?i){}\\S{}`", "[a".repeat(100), "]".repeat(100))).unwrap();
     assert!(is_too_large(&format!("Node matches `({}){{0}}`", r"\w".repeat(5000))));
-    for ordinary in [r"(?i)^[\w-]+\.[\p{L}\p{N}]+$", r"^\d{1,3}(\.\d{1,3}){3}$", r"(?i)^web-[^.]+\s\S*", r"^\w{1,12}$"]
-    {
+    for ordinary in [
+        r"(?i)^[\w-]+\.[\p{L}\p{N}]+$",
+        r"^\d{1,3}(\.\d{1,3}){3}$",
+        r"(?i)^web-[^.]+\s\S*",
+        r"^\w{1,12}$",
+    ] {
         parse(&format!("Node matches `{ordinary}`")).unwrap();
     }
 }
 
 #[test]
 fn the_regular_expressions_of_a_filter_share_the_limits() {
-    let many = |pattern: &str, count: usize| vec![format!("Node matches `{pattern}`"); count].join(" or ");
+    let many =
+        |pattern: &str, count: usize| vec![format!("Node matches `{pattern}`"); count].join(" or ");
     assert!(parse(&many(r".{200}", 1)).is_ok());
     assert!(matches!(parse(&many(r".{200}", REGEX_COUNT_MAX)), Err(FilterError::Regex { .. })));
 }

@@ -1,5 +1,5 @@
-//! Rules for accepting members. Nodes of another datacenter, or with the ID of another node, would corrupt the catalog,
-//! so they are rejected before they become members.
+//! Rules for accepting members. Nodes of another datacenter, or with the ID of another node, would
+//! corrupt the catalog, so they are rejected before they become members.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -18,22 +18,25 @@ pub enum Admission {
     Any,
     /// Accept nodes of this datacenter whose node ID is unique.
     Datacenter(String),
-    /// Like `Datacenter`, for a client agent that was a member before. It does not join while its original is running.
+    /// Like `Datacenter`, for a client agent that was a member before. It does not join while its
+    /// original is running.
     ReturningClient(String),
-    /// Like `ReturningClient`, for a server. It also rejects the servers of HashiCorp's Consul, which would add it to
-    /// their Raft configuration and to DNS.
+    /// Like `ReturningClient`, for a server. It also rejects the servers of HashiCorp's Consul,
+    /// which would add it to their Raft configuration and to DNS.
     Server(String),
-    /// Like `Server`, in the pool of the Consul that it follows. Consul's servers take it for a client agent.
+    /// Like `Server`, in the pool of the Consul that it follows. Consul's servers take it for a
+    /// client agent.
     MigratingServer(String),
     /// Accept servers of any datacenter.
     Servers,
 }
 
-/// Returns whether a `build` tag is that of Concord, which reports version 2 or later without a revision. Consul has a
-/// revision after the colon, except in some packages of old versions.
+/// Returns whether a `build` tag is that of Concord, which reports version 2 or later without a
+/// revision. Consul has a revision after the colon, except in some packages of old versions.
 #[must_use]
 pub fn is_concord(build: &str) -> bool {
-    let major = build.strip_suffix(':').and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    let major =
+        build.strip_suffix(':').and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     major.is_some_and(|major| major >= 2)
 }
 
@@ -55,7 +58,9 @@ impl GossipCore {
         let tag = |key: &str| tags.get(key).unwrap_or_default();
         match &self.admission {
             Admission::Any => None,
-            Admission::Servers if tag("role") != "consul" => Some(format!("Member '{node}' is not a server")),
+            Admission::Servers if tag("role") != "consul" => {
+                Some(format!("Member '{node}' is not a server"))
+            }
             Admission::Servers => None,
             Admission::Datacenter(ours)
             | Admission::ReturningClient(ours)
@@ -65,11 +70,13 @@ impl GossipCore {
             {
                 Some(format!("Member '{node}' part of wrong datacenter '{}'", tag("dc")))
             }
-            Admission::Server(_) if tag("role") == "consul" && !is_concord(tag("build")) => Some(format!(
-                "Member '{node}' is a server of Consul {}, which cannot share a datacenter with servers of Concord: \
+            Admission::Server(_) if tag("role") == "consul" && !is_concord(tag("build")) => {
+                Some(format!(
+                    "Member '{node}' is a server of Consul {}, which cannot share a datacenter with servers of Concord: \
                  see docs/migrating.md",
-                tag("build")
-            )),
+                    tag("build")
+                ))
+            }
             Admission::Datacenter(_)
             | Admission::ReturningClient(_)
             | Admission::Server(_)
@@ -82,11 +89,15 @@ impl GossipCore {
             return None;
         }
         if node != &*self.name && self.me().tags.get("id") == Some(id) {
-            return Some(format!("Member '{node}' has conflicting node ID '{id}' with this agent's ID"));
+            return Some(format!(
+                "Member '{node}' has conflicting node ID '{id}' with this agent's ID"
+            ));
         }
         let other = self.peers.get(self.ids.owner(id)?)?;
         let is_there = other.swim.is_up() && other.status != Status::Left && *other.name != *node;
-        is_there.then(|| format!("Member '{node}' has conflicting node ID '{id}' with member '{}'", other.name))
+        is_there.then(|| {
+            format!("Member '{node}' has conflicting node ID '{id}' with member '{}'", other.name)
+        })
     }
 
     /// Returns whether an identical message was accepted before.
@@ -121,7 +132,10 @@ impl GossipCore {
         if self.admission == Admission::Any {
             return None;
         }
-        let there = state.nodes.iter().filter(|report| matches!(report.state, NodeState::Alive | NodeState::Suspect));
+        let there = state
+            .nodes
+            .iter()
+            .filter(|report| matches!(report.state, NodeState::Alive | NodeState::Suspect));
         let is_new = |alive: &Alive| *alive.node != *self.name && !self.has_admitted(alive);
         there.filter(|report| is_new(&report.alive)).find_map(|report| {
             let tags = Tags::read(&report.alive.meta).ok()?;

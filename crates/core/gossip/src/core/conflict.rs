@@ -1,6 +1,6 @@
-//! Resolution of name conflicts. The members vote on which of two nodes keeps the name: each reports the address it
-//! knows for that name, and a node confirmed by fewer than half of them must leave. In a tie the smaller address wins,
-//! so that only one of the nodes leaves.
+//! Resolution of name conflicts. The members vote on which of two nodes keeps the name: each
+//! reports the address it knows for that name, and a node confirmed by fewer than half of them must
+//! leave. In a tie the smaller address wins, so that only one of the nodes leaves.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -40,10 +40,11 @@ impl GossipCore {
     pub(super) fn count_votes(&mut self, responses: &QueryResponses) {
         self.vote = None;
         let here = self.me().addr;
-        let votes = responses.responses.values().filter_map(|payload| match SerfMessage::decode(payload) {
-            Ok(SerfMessage::ConflictResponse { addr, .. }) => Some(addr),
-            _ => None,
-        });
+        let votes =
+            responses.responses.values().filter_map(|payload| match SerfMessage::decode(payload) {
+                Ok(SerfMessage::ConflictResponse { addr, .. }) => Some(addr),
+                _ => None,
+            });
         let (mut all, mut ours) = (0, 0);
         for addr in votes {
             all += 1;

@@ -22,7 +22,8 @@ impl GossipCore {
         if !self.gossip_armed {
             self.gossip_armed = true;
             let period = self.timing.gossip_interval;
-            // The first broadcast after an idle period waits for a random part of the interval, to avoid bursts.
+            // The first broadcast after an idle period waits for a random part of the interval, to
+            // avoid bursts.
             let wait = period.mul_f64(self.rng.random_range(0.0..1.0));
             self.arm(wait, Timer::Gossip);
         }
@@ -36,7 +37,8 @@ impl GossipCore {
         let (now, to_dead) = (self.now, self.timing.gossip_to_dead);
         let me = self.name.clone();
         let targets = self.random_peers(self.timing.gossip_nodes, |peer| {
-            peer.name != me && (peer.swim.is_up() || peer.swim != Swim::Gone && now - peer.since <= to_dead)
+            peer.name != me
+                && (peer.swim.is_up() || peer.swim != Swim::Gone && now - peer.since <= to_dead)
         });
         if targets.is_empty() {
             return;
@@ -57,14 +59,19 @@ impl GossipCore {
 
     fn queues_empty(&self) -> bool {
         let queues = &self.queues;
-        queues.swim.is_empty() && queues.intents.is_empty() && queues.queries.is_empty() && queues.events.is_empty()
+        queues.swim.is_empty()
+            && queues.intents.is_empty()
+            && queues.queries.is_empty()
+            && queues.events.is_empty()
     }
 
     fn take_broadcasts(&mut self, free: &mut usize) -> Vec<Arc<[u8]>> {
         let limit = self.timing.transmit_limit(self.order.len());
         let mut parts = Vec::new();
         let queues = &mut self.queues;
-        for queue in [&mut queues.swim, &mut queues.intents, &mut queues.queries, &mut queues.events] {
+        for queue in
+            [&mut queues.swim, &mut queues.intents, &mut queues.queries, &mut queues.events]
+        {
             queue.take(PART_OVERHEAD, free, limit, &mut parts);
         }
         parts.truncate(PARTS_MAX - 2);
@@ -87,7 +94,11 @@ impl GossipCore {
     }
 
     /// Returns up to `count` different random peers that `wanted` accepts.
-    pub(super) fn random_peers(&mut self, count: usize, wanted: impl Fn(&Peer) -> bool) -> Vec<SocketAddr> {
+    pub(super) fn random_peers(
+        &mut self,
+        count: usize,
+        wanted: impl Fn(&Peer) -> bool,
+    ) -> Vec<SocketAddr> {
         let mut chosen: Vec<(usize, SocketAddr)> = Vec::with_capacity(count);
         for _ in 0..3 * self.order.len() {
             if chosen.len() >= count {

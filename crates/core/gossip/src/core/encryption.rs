@@ -1,5 +1,6 @@
-//! Encryption and decryption of packets and streams, and handling of invalid ones. Two switches allow a running pool to
-//! enable encryption: first no node verifies or encrypts, then all encrypt, then all verify.
+//! Encryption and decryption of packets and streams, and handling of invalid ones. Two switches
+//! allow a running pool to enable encryption: first no node verifies or encrypts, then all encrypt,
+//! then all verify.
 
 use super::{GossipCore, Output};
 use crate::keyring::{FrameVerifier, Keyring, SEAL_OVERHEAD};
@@ -11,7 +12,8 @@ use crate::wire::swim::{Message, kind};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// Minimum time between two log messages about rejected packets and streams, because the sender controls their number.
+/// Minimum time between two log messages about rejected packets and streams, because the sender
+/// controls their number.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Encryption settings of a pool.
@@ -42,11 +44,14 @@ impl GossipCore {
         }
     }
 
-    /// Checks the first byte of an incoming stream, so that a frame that cannot be accepted is never decoded.
+    /// Checks the first byte of an incoming stream, so that a frame that cannot be accepted is
+    /// never decoded.
     pub fn check_stream_start(&self, first: u8) -> Result<(), WireError> {
         match &self.encryption {
             None if first == kind::ENCRYPT => Err(WireError::Encrypted),
-            Some(encryption) if encryption.verify_incoming && first != kind::ENCRYPT => Err(WireError::NotEncrypted),
+            Some(encryption) if encryption.verify_incoming && first != kind::ENCRYPT => {
+                Err(WireError::NotEncrypted)
+            }
             _ => Ok(()),
         }
     }
@@ -86,7 +91,9 @@ impl GossipCore {
     /// Queues a datagram and encrypts it if necessary.
     pub(super) fn put_datagram(&mut self, to: std::net::SocketAddr, plain: Vec<u8>) {
         let bytes = match &mut self.encryption {
-            Some(encryption) if encryption.verify_outgoing => encryption.keyring.seal_datagram(&plain),
+            Some(encryption) if encryption.verify_outgoing => {
+                encryption.keyring.seal_datagram(&plain)
+            }
             _ => plain,
         };
         self.out.push(Output::Datagram { to, bytes });

@@ -4,7 +4,8 @@ use crate::wire::tags::Tags;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Member names by their `id` tag. If two members used the same ID one after the other, the later one is stored.
+/// Member names by their `id` tag. If two members used the same ID one after the other, the later
+/// one is stored.
 #[derive(Debug, Default)]
 pub(super) struct NodeIds(BTreeMap<Box<str>, Arc<str>>);
 

@@ -1,5 +1,5 @@
-//! Key operations requested by members through queries: install, use, remove and list. A change is acknowledged after
-//! the caller has stored it, so that it survives a restart.
+//! Key operations requested by members through queries: install, use, remove and list. A change is
+//! acknowledged after the caller has stored it, so that it survives a restart.
 
 use super::{GossipCore, Output};
 use crate::limits::{KEY_CHANGES_MAX, QUERY_RESPONSE_BYTES_MAX};
@@ -20,7 +20,11 @@ impl GossipCore {
             return self.answer(query, 0, payload);
         }
         let Some(encryption) = &mut self.encryption else {
-            return self.answer(query, 0, outcome(Some("No keyring to modify (encryption not enabled)")));
+            return self.answer(
+                query,
+                0,
+                outcome(Some("No keyring to modify (encryption not enabled)")),
+            );
         };
         let key = match SerfMessage::decode(&query.payload) {
             Ok(SerfMessage::KeyRequest { key }) => key,
@@ -37,7 +41,11 @@ impl GossipCore {
         }
         tracing::info!(verb, requester = query.source, "the gossip keyring was changed");
         if self.key_changes.len() >= KEY_CHANGES_MAX {
-            return self.answer(query, 0, outcome(Some("too many changes of keys at once; try again")));
+            return self.answer(
+                query,
+                0,
+                outcome(Some("too many changes of keys at once; try again")),
+            );
         }
         self.next_key_change += 1;
         let change = KeyChange(self.next_key_change);
@@ -53,7 +61,8 @@ impl GossipCore {
         }
     }
 
-    /// Returns the encryption keys of this node, primary key first. Empty if encryption is disabled.
+    /// Returns the encryption keys of this node, primary key first. Empty if encryption is
+    /// disabled.
     pub fn keys(&self) -> Vec<Vec<u8>> {
         self.encryption.as_ref().map(|encryption| encryption.keyring.keys()).unwrap_or_default()
     }
@@ -63,15 +72,21 @@ impl GossipCore {
         let Some(encryption) = &self.encryption else {
             return outcome(Some("Keyring is empty (encryption not enabled)"));
         };
-        let all: Vec<String> = encryption.keyring.keys().iter().map(|key| STANDARD.encode(key)).collect();
+        let all: Vec<String> =
+            encryption.keyring.keys().iter().map(|key| STANDARD.encode(key)).collect();
         let primary = all.first().cloned().unwrap_or_default();
         for count in (0..=all.len()).rev() {
             let message = match count == all.len() {
                 true => String::new(),
-                false => format!("Truncated key list response, showing first {count} of {} keys", all.len()),
+                false => format!(
+                    "Truncated key list response, showing first {count} of {} keys",
+                    all.len()
+                ),
             };
             let keys = all[..count].to_vec();
-            let payload = SerfMessage::KeyResponse { result: true, message, keys, primary: primary.clone() }.encode();
+            let payload =
+                SerfMessage::KeyResponse { result: true, message, keys, primary: primary.clone() }
+                    .encode();
             let response = SerfMessage::QueryResponse(QueryResponse {
                 ltime: query.ltime,
                 id: query.id,

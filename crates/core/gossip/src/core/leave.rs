@@ -24,7 +24,8 @@ impl GossipCore {
                 return;
             }
         }
-        let intent = Intent { ltime: self.clocks.member.tick(), node: self.name.to_string(), prune: false };
+        let intent =
+            Intent { ltime: self.clocks.member.tick(), node: self.name.to_string(), prune: false };
         let me = self.me_mut();
         me.status = Status::Leaving;
         me.status_ltime = intent.ltime;
@@ -33,8 +34,9 @@ impl GossipCore {
         self.check_waits();
     }
 
-    /// Marks a failed member as left, so that others stop trying to reach it; with `prune` it is also removed from the
-    /// member list. A live member refutes this. [`Output::ForceLeaveDone`] reports the completion.
+    /// Marks a failed member as left, so that others stop trying to reach it; with `prune` it is
+    /// also removed from the member list. A live member refutes this. [`Output::ForceLeaveDone`]
+    /// reports the completion.
     pub fn force_leave(&mut self, now: Time, node: &str, prune: bool) -> Result<(), CommandError> {
         self.now = now;
         if !self.peers.contains_key(node) {
@@ -55,7 +57,8 @@ impl GossipCore {
         let over = |id, deadline| alone || now >= deadline || !queue.contains(id);
         let (done, waiting): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.forced).into_iter().partition(|(_, id, end)| over(*id, *end));
-        let intent_sent = matches!(self.life, Lifecycle::Leaving(Leaving::Intent(id, end)) if over(id, end));
+        let intent_sent =
+            matches!(self.life, Lifecycle::Leaving(Leaving::Intent(id, end)) if over(id, end));
         self.forced = waiting;
         self.out.extend(done.into_iter().map(|(node, ..)| Output::ForceLeaveDone { node }));
         if intent_sent {
@@ -75,8 +78,8 @@ impl GossipCore {
         }
     }
 
-    /// Leaves the SWIM layer after the leave intent was sent: broadcasts a `dead` message about this node, from this
-    /// node.
+    /// Leaves the SWIM layer after the leave intent was sent: broadcasts a `dead` message about
+    /// this node, from this node.
     fn leave_swim(&mut self, alone: bool) {
         let (incarnation, name) = (self.me().incarnation, self.name.clone());
         let dead = FailureReport { incarnation, node: name.to_string(), from: name.to_string() };
@@ -108,7 +111,8 @@ impl GossipCore {
         self.arm(self.timing.reap_interval, Timer::Reap);
         self.forget_dead();
         let now = self.now;
-        self.intents.forget_before(Time(now.0.saturating_sub(Time::from(self.timing.intent_timeout).0)));
+        self.intents
+            .forget_before(Time(now.0.saturating_sub(Time::from(self.timing.intent_timeout).0)));
         let over: Vec<Arc<str>> = self
             .peers
             .values()

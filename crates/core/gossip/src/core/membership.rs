@@ -32,8 +32,8 @@ impl GossipCore {
         }
     }
 
-    /// Returns whether an `alive` message about another node contains nothing new. Most are like that, so this must be
-    /// fast.
+    /// Returns whether an `alive` message about another node contains nothing new. Most are like
+    /// that, so this must be fast.
     fn is_old(&self, alive: &Alive) -> bool {
         self.peers.get(alive.node.as_str()).is_some_and(|peer| {
             let is_listed = peer.swim != Swim::Gone && peer.name != self.name;
@@ -69,9 +69,13 @@ impl GossipCore {
         let now = self.now;
         let name: Arc<str> = alive.node.as_str().into();
         let known = self.peers.contains_key(&name);
-        let peer = self.peers.entry(name.clone()).or_insert_with(|| Peer::new(name.clone(), alive.addr, now));
+        let peer = self
+            .peers
+            .entry(name.clone())
+            .or_insert_with(|| Peer::new(name.clone(), alive.addr, now));
         let (was, unlisted) = (peer.swim, peer.swim == Swim::Gone);
-        let changed = peer.addr != alive.addr || peer.tags != *tags || peer.versions != alive.versions;
+        let changed =
+            peer.addr != alive.addr || peer.tags != *tags || peer.versions != alive.versions;
         peer.suspicion = None;
         peer.addr = alive.addr;
         peer.incarnation = alive.incarnation;
@@ -93,7 +97,8 @@ impl GossipCore {
         }
     }
 
-    /// Inserts a node at a random position of the probe order, so that nodes probe in different orders.
+    /// Inserts a node at a random position of the probe order, so that nodes probe in different
+    /// orders.
     fn list(&mut self, name: Arc<str>) {
         self.order.push(name);
         let last = self.order.len() - 1;
@@ -111,7 +116,9 @@ impl GossipCore {
         }
         let addr = me.addr;
         if alive.addr == addr {
-            let equal = alive.incarnation == me.incarnation && *tags == me.tags && alive.versions == me.versions;
+            let equal = alive.incarnation == me.incarnation
+                && *tags == me.tags
+                && alive.versions == me.versions;
             if !equal {
                 self.refute(alive.incarnation);
             }
@@ -123,16 +130,20 @@ impl GossipCore {
         }
     }
 
-    /// Announces a new address after a restart, when other members still remember the old one. Agents of this project
-    /// accept the new address if the node ID is the same. Other agents first need a `dead` message from the node
-    /// itself. It is sent between two `alive` messages, so that a peer that has accepted the first one ignores it as
-    /// outdated.
+    /// Announces a new address after a restart, when other members still remember the old one.
+    /// Agents of this project accept the new address if the node ID is the same. Other agents first
+    /// need a `dead` message from the node itself. It is sent between two `alive` messages, so that
+    /// a peer that has accepted the first one ignores it as outdated.
     fn rejoin_from(&mut self, old: &Alive) {
         let me = self.me_mut();
         me.incarnation = old.incarnation.saturating_add(1);
         let alive = Message::Alive(me.alive()).encode();
         let name = self.name.to_string();
-        let dead = Message::Dead(FailureReport { incarnation: old.incarnation, node: name.clone(), from: name });
+        let dead = Message::Dead(FailureReport {
+            incarnation: old.incarnation,
+            node: name.clone(),
+            from: name,
+        });
         let notice = encode_compound(&[alive.clone(), dead.encode(), alive]);
         let peers: Vec<SocketAddr> = self
             .peers
@@ -149,8 +160,9 @@ impl GossipCore {
         self.announce_address();
     }
 
-    /// Repeats the announcement of a new address until the reclaim time is over. A HashiCorp agent that considers the
-    /// old address dead accepts the new one only after that time, and by then the broadcast would have ended.
+    /// Repeats the announcement of a new address until the reclaim time is over. A HashiCorp agent
+    /// that considers the old address dead accepts the new one only after that time, and by then
+    /// the broadcast would have ended.
     pub(super) fn announce_address(&mut self) {
         if self.announce_until < self.now {
             self.arm(self.timing.dead_reclaim / ADDRESS_ANNOUNCEMENTS, Timer::AnnounceAddress);
@@ -177,7 +189,8 @@ impl GossipCore {
         self.emit(PoolEvent::Conflict { known, claimed });
     }
 
-    /// Refutes a `suspect` or `dead` message about this node. Needing to do so worsens the health score.
+    /// Refutes a `suspect` or `dead` message about this node. Needing to do so worsens the health
+    /// score.
     pub(super) fn refute(&mut self, accused: u32) {
         let me = self.me_mut();
         me.incarnation = me.incarnation.max(accused).saturating_add(1);

@@ -1,5 +1,5 @@
-//! State machine for one node of one pool. This file contains the state and the public interface; the other files of
-//! this module implement it.
+//! State machine for one node of one pool. This file contains the state and the public interface;
+//! the other files of this module implement it.
 
 mod admission;
 mod conflict;
@@ -37,7 +37,9 @@ use crate::coordinate::{Coordinate, Position};
 use crate::event_buffer::{EventBuffer, QueryBuffer};
 use crate::intents::RecentIntents;
 use crate::lamport::LamportClock;
-use crate::limits::{META_BYTES_MAX, QUERIES_MAX, QUERY_BYTES_MAX, STALL_MIN, USER_EVENT_BYTES_MAX};
+use crate::limits::{
+    META_BYTES_MAX, QUERIES_MAX, QUERY_BYTES_MAX, STALL_MIN, USER_EVENT_BYTES_MAX,
+};
 use crate::member::{Member, PoolEvent, Status};
 use crate::statistics::Statistics;
 use crate::time::Time;
@@ -57,8 +59,8 @@ pub struct CoreConfig {
     pub name: String,
     /// Address for datagrams and streams from other members.
     pub advertise: SocketAddr,
-    /// Tags of this node. With a tag `id` that survives restarts, other members accept the node at a new address
-    /// immediately.
+    /// Tags of this node. With a tag `id` that survives restarts, other members accept the node at
+    /// a new address immediately.
     pub tags: BTreeMap<String, String>,
     /// Intervals and multipliers.
     pub timing: Timing,
@@ -111,7 +113,8 @@ pub enum Output {
         /// Responses.
         responses: QueryResponses,
     },
-    /// Store the keys returned by [`GossipCore::keys`] for the next start, then call [`GossipCore::keys_stored`].
+    /// Store the keys returned by [`GossipCore::keys`] for the next start, then call
+    /// [`GossipCore::keys_stored`].
     StoreKeys {
         /// Identifier to pass to [`GossipCore::keys_stored`].
         change: KeyChange,
@@ -127,7 +130,9 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The encoded tags exceed the limit of an `alive` message.
-    #[error("encoded tags have {len} bytes, the maximum is {META_BYTES_MAX}; use fewer or shorter tags")]
+    #[error(
+        "encoded tags have {len} bytes, the maximum is {META_BYTES_MAX}; use fewer or shorter tags"
+    )]
     TagsTooLong {
         /// Encoded length in bytes.
         len: usize,
@@ -136,7 +141,9 @@ pub enum CommandError {
     #[error("user event exceeds configured limit of {USER_EVENT_BYTES_MAX} bytes before encoding")]
     EventTooLong,
     /// The encoded user event exceeds the limit.
-    #[error("encoded user event exceeds configured limit of {USER_EVENT_BYTES_MAX} bytes after encoding")]
+    #[error(
+        "encoded user event exceeds configured limit of {USER_EVENT_BYTES_MAX} bytes after encoding"
+    )]
     EncodedEventTooLong,
     /// The encoded query exceeds the limit.
     #[error("query exceeds limit of {QUERY_BYTES_MAX} bytes")]
@@ -249,7 +256,11 @@ pub struct GossipCore {
 
 impl GossipCore {
     /// Creates a node that knows only itself. Fails if the tags are too long.
-    pub fn new(config: &CoreConfig, encryption: Option<Encryption>, now: Time) -> Result<GossipCore, CommandError> {
+    pub fn new(
+        config: &CoreConfig,
+        encryption: Option<Encryption>,
+        now: Time,
+    ) -> Result<GossipCore, CommandError> {
         let name: Arc<str> = config.name.as_str().into();
         let tags = checked_tags(&config.tags)?;
         let mut me = Peer::new(name.clone(), config.advertise, now);
@@ -270,7 +281,11 @@ impl GossipCore {
             sequence: 0,
             awareness: Awareness::new(config.timing.awareness_max),
             position: Position::default(),
-            clocks: Clocks { member: LamportClock::new(), event: LamportClock::new(), query: LamportClock::new() },
+            clocks: Clocks {
+                member: LamportClock::new(),
+                event: LamportClock::new(),
+                query: LamportClock::new(),
+            },
             queues: Queues::default(),
             intents: RecentIntents::default(),
             events: EventBuffer::default(),
@@ -318,9 +333,14 @@ impl GossipCore {
         }
     }
 
-    /// Handles a received datagram. The error describes the first unreadable part, for the log; the readable parts have
-    /// been handled.
-    pub fn on_datagram(&mut self, now: Time, from: SocketAddr, bytes: &[u8]) -> Result<(), WireError> {
+    /// Handles a received datagram. The error describes the first unreadable part, for the log; the
+    /// readable parts have been handled.
+    pub fn on_datagram(
+        &mut self,
+        now: Time,
+        from: SocketAddr,
+        bytes: &[u8],
+    ) -> Result<(), WireError> {
         self.now = now;
         if !self.allows(from.ip()) {
             return Ok(());
@@ -359,7 +379,9 @@ impl GossipCore {
             let has_stalled = now - at >= STALL_MIN;
             match timer {
                 Timer::ProbeEnd(seq) if has_stalled => self.probe_abandoned(seq),
-                Timer::Suspicion(_) if has_stalled => self.arm(self.timing.suspicion_min(self.order.len()), timer),
+                Timer::Suspicion(_) if has_stalled => {
+                    self.arm(self.timing.suspicion_min(self.order.len()), timer)
+                }
                 Timer::Probe => self.probe_next(),
                 Timer::Gossip => self.gossip(),
                 Timer::PushPull => self.push_pull_random(),
@@ -406,12 +428,13 @@ impl GossipCore {
         self.me().member()
     }
 
-    /// Adds these members as alive and long known. Simulations use this for pools that are too large to join node by
-    /// node.
+    /// Adds these members as alive and long known. Simulations use this for pools that are too
+    /// large to join node by node.
     pub fn acquaint(&mut self, members: &[Arc<Member>]) {
         let (now, me) = (self.now, self.name.clone());
         let others = members.iter().filter(|member| member.name != me);
-        let others = others.map(|member| (member.name.clone(), Peer::known(member.clone(), Swim::Alive, now)));
+        let others = others
+            .map(|member| (member.name.clone(), Peer::known(member.clone(), Swim::Alive, now)));
         self.peers = others.chain(self.peers.remove(&me).map(|peer| (me.clone(), peer))).collect();
         self.order = self.peers.keys().cloned().collect();
         self.order.shuffle(&mut self.rng);
@@ -421,7 +444,8 @@ impl GossipCore {
         self.start_timers();
     }
 
-    /// Returns the health score: 0 is healthy; each point extends the probe timeout by one interval.
+    /// Returns the health score: 0 is healthy; each point extends the probe timeout by one
+    /// interval.
     pub fn health_score(&self) -> u32 {
         self.awareness.score()
     }
@@ -463,7 +487,11 @@ impl GossipCore {
     }
 
     /// Changes the tags of this node and broadcasts them.
-    pub fn set_tags(&mut self, now: Time, tags: &BTreeMap<String, String>) -> Result<(), CommandError> {
+    pub fn set_tags(
+        &mut self,
+        now: Time,
+        tags: &BTreeMap<String, String>,
+    ) -> Result<(), CommandError> {
         self.now = now;
         let tags = checked_tags(tags)?;
         if self.life != Lifecycle::Alive {
@@ -479,7 +507,13 @@ impl GossipCore {
     }
 
     /// Sends a user event to all members, including this node.
-    pub fn user_event(&mut self, now: Time, name: &str, payload: &[u8], coalesce: bool) -> Result<(), CommandError> {
+    pub fn user_event(
+        &mut self,
+        now: Time,
+        name: &str,
+        payload: &[u8],
+        coalesce: bool,
+    ) -> Result<(), CommandError> {
         self.now = now;
         if name.len() + payload.len() > USER_EVENT_BYTES_MAX {
             return Err(CommandError::EventTooLong);

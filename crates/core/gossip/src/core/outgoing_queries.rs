@@ -1,5 +1,5 @@
-//! Queries sent by this node. A query is sent to all members; responses are collected until all members have responded
-//! or the timeout expires.
+//! Queries sent by this node. A query is sent to all members; responses are collected until all
+//! members have responded or the timeout expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -57,8 +57,13 @@ pub(super) struct PendingQuery {
 }
 
 impl GossipCore {
-    /// Sends a query to all members, including this node. [`Output::Answered`] returns the responses.
-    pub fn send_query(&mut self, now: Time, question: QueryRequest) -> Result<QueryId, CommandError> {
+    /// Sends a query to all members, including this node. [`Output::Answered`] returns the
+    /// responses.
+    pub fn send_query(
+        &mut self,
+        now: Time,
+        question: QueryRequest,
+    ) -> Result<QueryId, CommandError> {
         self.now = now;
         if self.asked.len() >= QUERIES_MAX {
             return Err(CommandError::TooManyQueries);
@@ -104,11 +109,17 @@ impl GossipCore {
 
     /// Handles a response or an acknowledgment. Late and repeated ones are ignored.
     pub(super) fn on_query_response(&mut self, response: QueryResponse) {
-        let fits = |asked: &PendingQuery| asked.query.ltime == response.ltime && asked.query.id == response.id;
-        let Some((&id, asked)) = self.asked.iter_mut().find(|(_, asked)| fits(asked)) else { return };
+        let fits = |asked: &PendingQuery| {
+            asked.query.ltime == response.ltime && asked.query.id == response.id
+        };
+        let Some((&id, asked)) = self.asked.iter_mut().find(|(_, asked)| fits(asked)) else {
+            return;
+        };
         let responses = &mut asked.responses;
         if response.flags & 1 != 0 {
-            if responses.acks.len() < QUERY_RESPONSES_MAX && !responses.acks.contains(&response.from) {
+            if responses.acks.len() < QUERY_RESPONSES_MAX
+                && !responses.acks.contains(&response.from)
+            {
                 responses.acks.push(response.from);
             }
         } else if responses.responses.len() < QUERY_RESPONSES_MAX {
@@ -119,13 +130,16 @@ impl GossipCore {
         }
     }
 
-    /// Sends the query directly to members that have not acknowledged it after half of the timeout. Gossip reaches
-    /// almost all members by then, and members that have received the query drop the duplicate.
+    /// Sends the query directly to members that have not acknowledged it after half of the timeout.
+    /// Gossip reaches almost all members by then, and members that have received the query drop the
+    /// duplicate.
     pub(super) fn resend_query(&mut self, id: QueryId) {
         let Some(asked) = self.asked.get(&id) else { return };
         let acks: BTreeSet<&str> = asked.responses.acks.iter().map(String::as_str).collect();
-        let silent = self.peers.values().filter(|peer| peer.swim.is_up() && !acks.contains(&*peer.name));
-        let silent: Vec<SocketAddr> = silent.map(|peer| peer.addr).take(QUERY_RESENDS_MAX).collect();
+        let silent =
+            self.peers.values().filter(|peer| peer.swim.is_up() && !acks.contains(&*peer.name));
+        let silent: Vec<SocketAddr> =
+            silent.map(|peer| peer.addr).take(QUERY_RESENDS_MAX).collect();
         let message = SerfMessage::Query(asked.query.clone());
         for to in silent {
             self.send_serf(to, &message);

@@ -19,8 +19,8 @@ pub(super) enum Swim {
     Suspect,
     Dead,
     Left,
-    /// Dead for a long time. The Serf layer still keeps the member, the SWIM layer does not, so it may return with any
-    /// incarnation and address.
+    /// Dead for a long time. The Serf layer still keeps the member, the SWIM layer does not, so it
+    /// may return with any incarnation and address.
     Gone,
 }
 
@@ -30,7 +30,8 @@ impl Swim {
     }
 }
 
-/// State of a member. Its public part is shared with readers and copied on write if they still use the old one.
+/// State of a member. Its public part is shared with readers and copied on write if they still use
+/// the old one.
 #[derive(Debug)]
 pub(super) struct Peer {
     member: Arc<Member>,

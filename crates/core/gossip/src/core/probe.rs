@@ -1,5 +1,6 @@
-//! Failure detection. Each interval, one member is probed directly, then through other members and over TCP. If no ack
-//! arrives before the end of the interval (scaled by the health score), the member becomes suspect.
+//! Failure detection. Each interval, one member is probed directly, then through other members and
+//! over TCP. If no ack arrives before the end of the interval (scaled by the health score), the
+//! member becomes suspect.
 
 use super::peer::Swim;
 use super::streams::StreamPurpose;
@@ -68,7 +69,11 @@ impl GossipCore {
         if swim == Swim::Suspect {
             // Send the suspicion to the suspect first, so that it can refute it with its ack.
             let from = self.name.to_string();
-            messages.push(Message::Suspect(FailureReport { incarnation, node: name.to_string(), from }));
+            messages.push(Message::Suspect(FailureReport {
+                incarnation,
+                node: name.to_string(),
+                from,
+            }));
         }
         self.probe = Some(Probe {
             seq,
@@ -87,7 +92,9 @@ impl GossipCore {
     }
 
     pub(super) fn probe_indirectly(&mut self, seq: u32) {
-        let Some((name, end)) = self.probe.as_ref().filter(|p| p.seq == seq).map(|p| (p.name.clone(), p.end)) else {
+        let Some((name, end)) =
+            self.probe.as_ref().filter(|p| p.seq == seq).map(|p| (p.name.clone(), p.end))
+        else {
             return;
         };
         let Some(target) = self.peers.get(&name).map(|peer| peer.addr) else { return };
@@ -96,7 +103,10 @@ impl GossipCore {
         }
         let me = self.name.clone();
         let helpers = self.random_peers(self.timing.indirect_checks, |peer| {
-            peer.swim == Swim::Alive && peer.name != me && peer.name != name && peer.versions.nacks()
+            peer.swim == Swim::Alive
+                && peer.name != me
+                && peer.name != name
+                && peer.versions.nacks()
         });
         if let Some(probe) = &mut self.probe {
             probe.nacks_expected = helpers.len() as u32;
@@ -104,7 +114,10 @@ impl GossipCore {
         }
         for helper in helpers {
             let node = name.to_string();
-            self.send(helper, &[Message::IndirectPing(IndirectPing { seq, target, node, nack: true })]);
+            self.send(
+                helper,
+                &[Message::IndirectPing(IndirectPing { seq, target, node, nack: true })],
+            );
         }
         let ping = Message::Ping(Ping { seq, node: name.to_string() }).encode();
         // A stream that outlives the probe would hide a dead host.
@@ -135,7 +148,8 @@ impl GossipCore {
     }
 
     pub(super) fn stream_ping_answered(&mut self, seq: u32, answered: u32) {
-        if let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq && seq == answered) {
+        if let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq && seq == answered)
+        {
             probe.stream_answered = true;
         }
     }
@@ -178,13 +192,15 @@ impl GossipCore {
     }
 
     pub(super) fn on_indirect_ping(&mut self, from: SocketAddr, ping: &IndirectPing) {
-        // Ping only members on behalf of others, so that this node cannot be used to send traffic to arbitrary hosts.
+        // Ping only members on behalf of others, so that this node cannot be used to send traffic
+        // to arbitrary hosts.
         let known = self.peers.get(ping.node.as_str()).is_some_and(|peer| peer.addr == ping.target);
         if !known || self.relays.len() >= RELAYS_MAX {
             return;
         }
         let seq = self.next_sequence();
-        self.relays.insert(seq, Relay { requester: from, requester_seq: ping.seq, nack: ping.nack });
+        self.relays
+            .insert(seq, Relay { requester: from, requester_seq: ping.seq, nack: ping.nack });
         self.send(ping.target, &[Message::Ping(Ping { seq, node: ping.node.clone() })]);
         self.arm(self.timing.probe_timeout, Timer::Relay(seq));
     }

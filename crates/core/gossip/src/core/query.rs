@@ -1,5 +1,5 @@
-//! Serf queries from other members. They are forwarded, and answered if they are internal to Serf. `own_queries.rs`
-//! contains the queries that this node sends.
+//! Serf queries from other members. They are forwarded, and answered if they are internal to Serf.
+//! `own_queries.rs` contains the queries that this node sends.
 
 use std::net::SocketAddr;
 
@@ -28,9 +28,11 @@ impl GossipCore {
 
     /// Responds to a query if its filters match this node.
     pub(super) fn reply_to(&mut self, query: &Query) {
-        // Respond to members only, so that this node cannot be used to send traffic to arbitrary hosts. A node that
-        // queries its own name may have lost it to a member and is then not a member itself.
-        let is_sender_known = self.peers.values().any(|peer| peer.addr == query.addr) || self.is_namesake(query);
+        // Respond to members only, so that this node cannot be used to send traffic to arbitrary
+        // hosts. A node that queries its own name may have lost it to a member and is then not a
+        // member itself.
+        let is_sender_known =
+            self.peers.values().any(|peer| peer.addr == query.addr) || self.is_namesake(query);
         if !is_sender_known || !query.filters.iter().all(|filter| self.passes(filter)) {
             return;
         }
@@ -43,7 +45,9 @@ impl GossipCore {
                     self.answer(query, 0, payload);
                 }
             }
-            Some(verb @ ("install-key" | "use-key" | "remove-key" | "list-keys")) => self.on_key_query(verb, query),
+            Some(verb @ ("install-key" | "use-key" | "remove-key" | "list-keys")) => {
+                self.on_key_query(verb, query)
+            }
             Some(_) | None => {}
         }
     }
@@ -72,7 +76,8 @@ impl GossipCore {
         self.send_serf(query.addr, &response);
         let (me, requester) = (self.name.clone(), query.addr);
         let count = usize::from(query.relay_factor.min(RELAY_FACTOR_MAX));
-        let helpers = self.random_peers(count, |p| p.swim.is_up() && p.name != me && p.addr != requester);
+        let helpers =
+            self.random_peers(count, |p| p.swim.is_up() && p.name != me && p.addr != requester);
         let name = query.source.clone();
         let relayed = SerfMessage::Relay { to: requester, name, message: response.encode() };
         for helper in helpers {
@@ -80,8 +85,8 @@ impl GossipCore {
         }
     }
 
-    /// Returns whether a filter matches this node. Tag filters with a regular expression are not supported and never
-    /// match, because a missing response is safer than an unwanted one.
+    /// Returns whether a filter matches this node. Tag filters with a regular expression are not
+    /// supported and never match, because a missing response is safer than an unwanted one.
     fn passes(&self, filter: &[u8]) -> bool {
         match filter.split_first() {
             Some((0, body)) => {
@@ -89,21 +94,24 @@ impl GossipCore {
                 let Ok(count) = names.array() else { return false };
                 (0..count).map_while(|_| names.raw().ok()).any(|name| name == self.name.as_bytes())
             }
-            Some((1, body)) => tag_filter(body)
-                .is_some_and(|(tag, wanted)| self.me().tags.get(&tag).is_some_and(|value| value.contains(&*wanted))),
+            Some((1, body)) => tag_filter(body).is_some_and(|(tag, wanted)| {
+                self.me().tags.get(&tag).is_some_and(|value| value.contains(&*wanted))
+            }),
             _ => false,
         }
     }
 
     pub(super) fn on_relay(&mut self, to: SocketAddr, message: &[u8]) {
         let known = self.peers.values().any(|peer| peer.addr == to);
-        if known && let Ok(response @ SerfMessage::QueryResponse(_)) = SerfMessage::decode(message) {
+        if known && let Ok(response @ SerfMessage::QueryResponse(_)) = SerfMessage::decode(message)
+        {
             self.send_serf(to, &response);
         }
     }
 }
 
-/// Returns the tag name and the plain text it must contain, or `None` if the expression is a regular expression.
+/// Returns the tag name and the plain text it must contain, or `None` if the expression is a
+/// regular expression.
 fn tag_filter(body: &[u8]) -> Option<(String, String)> {
     let mut r = Reader::new(body);
     let (mut tag, mut wanted) = (String::new(), String::new());

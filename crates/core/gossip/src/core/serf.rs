@@ -17,7 +17,8 @@ impl GossipCore {
             Ok(SerfMessage::Query(query)) => self.on_query(&query),
             Ok(SerfMessage::Relay { to, message, .. }) => self.on_relay(to, &message),
             Ok(SerfMessage::QueryResponse(response)) => self.on_query_response(response),
-            // Push/pull states outside a push/pull, and messages that belong into queries and responses.
+            // Push/pull states outside a push/pull, and messages that belong into queries and
+            // responses.
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "unreadable Serf message"),
         }
@@ -38,8 +39,8 @@ impl GossipCore {
         self.emit(PoolEvent::Join(member));
     }
 
-    /// Handles a member that is no longer alive. `by_itself` means that the member sent the `dead` message itself: it
-    /// has left, even if its leave intent was lost.
+    /// Handles a member that is no longer alive. `by_itself` means that the member sent the `dead`
+    /// message itself: it has left, even if its leave intent was lost.
     pub(super) fn serf_gone(&mut self, name: &Arc<str>, by_itself: bool) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(name) else { return };
@@ -113,12 +114,16 @@ impl GossipCore {
 
     /// Broadcasts a join intent for this node.
     pub(super) fn broadcast_join(&mut self) {
-        let intent = Intent { ltime: self.clocks.member.tick(), node: self.name.to_string(), prune: false };
+        let intent =
+            Intent { ltime: self.clocks.member.tick(), node: self.name.to_string(), prune: false };
         self.me_mut().status_ltime = intent.ltime;
         self.broadcast_intent(&SerfMessage::Join(intent));
     }
 
-    pub(super) fn broadcast_intent(&mut self, message: &SerfMessage) -> crate::broadcast::BroadcastId {
+    pub(super) fn broadcast_intent(
+        &mut self,
+        message: &SerfMessage,
+    ) -> crate::broadcast::BroadcastId {
         let bytes = Message::User(message.encode()).encode();
         let id = self.queues.intents.push(None, bytes);
         self.arm_gossip();
@@ -139,8 +144,17 @@ impl GossipCore {
     pub(super) fn serf_state(&self) -> Vec<u8> {
         let state = State {
             ltime: self.clocks.member.time(),
-            status_ltimes: self.peers.values().map(|p| (p.name.to_string(), p.status_ltime)).collect(),
-            left: self.peers.values().filter(|p| p.status == Status::Left).map(|p| p.name.to_string()).collect(),
+            status_ltimes: self
+                .peers
+                .values()
+                .map(|p| (p.name.to_string(), p.status_ltime))
+                .collect(),
+            left: self
+                .peers
+                .values()
+                .filter(|p| p.status == Status::Left)
+                .map(|p| p.name.to_string())
+                .collect(),
             event_ltime: self.clocks.event.time(),
             events: self.events.all(),
             query_ltime: self.clocks.query.time(),

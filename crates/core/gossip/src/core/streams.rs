@@ -1,5 +1,5 @@
-//! Streams: full state exchange (push/pull) when joining, periodically, and with failed members; and the TCP ping as a
-//! fallback of a probe.
+//! Streams: full state exchange (push/pull) when joining, periodically, and with failed members;
+//! and the TCP ping as a fallback of a probe.
 
 use super::peer::Swim;
 use super::{GossipCore, Lifecycle, Output, StreamId, Timer};
@@ -46,7 +46,13 @@ impl GossipCore {
     /// Exchanges the state with the node at `to`, which makes this node a member.
     pub(super) fn announce_to(&mut self, stream: StreamId, to: SocketAddr) {
         let state = Frame::PushPull(self.local_state(true)).encode();
-        self.connect_as(stream, to, state, self.now + self.timing.stream_timeout, StreamPurpose::Join);
+        self.connect_as(
+            stream,
+            to,
+            state,
+            self.now + self.timing.stream_timeout,
+            StreamPurpose::Join,
+        );
     }
 
     fn new_stream(&mut self) -> StreamId {
@@ -87,25 +93,31 @@ impl GossipCore {
     pub fn on_reply(&mut self, now: Time, stream: StreamId, reply: Result<Frame, String>) {
         self.now = now;
         let Some(purpose) = self.streams.remove(&stream) else { return };
-        let reply = reply.and_then(|frame| self.open_frame(frame).map_err(|error| error.to_string()));
+        let reply =
+            reply.and_then(|frame| self.open_frame(frame).map_err(|error| error.to_string()));
         match (purpose, reply) {
             (StreamPurpose::Ping(seq), Ok(Frame::Message(Message::Ack(ack)))) => {
                 self.stream_ping_answered(seq, ack.seq);
             }
             (StreamPurpose::Ping(_), _) => {}
-            (StreamPurpose::PingTwin { twin, seq, .. }, Ok(Frame::Message(Message::Ack(ack)))) if ack.seq == seq => {
+            (StreamPurpose::PingTwin { twin, seq, .. }, Ok(Frame::Message(Message::Ack(ack))))
+                if ack.seq == seq =>
+            {
                 self.on_original_found(stream, twin);
             }
             (StreamPurpose::PingTwin { to: Some(to), .. }, _) => self.announce_to(stream, to),
             (StreamPurpose::PingTwin { to: None, twin, .. }, _) => {
-                let reason = format!("the pool has another agent with this node ID at {twin}, or rejects this agent");
+                let reason = format!(
+                    "the pool has another agent with this node ID at {twin}, or rejects this agent"
+                );
                 self.out.push(Output::Joined { stream, result: Err(reason) });
             }
             (_, Ok(Frame::PushPull(state))) => {
                 if let Some(rejection_reason) = self.state_rejection_reason(&state) {
                     self.warn_about_peer(&rejection_reason);
                     // A clone with another name is rejected for its ID.
-                    let is_clone = matches!(purpose, StreamPurpose::Survey(_)) && self.ping_twin(stream, None, &state);
+                    let is_clone = matches!(purpose, StreamPurpose::Survey(_))
+                        && self.ping_twin(stream, None, &state);
                     if purpose != StreamPurpose::PushPull && !is_clone {
                         self.out.push(Output::Joined { stream, result: Err(rejection_reason) });
                     }
@@ -114,10 +126,12 @@ impl GossipCore {
                 if let StreamPurpose::Survey(to) = purpose {
                     return self.on_survey(stream, to, &state);
                 }
-                let is_news_to_nobody = self.peers.len() == 1 && state.nodes.len() > QUIET_JOIN_MEMBERS;
+                let is_news_to_nobody =
+                    self.peers.len() == 1 && state.nodes.len() > QUIET_JOIN_MEMBERS;
                 self.merge(&state, purpose == StreamPurpose::Join);
                 if is_news_to_nobody {
-                    // Otherwise each join would make the whole pool read all of its members several times.
+                    // Otherwise each join would make the whole pool read all of its members several
+                    // times.
                     self.queues.swim = BroadcastQueue::default();
                     self.announce_self();
                 }
@@ -138,7 +152,8 @@ impl GossipCore {
         }
     }
 
-    /// Handles a frame received on a stream opened by a peer. Returns the response, after which the stream is closed.
+    /// Handles a frame received on a stream opened by a peer. Returns the response, after which the
+    /// stream is closed.
     pub fn on_frame(&mut self, now: Time, frame: Frame) -> Option<Vec<u8>> {
         self.now = now;
         let frame = match self.open_frame(frame) {
@@ -170,14 +185,21 @@ impl GossipCore {
     }
 
     fn local_state(&self, join: bool) -> PushPull {
-        let report =
-            |peer: &super::peer::Peer| peer.node_state().map(|state| NodeReport { alive: peer.alive(), state });
-        PushPull { join, nodes: self.peers.values().filter_map(report).collect(), user_state: self.serf_state() }
+        let report = |peer: &super::peer::Peer| {
+            peer.node_state().map(|state| NodeReport { alive: peer.alive(), state })
+        };
+        PushPull {
+            join,
+            nodes: self.peers.values().filter_map(report).collect(),
+            user_state: self.serf_state(),
+        }
     }
 
     fn merge(&mut self, state: &PushPull, joined: bool) {
-        // Merge the state of this node last, because a refutation may be addressed to members from the same message.
-        let (own, others): (Vec<_>, Vec<_>) = state.nodes.iter().partition(|it| *it.alive.node == *self.name);
+        // Merge the state of this node last, because a refutation may be addressed to members from
+        // the same message.
+        let (own, others): (Vec<_>, Vec<_>) =
+            state.nodes.iter().partition(|it| *it.alive.node == *self.name);
         for report in others.into_iter().chain(own) {
             let (incarnation, node) = (report.alive.incarnation, report.alive.node.clone());
             if *node == *self.name && report.alive.addr != self.me().addr {
@@ -189,7 +211,8 @@ impl GossipCore {
                     let from = node.clone();
                     self.on_dead(&FailureReport { incarnation, node, from });
                 }
-                // A `dead` state from a third party only starts a suspicion, so that the member can refute it.
+                // A `dead` state from a third party only starts a suspicion, so that the member can
+                // refute it.
                 NodeState::Dead | NodeState::Suspect => {
                     let from = self.name.to_string();
                     self.on_suspect(&FailureReport { incarnation, node, from });

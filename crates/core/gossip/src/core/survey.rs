@@ -1,7 +1,8 @@
 //! First step of a join, which asks for the members of a pool without announcing this node.
 //!
-//! A peer accepts a joining node before that node can reject the peer. A server would then already be known to the
-//! servers of Consul, and a clone would already have taken the name of its original.
+//! A peer accepts a joining node before that node can reject the peer. A server would then already
+//! be known to the servers of Consul, and a clone would already have taken the name of its
+//! original.
 
 use std::net::SocketAddr;
 
@@ -16,7 +17,8 @@ use crate::wire::swim::{Message, Ping};
 use crate::wire::tags::Tags;
 
 impl GossipCore {
-    /// Returns whether a join starts with a survey. It doubles the traffic of a join, so new clients omit it.
+    /// Returns whether a join starts with a survey. It doubles the traffic of a join, so new
+    /// clients omit it.
     pub(super) fn needs_survey(&self) -> bool {
         match self.admission {
             Admission::Server(_) | Admission::MigratingServer(_) => true,
@@ -27,8 +29,15 @@ impl GossipCore {
 
     /// Asks the node at `to` for its state.
     pub(super) fn survey(&mut self, stream: StreamId, to: SocketAddr) {
-        let empty = Frame::PushPull(PushPull { join: false, nodes: Vec::new(), user_state: Vec::new() });
-        self.connect_as(stream, to, empty.encode(), self.now + self.timing.stream_timeout, StreamPurpose::Survey(to));
+        let empty =
+            Frame::PushPull(PushPull { join: false, nodes: Vec::new(), user_state: Vec::new() });
+        self.connect_as(
+            stream,
+            to,
+            empty.encode(),
+            self.now + self.timing.stream_timeout,
+            StreamPurpose::Survey(to),
+        );
     }
 
     /// Continues a join after the survey.
@@ -38,18 +47,26 @@ impl GossipCore {
         }
     }
 
-    /// Pings the node that has the ID of this one at another address, and returns whether there is one. This node has either
-    /// moved from there or is a clone. Without a response, the join continues with `to`, or fails.
-    pub(super) fn ping_twin(&mut self, stream: StreamId, to: Option<SocketAddr>, state: &PushPull) -> bool {
+    /// Pings the node that has the ID of this one at another address, and returns whether there is
+    /// one. This node has either moved from there or is a clone. Without a response, the join
+    /// continues with `to`, or fails.
+    pub(super) fn ping_twin(
+        &mut self,
+        stream: StreamId,
+        to: Option<SocketAddr>,
+        state: &PushPull,
+    ) -> bool {
         let me = self.me();
         let is_twin = |report: &&NodeReport| {
-            let has_same_id = |tags: Tags| tags.get("id").is_some() && tags.get("id") == me.tags.get("id");
+            let has_same_id =
+                |tags: Tags| tags.get("id").is_some() && tags.get("id") == me.tags.get("id");
             report.alive.addr != me.addr
                 && matches!(report.state, NodeState::Alive | NodeState::Suspect)
                 && Tags::read(&report.alive.meta).is_ok_and(has_same_id)
         };
         let twin = state.nodes.iter().find(is_twin).map(|report| &report.alive);
-        let Some(twin) = twin.filter(|twin| !self.has_live_peers() && self.allows(twin.addr.ip())) else {
+        let Some(twin) = twin.filter(|twin| !self.has_live_peers() && self.allows(twin.addr.ip()))
+        else {
             return false;
         };
         let (twin, node) = (twin.addr, twin.node.clone());
@@ -62,7 +79,9 @@ impl GossipCore {
 
     /// Returns whether a ping is this node's own, because its former address still leads to it.
     pub(super) fn is_own_ping(&self, ping: &Ping) -> bool {
-        self.streams.values().any(|purpose| matches!(purpose, StreamPurpose::PingTwin { seq, .. } if *seq == ping.seq))
+        self.streams.values().any(
+            |purpose| matches!(purpose, StreamPurpose::PingTwin { seq, .. } if *seq == ping.seq),
+        )
     }
 
     /// Ends a join because the node at `original` is running.

@@ -1,5 +1,5 @@
-//! Encoding and decoding of messages. The functions of this module are pure: they convert bytes to a message or an
-//! error, or the reverse, and know nothing about the cluster.
+//! Encoding and decoding of messages. The functions of this module are pure: they convert bytes to
+//! a message or an error, or the reverse, and know nothing about the cluster.
 
 pub mod msgpack;
 pub mod packet;

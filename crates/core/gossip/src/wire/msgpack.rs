@@ -1,9 +1,11 @@
-//! The msgpack dialect of the Go agents: one raw type for text and bytes (no `str8`, no `bin`), `nil` for empty slices,
-//! structs as maps keyed by field name. The reader also accepts newer types; the writer uses the old ones only.
+//! The msgpack dialect of the Go agents: one raw type for text and bytes (no `str8`, no `bin`),
+//! `nil` for empty slices, structs as maps keyed by field name. The reader also accepts newer
+//! types; the writer uses the old ones only.
 
 use super::WireError;
 
-/// Reader of msgpack values from a byte slice. After an error the rest of the input must not be used.
+/// Reader of msgpack values from a byte slice. After an error the rest of the input must not be
+/// used.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -157,8 +159,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Incremental scanner for the end of msgpack values. Needs two counters and at most nine buffered bytes, so a slow
-/// peer costs no memory.
+/// Incremental scanner for the end of msgpack values. Needs two counters and at most nine buffered
+/// bytes, so a slow peer costs no memory.
 #[derive(Clone, Debug)]
 pub struct Scanner {
     values: u64,
@@ -242,10 +244,14 @@ impl Scanner {
     }
 
     fn add(&mut self, values: u64) -> Result<(), WireError> {
-        // Each value has at least one byte, so more values than this cannot arrive within the stream limit.
+        // Each value has at least one byte, so more values than this cannot arrive within the
+        // stream limit.
         let total = self.values + values;
         if total > crate::limits::STREAM_BYTES_MAX as u64 {
-            return Err(WireError::TooLong { what: "msgpack collection", max: crate::limits::STREAM_BYTES_MAX });
+            return Err(WireError::TooLong {
+                what: "msgpack collection",
+                max: crate::limits::STREAM_BYTES_MAX,
+            });
         }
         self.values = total;
         Ok(())

@@ -1,4 +1,5 @@
-//! Datagrams: encoding and decoding of the envelopes around messages (checksum, compression, compound).
+//! Datagrams: encoding and decoding of the envelopes around messages (checksum, compression,
+//! compound).
 
 use super::WireError;
 use super::msgpack::Reader;
@@ -12,8 +13,8 @@ pub const PART_OVERHEAD: usize = 2;
 /// Maximum number of parts in a compound message.
 pub const PARTS_MAX: usize = 255;
 
-/// Decodes all messages of a datagram. Skips invalid parts; the error of the first one is returned along with the
-/// readable messages.
+/// Decodes all messages of a datagram. Skips invalid parts; the error of the first one is returned
+/// along with the readable messages.
 pub fn decode_packet(bytes: &[u8]) -> (Vec<Message>, Option<WireError>) {
     let mut opened = DecodedPacket { messages: Vec::new(), error: None, inflated: 0 };
     opened.open(bytes, 0);
@@ -82,8 +83,8 @@ impl DecodedPacket {
     }
 }
 
-/// Combines encoded messages into a compound message; a single message needs no envelope. Messages beyond [`PARTS_MAX`]
-/// are dropped.
+/// Combines encoded messages into a compound message; a single message needs no envelope. Messages
+/// beyond [`PARTS_MAX`] are dropped.
 pub fn encode_compound(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
     if let [one] = parts {
         return one.as_ref().to_vec();
@@ -135,7 +136,8 @@ pub fn inflate(body: &[u8], max: usize) -> Result<Vec<u8>, WireError> {
 
 /// Compresses like the Go agents, for tests and large streams.
 pub fn deflate(payload: &[u8]) -> Vec<u8> {
-    let packed = weezl::encode::Encoder::new(weezl::BitOrder::Lsb, 8).encode(payload).unwrap_or_default();
+    let packed =
+        weezl::encode::Encoder::new(weezl::BitOrder::Lsb, 8).encode(payload).unwrap_or_default();
     let mut writer = super::msgpack::Writer::message(kind::COMPRESS);
     writer.map(2).text("Algo").unsigned(0).text("Buf").raw(&packed);
     writer.finish()

@@ -188,7 +188,11 @@ impl SerfMessage {
             SerfMessage::Query(query) => encode_query(query),
             SerfMessage::QueryResponse(response) => {
                 let mut w = Writer::message(kind::QUERY_RESPONSE);
-                w.map(5).text("LTime").unsigned(response.ltime).text("ID").unsigned(response.id.into());
+                w.map(5)
+                    .text("LTime")
+                    .unsigned(response.ltime)
+                    .text("ID")
+                    .unsigned(response.id.into());
                 w.text("From").text(&response.from).text("Flags").unsigned(response.flags.into());
                 w.text("Payload").slice(&response.payload);
                 w.finish()
@@ -326,7 +330,9 @@ fn decode_query(r: &mut Reader<'_>) -> Result<Query, WireError> {
                 }
             }
             b"Flags" => flags = r.u32()?,
-            b"RelayFactor" => relay_factor = u8::try_from(r.unsigned()?).map_err(|_| WireError::Range)?,
+            b"RelayFactor" => {
+                relay_factor = u8::try_from(r.unsigned()?).map_err(|_| WireError::Range)?
+            }
             b"Timeout" => timeout_ns = r.unsigned()?,
             b"Name" => name = r.text()?,
             b"Payload" => payload = r.raw()?.to_vec(),
@@ -338,7 +344,8 @@ fn decode_query(r: &mut Reader<'_>) -> Result<Query, WireError> {
 }
 
 fn decode_response(r: &mut Reader<'_>) -> Result<QueryResponse, WireError> {
-    let mut response = QueryResponse { ltime: 0, id: 0, from: String::new(), flags: 0, payload: Vec::new() };
+    let mut response =
+        QueryResponse { ltime: 0, id: 0, from: String::new(), flags: 0, payload: Vec::new() };
     for _ in 0..r.map()? {
         match r.raw()? {
             b"LTime" => response.ltime = r.unsigned()?,
@@ -378,7 +385,8 @@ fn decode_key(r: &mut Reader<'_>) -> Result<Vec<u8>, WireError> {
 }
 
 fn decode_key_response(r: &mut Reader<'_>) -> Result<SerfMessage, WireError> {
-    let (mut result, mut message, mut keys, mut primary) = (false, String::new(), Vec::new(), String::new());
+    let (mut result, mut message, mut keys, mut primary) =
+        (false, String::new(), Vec::new(), String::new());
     for _ in 0..r.map()? {
         match r.raw()? {
             b"Result" => result = r.boolean()?,

@@ -1,5 +1,6 @@
-//! Stream frames: push/pull state, pings and user messages over TCP. A [`FrameReader`] collects bytes as they arrive
-//! and returns the frame when it is complete. It allocates memory only for received bytes.
+//! Stream frames: push/pull state, pings and user messages over TCP. A [`FrameReader`] collects
+//! bytes as they arrive and returns the frame when it is complete. It allocates memory only for
+//! received bytes.
 
 use super::WireError;
 use super::msgpack::{Reader, Scanner, Writer};
@@ -126,8 +127,8 @@ impl FrameReader {
         FrameReader::default()
     }
 
-    /// Adds received bytes. Returns `Ok(None)` if the frame is incomplete. After an error the stream must be closed.
-    /// Bytes after the frame are ignored.
+    /// Adds received bytes. Returns `Ok(None)` if the frame is incomplete. After an error the
+    /// stream must be closed. Bytes after the frame are ignored.
     pub fn push(&mut self, arrived: &[u8]) -> Result<Option<Frame>, WireError> {
         if self.bytes.len() + arrived.len() > STREAM_BYTES_MAX {
             return Err(WireError::TooLong { what: "stream frame", max: STREAM_BYTES_MAX });
@@ -151,7 +152,9 @@ impl FrameReader {
         match &mut self.stage {
             Stage::Kind => {
                 self.stage = match fresh[0] {
-                    kind::PING | kind::ACK | kind::COMPRESS | kind::ERROR => Stage::Value(Scanner::new(1)),
+                    kind::PING | kind::ACK | kind::COMPRESS | kind::ERROR => {
+                        Stage::Value(Scanner::new(1))
+                    }
                     kind::PUSH_PULL | kind::USER => Stage::Header(Scanner::new(1)),
                     kind::ENCRYPT => Stage::SealLength,
                     kind::LABEL => return Err(WireError::Label),
@@ -165,9 +168,14 @@ impl FrameReader {
                 if self.scanned < SEAL_HEAD {
                     return Ok(false);
                 }
-                let length = self.bytes[1..SEAL_HEAD].iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+                let length = self.bytes[1..SEAL_HEAD]
+                    .iter()
+                    .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
                 if length > STREAM_BYTES_MAX {
-                    return Err(WireError::TooLong { what: "encrypted frame", max: STREAM_BYTES_MAX });
+                    return Err(WireError::TooLong {
+                        what: "encrypted frame",
+                        max: STREAM_BYTES_MAX,
+                    });
                 }
                 Ok(self.enter_tail(length))
             }

@@ -25,7 +25,8 @@ pub mod kind {
     pub const LABEL: u8 = 244;
 }
 
-/// Protocol versions of a node: SWIM minimum, maximum, current, then Serf minimum, maximum, current.
+/// Protocol versions of a node: SWIM minimum, maximum, current, then Serf minimum, maximum,
+/// current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions(pub [u8; 6]);
 
@@ -33,7 +34,8 @@ impl Versions {
     /// Protocol versions of this crate.
     pub const OURS: Versions = Versions([1, 5, 2, 2, 5, 4]);
 
-    /// Returns whether both current versions are within their ranges and the ranges overlap with ours.
+    /// Returns whether both current versions are within their ranges and the ranges overlap with
+    /// ours.
     pub fn understood(self) -> bool {
         let [pmin, pmax, pcur, dmin, dmax, dcur] = self.0;
         let ours = Versions::OURS.0;
@@ -84,7 +86,8 @@ pub struct Ack {
     pub payload: Vec<u8>,
 }
 
-/// Contents of a `suspect` or `dead` message: a node did not respond to `from`, or is known to be dead.
+/// Contents of a `suspect` or `dead` message: a node did not respond to `from`, or is known to be
+/// dead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureReport {
     /// Incarnation that did not respond.

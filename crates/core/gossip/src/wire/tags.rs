@@ -1,4 +1,5 @@
-//! Tags of a node in their wire format: the metadata of an `alive` message, which is 0xff and a msgpack map.
+//! Tags of a node in their wire format: the metadata of an `alive` message, which is 0xff and a
+//! msgpack map.
 
 use super::WireError;
 use super::msgpack::{Reader, Writer};
@@ -9,15 +10,15 @@ use std::sync::Arc;
 /// Byte that precedes the map.
 const MAP: u8 = 0xff;
 
-/// Tags of a node by name, such as its role. An agent stores the tags of every member, so they are kept in their
-/// encoded form, which needs a tenth of a map's memory. A lookup scans them, which is fast because agents have about a
-/// dozen. Cheap to clone.
+/// Tags of a node by name, such as its role. An agent stores the tags of every member, so they are
+/// kept in their encoded form, which needs a tenth of a map's memory. A lookup scans them, which is
+/// fast because agents have about a dozen. Cheap to clone.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tags(Arc<[u8]>);
 
 impl Tags {
-    /// Parses the encoded tags. Without the byte before the map they are the single tag `role`, as in the oldest
-    /// protocol.
+    /// Parses the encoded tags. Without the byte before the map they are the single tag `role`, as
+    /// in the oldest protocol.
     ///
     /// # Errors
     /// If the bytes are not valid tags or contain invalid UTF-8.
@@ -84,7 +85,10 @@ mod tests {
         let tags = Tags::from(&map);
         assert_eq!(Tags::read(tags.as_bytes()), Ok(tags.clone()));
         assert_eq!(tags.iter().collect::<Vec<_>>(), [("dc", "dc1"), ("segment", "")]);
-        assert_eq!((tags.get("dc"), tags.get("segment"), tags.get("id")), (Some("dc1"), Some(""), None));
+        assert_eq!(
+            (tags.get("dc"), tags.get("segment"), tags.get("id")),
+            (Some("dc1"), Some(""), None)
+        );
         assert_eq!(Tags::read(b"web").unwrap().get("role"), Some("web"));
         assert_eq!(Tags::read(b"").unwrap().iter().count(), 0);
     }

@@ -1,6 +1,7 @@
-//! Packets captured from Serf and Consul 1.8.7 agents on loopback. Each line of a file contains the transport, a label
-//! for the contents, and the bytes. The decoder must find what the label says, and every decoded message must survive a
-//! round trip. `UPDATE_GOLDEN=1` labels raw lines (`udp <hex>` or `tcp <hex>`) and keeps a few of each kind.
+//! Packets captured from Serf and Consul 1.8.7 agents on loopback. Each line of a file contains the
+//! transport, a label for the contents, and the bytes. The decoder must find what the label says,
+//! and every decoded message must survive a round trip. `UPDATE_GOLDEN=1` labels raw lines
+//! (`udp <hex>` or `tcp <hex>`) and keeps a few of each kind.
 
 use gossip::Tags;
 use gossip::wire::packet::decode_packet;
@@ -60,7 +61,8 @@ fn check_message(message: &Message) -> String {
         Message::User(payload) => return format!("user({})", check_serf(payload)),
         Message::Alive(alive) => {
             let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-            let tags: BTreeMap<_, _> = Tags::read(&alive.meta).expect("tags").iter().map(owned).collect();
+            let tags: BTreeMap<_, _> =
+                Tags::read(&alive.meta).expect("tags").iter().map(owned).collect();
             assert_eq!(Tags::from(&tags).iter().map(owned).collect::<BTreeMap<_, _>>(), tags);
             assert!(alive.versions.understood());
             "alive"

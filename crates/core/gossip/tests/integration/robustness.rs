@@ -1,5 +1,5 @@
-//! Invalid input: mutated captures, decompression bombs, prefixes and random bytes. The result must be an error or no
-//! response, and memory must stay bounded.
+//! Invalid input: mutated captures, decompression bombs, prefixes and random bytes. The result must
+//! be an error or no response, and memory must stay bounded.
 
 use gossip::limits::{MEMBERS_MAX, STREAM_BYTES_MAX};
 use gossip::wire::packet::{decode_packet, deflate};
@@ -94,7 +94,10 @@ fn a_hundred_thousand_mutated_datagrams_leave_a_working_node() {
             }
         }
     }
-    println!("{readable} readable, {events} events, {sent} answers, {} members", core.members().len());
+    println!(
+        "{readable} readable, {events} events, {sent} answers, {} members",
+        core.members().len()
+    );
     assert!(core.members().len() <= MEMBERS_MAX);
     assert!(readable > 1000 && events > 10, "the mutations are too weak to test anything");
     let mut other = GossipCore::new(
@@ -197,7 +200,8 @@ fn every_prefix_of_a_stream_waits_and_every_first_byte_is_waited_for_or_refused(
 fn oversized_messages_are_rejected_at_their_header() {
     // Lengths of 4 GiB, in every position that can hold a length.
     let huge = [0xce, 0xff, 0xff, 0xff, 0xff];
-    let header = |key: &str, value: &[u8]| [&[0x81, 0xa0 | key.len() as u8], key.as_bytes(), value].concat();
+    let header =
+        |key: &str, value: &[u8]| [&[0x81, 0xa0 | key.len() as u8], key.as_bytes(), value].concat();
     for (kind, key) in [(6, "Nodes"), (6, "UserStateLen"), (8, "UserMsgLen")] {
         let bytes = [&[kind], header(key, &huge).as_slice()].concat();
         let result = FrameReader::new().push(&bytes);
@@ -215,7 +219,10 @@ fn oversized_messages_are_rejected_at_their_header() {
     assert_eq!(FrameReader::new().push(&twice), Err(WireError::UnknownMessage(9)));
     // A declared length beyond the limit is rejected when the limit is reached, not earlier.
     let mut reader = FrameReader::new();
-    assert_eq!(reader.push(&[9, 0x81, 0xa3, b'B', b'u', b'f', 0xdb, 0xff, 0xff, 0xff, 0xff]), Ok(None));
+    assert_eq!(
+        reader.push(&[9, 0x81, 0xa3, b'B', b'u', b'f', 0xdb, 0xff, 0xff, 0xff, 0xff]),
+        Ok(None)
+    );
     let piece = vec![0; 1024 * 1024];
     let refused = (0..64).find_map(|_| reader.push(&piece).err());
     assert!(matches!(refused, Some(WireError::TooLong { .. })));

@@ -3,7 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CertificateService, GatewayTls, JwtRequirement, ServiceTls, TlsVersion, UpstreamLimits};
+use super::{
+    CertificateService, GatewayTls, JwtRequirement, ServiceTls, TlsVersion, UpstreamLimits,
+};
 use crate::field::is_default;
 use crate::{EntryKind, List, Nanos, ServiceKind, TextMap};
 
@@ -494,12 +496,16 @@ impl ApiListener {
     /// Returns whether it accepts HTTP requests.
     #[must_use]
     pub fn is_http(&self) -> bool {
-        matches!(self.protocol, ListenerProtocol::Http | ListenerProtocol::Http2 | ListenerProtocol::Grpc)
+        matches!(
+            self.protocol,
+            ListenerProtocol::Http | ListenerProtocol::Http2 | ListenerProtocol::Grpc
+        )
     }
 }
 
 impl Reference {
-    /// Returns whether a parent of a route means a listener of a gateway, or any of them for `None`.
+    /// Returns whether a parent of a route means a listener of a gateway, or any of them for
+    /// `None`.
     #[must_use]
     pub fn names(&self, gateway: &str, listener: Option<&str>) -> bool {
         let Self { kind, name, section_name } = self;
@@ -511,6 +517,10 @@ impl Reference {
     /// Returns the kind of the entry that a certificate of a listener refers to.
     #[must_use]
     pub fn certificate_kind(&self) -> Option<EntryKind> {
-        if self.kind.is_empty() { Some(EntryKind::InlineCertificate) } else { self.kind.parse().ok() }
+        if self.kind.is_empty() {
+            Some(EntryKind::InlineCertificate)
+        } else {
+            self.kind.parse().ok()
+        }
     }
 }

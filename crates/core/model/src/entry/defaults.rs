@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::{FailoverPolicy, LocalityPreference};
 use crate::field::{is_default, lowercase};
 use crate::{
-    AccessLogs, EnvoyExtension, Expose, FreeForm, List, MeshGatewayConfig, Nanos, ProxyMode, TextMap, TransparentProxy,
+    AccessLogs, EnvoyExtension, Expose, FreeForm, List, MeshGatewayConfig, Nanos, ProxyMode,
+    TextMap, TransparentProxy,
 };
 
 /// Defaults for the proxies of one service.
@@ -272,7 +273,10 @@ impl InstanceLimits {
 
 /// Returns the protocol of a service with these defaults.
 #[must_use]
-pub fn protocol<'a>(service: Option<&'a ServiceDefaults>, global: Option<&'a ProxyDefaults>) -> &'a str {
+pub fn protocol<'a>(
+    service: Option<&'a ServiceDefaults>,
+    global: Option<&'a ProxyDefaults>,
+) -> &'a str {
     let own = service.map(|service| service.protocol.as_str());
     let global = global.and_then(|global| global.config.get("protocol")?.as_str());
     own.into_iter().chain(global).find(|protocol| !protocol.is_empty()).unwrap_or("tcp")

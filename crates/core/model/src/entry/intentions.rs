@@ -1,11 +1,14 @@
-//! Stored form of intentions: one `service-intentions` entry per destination, with one source per intention.
+//! Stored form of intentions: one `service-intentions` entry per destination, with one source per
+//! intention.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::JwtRequirement;
 use crate::field::{all_uppercase, is_default};
-use crate::{ConfigEntry, DEFAULT_NAMESPACE, Intention, IntentionAction, List, Open, TextMap, WILDCARD};
+use crate::{
+    ConfigEntry, DEFAULT_NAMESPACE, Intention, IntentionAction, List, Open, TextMap, WILDCARD,
+};
 
 /// Zero time of Go, used for entries without a creation time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
@@ -205,7 +208,8 @@ impl Intention {
     #[must_use]
     pub fn source(&self) -> IntentionSource {
         let is_legacy = !self.id.is_empty();
-        let legacy = |text: &String| if is_legacy && text != NO_TIME { text.clone() } else { String::new() };
+        let legacy =
+            |text: &String| if is_legacy && text != NO_TIME { text.clone() } else { String::new() };
         IntentionSource {
             name: self.source_name.clone(),
             peer: self.source_peer.clone(),
@@ -229,8 +233,8 @@ impl Intention {
         ConfigEntry::new(&self.destination_name, ServiceIntentions::default())
     }
 
-    /// Returns whether source and destination are in the default namespace, or in the wildcard for all namespaces,
-    /// which is equivalent.
+    /// Returns whether source and destination are in the default namespace, or in the wildcard for
+    /// all namespaces, which is equivalent.
     #[must_use]
     pub fn is_in_default_namespace(&self) -> bool {
         [&self.source_ns, &self.destination_ns]
@@ -253,7 +257,8 @@ mod tests {
             created_at: "2020-01-02T03:04:05Z".to_owned(),
             ..Intention::default()
         };
-        let (any, web) = (intention("", "*"), intention("55555555-2222-3333-4444-555555555555", "web"));
+        let (any, web) =
+            (intention("", "*"), intention("55555555-2222-3333-4444-555555555555", "web"));
         let mut entry = web.new_entry();
         entry.set_sources(vec![any.source(), web.source()]);
         let json = serde_json::to_string(&entry.fields()).expect("JSON");

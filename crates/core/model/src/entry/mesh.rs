@@ -198,7 +198,10 @@ impl Mesh {
     /// Returns the changes of requests to services.
     #[must_use]
     pub fn normalization(&self) -> RequestNormalization {
-        self.http.as_ref().and_then(|http| http.incoming.as_ref()?.request_normalization.clone()).unwrap_or_default()
+        self.http
+            .as_ref()
+            .and_then(|http| http.incoming.as_ref()?.request_normalization.clone())
+            .unwrap_or_default()
     }
 
     /// Returns whether services do not get the certificates of their callers.

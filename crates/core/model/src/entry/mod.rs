@@ -1,7 +1,7 @@
 //! Config entries: central configuration of services, proxies and gateways, stored by the servers.
 //!
-//! Each kind has one type. It defines the accepted input, the order and omission of fields in responses, the stored
-//! form and the schema in the OpenAPI description.
+//! Each kind has one type. It defines the accepted input, the order and omission of fields in
+//! responses, the stored form and the schema in the OpenAPI description.
 
 mod api_gateway;
 mod defaults;
@@ -160,7 +160,11 @@ impl EntryKind {
 impl FromStr for EntryKind {
     type Err = UnknownEntryKind;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL.iter().copied().find(|kind| kind.as_str() == text).ok_or_else(|| UnknownEntryKind(text.to_owned()))
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|kind| kind.as_str() == text)
+            .ok_or_else(|| UnknownEntryKind(text.to_owned()))
     }
 }
 
@@ -195,14 +199,22 @@ impl EntryBody {
         match self {
             Self::ServiceIntentions(entry) => {
                 let permissions = entry.sources.iter().flat_map(|source| &source.permissions);
-                permissions.filter_map(|permission| permission.jwt.as_ref()).chain(&entry.jwt).collect()
+                permissions
+                    .filter_map(|permission| permission.jwt.as_ref())
+                    .chain(&entry.jwt)
+                    .collect()
             }
             Self::ApiGateway(gateway) => {
-                let policies = gateway.listeners.iter().flat_map(|it| it.enforced.iter().chain(&it.default));
+                let policies =
+                    gateway.listeners.iter().flat_map(|it| it.enforced.iter().chain(&it.default));
                 policies.filter_map(|policy| policy.jwt.as_ref()).collect()
             }
             Self::HttpRoute(route) => {
-                let of_services = route.rules.iter().flat_map(|rule| &rule.services).map(|service| &service.filters);
+                let of_services = route
+                    .rules
+                    .iter()
+                    .flat_map(|rule| &rule.services)
+                    .map(|service| &service.filters);
                 let filters = route.rules.iter().map(|rule| &rule.filters).chain(of_services);
                 filters.filter_map(|filters| filters.jwt.as_ref()).collect()
             }
@@ -211,7 +223,8 @@ impl EntryBody {
     }
 }
 
-/// Config entry, unique by kind and name (ignoring case). JSON contains its fields between `Name` and the indexes.
+/// Config entry, unique by kind and name (ignoring case). JSON contains its fields between `Name`
+/// and the indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigEntry {
     /// Name of the service or gateway, or `global`.
@@ -243,14 +256,19 @@ impl Envelope {
     fn with_fields(&self, fields: &Json) -> Result<ConfigEntry, lenient::Error> {
         let name = self.kind.only_name().filter(|_| self.name.is_empty()).unwrap_or(&self.name);
         let entry = ConfigEntry::from_fields(self.kind, name, fields)?;
-        Ok(ConfigEntry { create_index: self.create_index, modify_index: self.modify_index, ..entry })
+        Ok(ConfigEntry {
+            create_index: self.create_index,
+            modify_index: self.modify_index,
+            ..entry
+        })
     }
 }
 
 impl<'de> Deserialize<'de> for ConfigEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            return Self::from_document(&Json::deserialize(deserializer)?).map_err(D::Error::custom);
+            return Self::from_document(&Json::deserialize(deserializer)?)
+                .map_err(D::Error::custom);
         }
         let envelope = Envelope::deserialize(deserializer)?;
         envelope.with_fields(&envelope.fields).map_err(D::Error::custom)
@@ -294,12 +312,16 @@ impl ConfigEntry {
         Self { name: name.to_owned(), body: body.into(), create_index: 0, modify_index: 0 }
     }
 
-    /// Decodes the fields of an entry that Concord wrote. Use `config::read_entry` for the input of users.
+    /// Decodes the fields of an entry that Concord wrote. Use `config::read_entry` for the input of
+    /// users.
     ///
     /// # Errors
     /// Returns the first value that does not fit its field.
     pub fn from_fields(kind: EntryKind, name: &str, fields: &Json) -> Result<Self, lenient::Error> {
-        Ok(Self::new(name, EntryBody::decode(kind, Decoder::new(&Node::from(fields), &lenient::ignore))?))
+        Ok(Self::new(
+            name,
+            EntryBody::decode(kind, Decoder::new(&Node::from(fields), &lenient::ignore))?,
+        ))
     }
 
     /// Decodes an entry in a response of the API.
@@ -360,6 +382,9 @@ mod tests {
     fn invalid_fields_are_an_error_and_never_a_default() {
         let document = json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": "yes"}});
         let error = ConfigEntry::from_document(&document).unwrap_err().to_string();
-        assert_eq!(error, "TransparentProxy.MeshDestinationsOnly: expected true or false, found a string");
+        assert_eq!(
+            error,
+            "TransparentProxy.MeshDestinationsOnly: expected true or false, found a string"
+        );
     }
 }

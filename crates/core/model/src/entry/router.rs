@@ -224,7 +224,9 @@ impl TrafficChanges {
     /// Creates the changes from the fields of a split, route or service.
     #[must_use]
     pub fn new(request: Option<&HeaderChanges>, response: Option<&HeaderChanges>) -> Self {
-        let given = |changes: Option<&HeaderChanges>| changes.filter(|changes| !is_default(*changes)).cloned();
+        let given = |changes: Option<&HeaderChanges>| {
+            changes.filter(|changes| !is_default(*changes)).cloned()
+        };
         Self { request_headers: given(request), response_headers: given(response) }
     }
 

@@ -1,4 +1,5 @@
-//! Arguments of the extension `builtin/ext-authz`, with which another program decides about requests or connections.
+//! Arguments of the extension `builtin/ext-authz`, with which another program decides about
+//! requests or connections.
 //!
 //! Arguments that these types do not have make the extension unsupported.
 
@@ -16,7 +17,9 @@ pub enum InvalidArguments {
     #[error("Config needs either GrpcService or HttpService")]
     Service,
     /// The service has no usable location.
-    #[error("Target needs either a Service in the default namespace or a URI of the form host:port")]
+    #[error(
+        "Target needs either a Service in the default namespace or a URI of the form host:port"
+    )]
     Target,
     /// A timeout is no duration.
     #[error("Timeout: {0}")]
@@ -179,11 +182,16 @@ impl ExternalAuthorization {
     /// # Errors
     /// Returns the argument that is invalid or not supported.
     pub fn read(arguments: &Json) -> Result<Self, InvalidArguments> {
-        let Arguments { config, .. } = lenient::Decoder::new(&arguments.into(), &lenient::refuse).weak().decode()?;
+        let Arguments { config, .. } =
+            lenient::Decoder::new(&arguments.into(), &lenient::refuse).weak().decode()?;
         let target = config.target().ok_or(InvalidArguments::Service)?;
-        let is_default = |name: &Option<String>| name.as_ref().is_none_or(|name| name == crate::DEFAULT_NAMESPACE);
+        let is_default = |name: &Option<String>| {
+            name.as_ref().is_none_or(|name| name == crate::DEFAULT_NAMESPACE)
+        };
         let is_valid = match (&target.service, &target.uri) {
-            (Some(service), None) => is_default(&service.namespace) && is_default(&service.partition),
+            (Some(service), None) => {
+                is_default(&service.namespace) && is_default(&service.partition)
+            }
             (None, Some(_)) => target.address().is_some(),
             _ => false,
         };
@@ -211,8 +219,13 @@ impl AuthorizationTarget {
     /// Returns the host and port in `uri`.
     #[must_use]
     pub fn address(&self) -> Option<(&str, u16)> {
-        let (host, port) = self.uri.as_ref()?.rsplit_once(':').filter(|(host, _)| !host.contains('/'))?;
-        let host = if matches!(host, "" | "localhost") { "127.0.0.1" } else { host.trim_matches(['[', ']']) };
+        let (host, port) =
+            self.uri.as_ref()?.rsplit_once(':').filter(|(host, _)| !host.contains('/'))?;
+        let host = if matches!(host, "" | "localhost") {
+            "127.0.0.1"
+        } else {
+            host.trim_matches(['[', ']'])
+        };
         Some((host, port.parse().ok()?))
     }
 }

@@ -14,7 +14,8 @@ pub enum Destinations {
 }
 
 impl Destinations {
-    /// Reads the `mesh` entry, which is null if there is none. An entry that cannot be read restricts.
+    /// Reads the `mesh` entry, which is null if there is none. An entry that cannot be read
+    /// restricts.
     #[must_use]
     pub fn of(entry: &Json) -> Self {
         match decode::<Mesh>(entry) {
@@ -36,7 +37,13 @@ mod tests {
         for entry in [Json::Null, json!({}), with(false.into()), with(Json::Null)] {
             assert_eq!(Destinations::of(&entry), Destinations::Any, "{entry}");
         }
-        for entry in [with(true.into()), with("true".into()), with(1.into()), with("yes".into()), json!("broken")] {
+        for entry in [
+            with(true.into()),
+            with("true".into()),
+            with(1.into()),
+            with("yes".into()),
+            json!("broken"),
+        ] {
             assert_eq!(Destinations::of(&entry), Destinations::MeshOnly, "{entry}");
         }
     }

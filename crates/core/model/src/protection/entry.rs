@@ -1,6 +1,8 @@
 //! Protections in config entries that cannot be enforced.
 
-use super::{Extension, ExtensionKind, invalid_resource, is_resource, is_set, refusal, unsupported};
+use super::{
+    Extension, ExtensionKind, invalid_resource, is_resource, is_set, refusal, unsupported,
+};
 use crate::entry::{EntryBody, LimitMode, Mesh, ServiceDefaults};
 use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json};
 
@@ -34,7 +36,8 @@ const SLASH_ACTIONS: [&str; 5] = [
 /// Treatments of headers with underscores.
 const UNDERSCORE_ACTIONS: [&str; 3] = ["ALLOW", "REJECT_REQUEST", "DROP_HEADER"];
 
-/// Returns the error for an entry with a protection that is not enforced, such as a change of headers that Envoy rejects.
+/// Returns the error for an entry with a protection that is not enforced, such as a change of
+/// headers that Envoy rejects.
 #[must_use]
 pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
     let fields = Json::Object(entry.fields());
@@ -42,11 +45,14 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
     let field = match &entry.body {
         EntryBody::ServiceIntentions(_) => find(&fields, &["SamenessGroup"], is_set),
         EntryBody::ServiceDefaults(defaults) => return defaults_refusal(defaults),
-        EntryBody::ProxyDefaults(defaults) => return unsupported(&defaults.config, &defaults.envoy_extensions),
+        EntryBody::ProxyDefaults(defaults) => {
+            return unsupported(&defaults.config, &defaults.envoy_extensions);
+        }
         EntryBody::Mesh(mesh) => return mesh_refusal(mesh),
         EntryBody::ControlPlaneRequestLimit(limit) => {
             let is_enforcing = limit.mode == LimitMode::Enforcing;
-            return is_enforcing.then(|| format!("Mode enforcing is not supported{request_limits}"));
+            return is_enforcing
+                .then(|| format!("Mode enforcing is not supported{request_limits}"));
         }
         EntryBody::RateLimit(_) => {
             let is_limit = |rate: &Json| rate.as_f64().is_some_and(|rate| rate >= 0.0);
@@ -57,7 +63,8 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         EntryBody::IngressGateway(_) | EntryBody::TerminatingGateway(_) => {
             find(&fields, &["Namespace"], |name| is_set(name) && name != DEFAULT_NAMESPACE)
         }
-        // Gateways deny the traffic that needs an unsupported setting of these; see `entry_warning`.
+        // Gateways deny the traffic that needs an unsupported setting of these; see
+        // `entry_warning`.
         EntryBody::ApiGateway(_) | EntryBody::HttpRoute(_) | EntryBody::TcpRoute(_) => None,
         EntryBody::JwtProvider(_) => find(&fields, &["CaCertificateProviderInstance"], is_set),
         // Only proxies that cannot connect would use it.
@@ -83,10 +90,13 @@ pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
         EntryBody::ProxyDefaults(defaults) => &defaults.envoy_extensions,
         _ => &[],
     };
-    let extension = Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Dispensable);
-    let extension = extension.map(|extension| format!("{}, which has no effect", extension.field()));
-    let denying = denying_field(entry)
-        .map(|field| format!("{field}, which is not supported: the gateway denies the traffic that needs it"));
+    let extension =
+        Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Dispensable);
+    let extension =
+        extension.map(|extension| format!("{}, which has no effect", extension.field()));
+    let denying = denying_field(entry).map(|field| {
+        format!("{field}, which is not supported: the gateway denies the traffic that needs it")
+    });
     let ignored = super::support::ignored(entry).map(|row| {
         let field = if row.path == "*" { "settings" } else { row.path };
         format!("{field} without effect: {}", row.note)
@@ -113,7 +123,9 @@ fn find(value: &Json, names: &[&str], is_wanted: fn(&Json) -> bool) -> Option<St
         Some(format!("{step}{}{rest}", if inner.is_array() { "" } else { "." }))
     };
     match value {
-        Json::Array(items) => items.iter().enumerate().find_map(|(at, item)| below(format!("[{at}]"), item)),
+        Json::Array(items) => {
+            items.iter().enumerate().find_map(|(at, item)| below(format!("[{at}]"), item))
+        }
         Json::Object(fields) => fields.iter().find_map(|(name, inner)| match name.as_str() {
             // Users choose the keys of these.
             "Meta" | "LegacyMeta" | "Add" | "Set" => None,
@@ -126,17 +138,28 @@ fn find(value: &Json, names: &[&str], is_wanted: fn(&Json) -> bool) -> Option<St
 
 /// Returns the error for a value that proxies would reject.
 fn mesh_refusal(mesh: &Mesh) -> Option<String> {
-    let (incoming, outgoing, normalization) = (mesh.incoming_tls(), mesh.outgoing_tls(), mesh.normalization());
+    let (incoming, outgoing, normalization) =
+        (mesh.incoming_tls(), mesh.outgoing_tls(), mesh.normalization());
     let given = |action: String| Vec::from_iter(Some(action).filter(|action| !action.is_empty()));
-    let (slashes, underscores) =
-        (normalization.path_with_escaped_slashes_action, normalization.headers_with_underscores_action);
+    let (slashes, underscores) = (
+        normalization.path_with_escaped_slashes_action,
+        normalization.headers_with_underscores_action,
+    );
     let choices: [(&str, Vec<String>, &[&str]); 6] = [
         ("TLS.Incoming.CipherSuites", incoming.cipher_suites, &CIPHER_SUITES),
         ("TLS.Outgoing.CipherSuites", outgoing.cipher_suites, &CIPHER_SUITES),
         ("TLS.Incoming.ECDHCurves", incoming.ecdh_curves, &CURVES),
         ("TLS.Outgoing.ECDHCurves", outgoing.ecdh_curves, &CURVES),
-        ("HTTP.Incoming.RequestNormalization.PathWithEscapedSlashesAction", given(slashes), &SLASH_ACTIONS),
-        ("HTTP.Incoming.RequestNormalization.HeadersWithUnderscoresAction", given(underscores), &UNDERSCORE_ACTIONS),
+        (
+            "HTTP.Incoming.RequestNormalization.PathWithEscapedSlashesAction",
+            given(slashes),
+            &SLASH_ACTIONS,
+        ),
+        (
+            "HTTP.Incoming.RequestNormalization.HeadersWithUnderscoresAction",
+            given(underscores),
+            &UNDERSCORE_ACTIONS,
+        ),
     ];
     choices.iter().find_map(|(path, values, known)| {
         let unknown = values.iter().find(|value| !known.contains(&value.as_str()))?;
@@ -145,9 +168,14 @@ fn mesh_refusal(mesh: &Mesh) -> Option<String> {
 }
 
 fn defaults_refusal(defaults: &ServiceDefaults) -> Option<String> {
-    let upstreams = defaults.upstream_config.iter().flat_map(|it| it.overrides.iter().chain(&it.defaults));
-    let mut resources = upstreams
-        .flat_map(|it| [("EnvoyListenerJSON", &it.envoy_listener_json), ("EnvoyClusterJSON", &it.envoy_cluster_json)]);
+    let upstreams =
+        defaults.upstream_config.iter().flat_map(|it| it.overrides.iter().chain(&it.defaults));
+    let mut resources = upstreams.flat_map(|it| {
+        [
+            ("EnvoyListenerJSON", &it.envoy_listener_json),
+            ("EnvoyClusterJSON", &it.envoy_cluster_json),
+        ]
+    });
     let invalid = resources.find(|(_, text)| !text.is_empty() && !is_resource(text));
     let invalid = invalid.map(|(field, _)| format!("UpstreamConfig.{}", invalid_resource(field)));
     unsupported(&Json::Null, &defaults.envoy_extensions).or(invalid)

@@ -7,8 +7,15 @@ use crate::{EnvoyExtension, Json, Keyword as _, ServiceKind};
 /// Arguments of `builtin/lua`, without case and underscores.
 const LUA: [&str; 3] = ["proxytype", "listener", "script"];
 /// Arguments of `builtin/http/localratelimit`, without case and underscores.
-const RATE_LIMIT: [&str; 7] =
-    ["proxytype", "listener", "maxtokens", "tokensperfill", "fillinterval", "filterenabled", "filterenforced"];
+const RATE_LIMIT: [&str; 7] = [
+    "proxytype",
+    "listener",
+    "maxtokens",
+    "tokensperfill",
+    "fillinterval",
+    "filterenabled",
+    "filterenforced",
+];
 /// Arguments of `builtin/ext-authz`, without case and underscores.
 const AUTHORIZATION: [&str; 3] = ["proxytype", "listenertype", "config"];
 
@@ -65,18 +72,22 @@ impl Extension {
     #[must_use]
     pub fn read(given: &EnvoyExtension) -> Self {
         // `support` lists the versions.
-        let EnvoyExtension { name, required, arguments, consul_version: _, envoy_version: _ } = given;
+        let EnvoyExtension { name, required, arguments, consul_version: _, envoy_version: _ } =
+            given;
         let (name, is_required, arguments) = (name.as_str(), *required, &**arguments);
         let text = |name: &str| Some(setting(arguments, name)).filter(super::is_set);
-        let (listener, proxy_type) = (text("Listener").or_else(|| text("ListenerType")), text("ProxyType"));
+        let (listener, proxy_type) =
+            (text("Listener").or_else(|| text("ListenerType")), text("ProxyType"));
         let direction = match (listener.as_ref().map(Json::as_str), name) {
-            (Some(Some("inbound")), _) | (None, "builtin/http/localratelimit" | "builtin/ext-authz") => {
+            (Some(Some("inbound")), _)
+            | (None, "builtin/http/localratelimit" | "builtin/ext-authz") => {
                 Some(Direction::Inbound)
             }
             (Some(Some("outbound")), _) => Some(Direction::Outbound),
             _ => None,
         };
-        let is_named = |kind: &ServiceKind| proxy_type.as_ref().is_some_and(|given| given == kind.as_str());
+        let is_named =
+            |kind: &ServiceKind| proxy_type.as_ref().is_some_and(|given| given == kind.as_str());
         let proxy_kind = ServiceKind::ALL.iter().copied().find(is_named);
         let is_understood = |known: &[&str]| {
             (listener.is_none() || direction.is_some())
@@ -90,15 +101,28 @@ impl Extension {
         let kind = match name {
             "builtin/lua" if is_understood(&LUA) => ExtensionKind::Lua,
             "builtin/http/localratelimit" if is_understood(&RATE_LIMIT) => ExtensionKind::RateLimit,
-            "builtin/ext-authz" if is_understood(&AUTHORIZATION) => match ExternalAuthorization::read(arguments) {
-                Ok(settings) if settings.grpc_service.is_some() => ExtensionKind::GrpcAuthorization,
-                Ok(_) => ExtensionKind::HttpAuthorization,
-                Err(_) => ExtensionKind::Unsupported,
-            },
-            "builtin/otel-access-logging" | "builtin/aws/lambda" if !is_required => ExtensionKind::Dispensable,
+            "builtin/ext-authz" if is_understood(&AUTHORIZATION) => {
+                match ExternalAuthorization::read(arguments) {
+                    Ok(settings) if settings.grpc_service.is_some() => {
+                        ExtensionKind::GrpcAuthorization
+                    }
+                    Ok(_) => ExtensionKind::HttpAuthorization,
+                    Err(_) => ExtensionKind::Unsupported,
+                }
+            }
+            "builtin/otel-access-logging" | "builtin/aws/lambda" if !is_required => {
+                ExtensionKind::Dispensable
+            }
             _ => ExtensionKind::Unsupported,
         };
-        Self { name: name.to_owned(), kind, is_required, direction, proxy_kind, arguments: arguments.clone() }
+        Self {
+            name: name.to_owned(),
+            kind,
+            is_required,
+            direction,
+            proxy_kind,
+            arguments: arguments.clone(),
+        }
     }
 
     /// Returns whether the extension is for traffic in a direction through a proxy of this kind.
@@ -110,7 +134,8 @@ impl Extension {
             ServiceKind::ApiGateway | ServiceKind::IngressGateway => is_its_kind,
             // It takes the place of a sidecar.
             ServiceKind::TerminatingGateway => {
-                is_its_direction && (is_its_kind || self.proxy_kind == Some(ServiceKind::ConnectProxy))
+                is_its_direction
+                    && (is_its_kind || self.proxy_kind == Some(ServiceKind::ConnectProxy))
             }
             ServiceKind::ConnectProxy | ServiceKind::MeshGateway => is_its_direction && is_its_kind,
         }
@@ -124,9 +149,15 @@ impl Extension {
         {
             return format!("EnvoyExtensions {:?} with these Arguments ({cause})", self.name);
         }
-        let is_known =
-            matches!(self.name.as_str(), "builtin/lua" | "builtin/http/localratelimit" | "builtin/ext-authz");
-        let detail = if is_known && self.kind == ExtensionKind::Unsupported { " with these Arguments" } else { "" };
+        let is_known = matches!(
+            self.name.as_str(),
+            "builtin/lua" | "builtin/http/localratelimit" | "builtin/ext-authz"
+        );
+        let detail = if is_known && self.kind == ExtensionKind::Unsupported {
+            " with these Arguments"
+        } else {
+            ""
+        };
         format!("EnvoyExtensions {:?}{detail}", self.name)
     }
 }

@@ -1,4 +1,5 @@
-//! Changes of headers in config entries. Envoy rejects all routes of a listener if one of them is invalid.
+//! Changes of headers in config entries. Envoy rejects all routes of a listener if one of them is
+//! invalid.
 
 use crate::Json;
 
@@ -7,10 +8,12 @@ pub(super) fn refusal(value: &Json) -> Option<String> {
     let of_field = |(name, inner): (&String, &Json)| match (name.as_str(), inner) {
         // Users choose the keys of these.
         ("Meta" | "Config" | "Arguments", _) => None,
-        ("Add" | "Set", Json::Object(headers)) => {
-            headers.iter().find_map(|(name, value)| of_header(name, value.as_str().unwrap_or_default()))
+        ("Add" | "Set", Json::Object(headers)) => headers
+            .iter()
+            .find_map(|(name, value)| of_header(name, value.as_str().unwrap_or_default())),
+        ("Remove", Json::Array(names)) => {
+            names.iter().find_map(|name| of_header(name.as_str()?, ""))
         }
-        ("Remove", Json::Array(names)) => names.iter().find_map(|name| of_header(name.as_str()?, "")),
         _ => refusal(inner),
     };
     match value {
@@ -34,14 +37,22 @@ fn of_header(name: &str, value: &str) -> Option<String> {
     Some(format!("invalid change of the header {name:?}: {cause}"))
 }
 
-/// Returns whether a percent sign is neither doubled nor part of something like `%NAME(arguments):length%`.
+/// Returns whether a percent sign is neither doubled nor part of something like
+/// `%NAME(arguments):length%`.
 fn has_lone_percent(mut value: &str) -> bool {
     while let Some((_, after)) = value.split_once('%') {
         let mut rest = after;
         if rest.starts_with(|c: char| c.is_ascii_uppercase()) {
-            rest = rest.trim_start_matches(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_');
-            rest = rest.strip_prefix('(').and_then(|it| it.split_once(')')).map_or(rest, |(_, after)| after);
-            rest = rest.strip_prefix(':').map_or(rest, |it| it.trim_start_matches(|c: char| c.is_ascii_digit()));
+            rest = rest.trim_start_matches(|c: char| {
+                c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_'
+            });
+            rest = rest
+                .strip_prefix('(')
+                .and_then(|it| it.split_once(')'))
+                .map_or(rest, |(_, after)| after);
+            rest = rest
+                .strip_prefix(':')
+                .map_or(rest, |it| it.trim_start_matches(|c: char| c.is_ascii_digit()));
         }
         let Some(rest) = rest.strip_prefix('%') else { return true };
         value = rest;
@@ -58,9 +69,14 @@ mod tests {
         for value in ["a", "100%%", "%HOSTNAME% %REQ(x-a):7%", "%START_TIME(%s.%3f)%"] {
             assert_eq!(of_header("x", value), None, "{value}");
         }
-        for (name, value) in
-            [("x", "100%"), ("x", "a%20b%20c"), ("x", "%REQ(x)"), ("x", "a\nb"), ("Host", "a"), (":path", "")]
-        {
+        for (name, value) in [
+            ("x", "100%"),
+            ("x", "a%20b%20c"),
+            ("x", "%REQ(x)"),
+            ("x", "a\nb"),
+            ("Host", "a"),
+            (":path", ""),
+        ] {
             assert!(of_header(name, value).is_some(), "{name}: {value}");
         }
     }

@@ -1,7 +1,8 @@
-//! Settings of the service mesh that protect a service: their loss would grant access, weaken encryption or remove a limit.
+//! Settings of the service mesh that protect a service: their loss would grant access, weaken
+//! encryption or remove a limit.
 //!
-//! Each is enforced, or else refused when it is written. Entries that were restored or replicated have not passed that check,
-//! so proxies also deny the traffic that such a setting concerns.
+//! Each is enforced, or else refused when it is written. Entries that were restored or replicated
+//! have not passed that check, so proxies also deny the traffic that such a setting concerns.
 
 pub mod authorization;
 mod destinations;
@@ -32,23 +33,29 @@ fn first_set(config: &Json, names: &[&str]) -> Option<String> {
 }
 
 fn refusal(field: &str) -> String {
-    format!("{field} is not supported, and ignoring it could grant access or remove a limit; remove it")
+    format!(
+        "{field} is not supported, and ignoring it could grant access or remove a limit; remove it"
+    )
 }
 
 impl NodeService {
-    /// Returns the errors in the settings of a proxy or gateway, including those that no proxy can enforce.
-    /// `has_sidecar` is true if the service defines a sidecar.
+    /// Returns the errors in the settings of a proxy or gateway, including those that no proxy can
+    /// enforce. `has_sidecar` is true if the service defines a sidecar.
     #[must_use]
     pub fn mesh_problems(&self, has_sidecar: bool) -> Vec<String> {
         self.settings_problems(has_sidecar).into_iter().chain(proxy_refusal(&self.proxy)).collect()
     }
 }
 
-/// Returns the error for the settings of a proxy (`Proxy` of a registration) if no proxy can enforce them.
+/// Returns the error for the settings of a proxy (`Proxy` of a registration) if no proxy can
+/// enforce them.
 #[must_use]
 pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
     let of_upstreams = || {
-        let error = settings.upstreams.iter().find_map(|it| invalid_override(&it.config, &UPSTREAM_OVERRIDES))?;
+        let error = settings
+            .upstreams
+            .iter()
+            .find_map(|it| invalid_override(&it.config, &UPSTREAM_OVERRIDES))?;
         Some(format!("Upstreams.Config.{error}"))
     };
     let error = unsupported(&settings.config, &settings.envoy_extensions).or_else(of_upstreams)?;
@@ -58,25 +65,31 @@ pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
 /// Returns the error for a listener or cluster in Envoy's JSON that is not one.
 fn invalid_override(config: &Json, names: &[&str]) -> Option<String> {
     let is_valid = |value: &Json| !is_set(value) || value.as_str().is_some_and(is_resource);
-    names.iter().find(|name| !spellings(config, name).all(is_valid)).map(|name| invalid_resource(name))
+    names
+        .iter()
+        .find(|name| !spellings(config, name).all(is_valid))
+        .map(|name| invalid_resource(name))
 }
 
 /// Returns whether a text is a JSON object with a name.
 fn is_resource(text: &str) -> bool {
-    serde_json::from_str::<Json>(text).is_ok_and(|resource| resource.get("name").is_some_and(Json::is_string))
+    serde_json::from_str::<Json>(text)
+        .is_ok_and(|resource| resource.get("name").is_some_and(Json::is_string))
 }
 
 fn invalid_resource(field: &str) -> String {
     format!("{field} is invalid; it must be a text with a JSON object that has a name")
 }
 
-/// Returns the error for the first field that no proxy can enforce, of a registration's `Proxy` or of an entry with
-/// defaults for it.
+/// Returns the error for the first field that no proxy can enforce, of a registration's `Proxy` or
+/// of an entry with defaults for it.
 fn unsupported(config: &Json, extensions: &[EnvoyExtension]) -> Option<String> {
     let misplaced = first_set(config, &UPSTREAM_OVERRIDES).map(|key| refusal(&key));
     let own = misplaced.or_else(|| invalid_override(config, &INBOUND_OVERRIDES));
-    let extension = Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Unsupported);
-    own.map(|error| format!("Config.{error}")).or(extension.map(|extension| refusal(&extension.field())))
+    let extension =
+        Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Unsupported);
+    own.map(|error| format!("Config.{error}"))
+        .or(extension.map(|extension| refusal(&extension.field())))
 }
 
 /// A program that proxies traffic.
@@ -108,11 +121,13 @@ impl Enforcer<'_> {
             .filter(move |extension| extension.applies(self.kind, direction))
     }
 
-    /// Returns the setting because of which all callers must be denied; `None` if everything is enforced.
+    /// Returns the setting because of which all callers must be denied; `None` if everything is
+    /// enforced.
     #[must_use]
     pub fn blocks_callers(&self, is_http: bool) -> Option<String> {
         let config = &self.settings.proxy.config;
-        let limits_headers = limit(config, "max_request_headers_kb").is_some_and(|limit| limit < HEADERS_KB_DEFAULT);
+        let limits_headers =
+            limit(config, "max_request_headers_kb").is_some_and(|limit| limit < HEADERS_KB_DEFAULT);
         let misses_requests = is_http && self.program == Program::BuiltIn;
         let others = [
             (self.settings.rate_limits.is_set() && (misses_requests || !is_http), "RateLimits"),
@@ -122,7 +137,9 @@ impl Enforcer<'_> {
         first_set(config, &INBOUND_OVERRIDES)
             .filter(|_| !self.is_envoy_sidecar())
             .or_else(|| self.lost_extension(Direction::Inbound, is_http))
-            .or_else(|| others.into_iter().find(|(applies, _)| *applies).map(|(_, field)| field.to_owned()))
+            .or_else(|| {
+                others.into_iter().find(|(applies, _)| *applies).map(|(_, field)| field.to_owned())
+            })
     }
 
     /// Returns the setting because of which an upstream with this `Config` must not be called.
@@ -150,7 +167,10 @@ impl Enforcer<'_> {
         self.mesh.hides_client_certificates()
             || merge_slashes
             || !matches!(underscores.as_str(), "" | "ALLOW")
-            || !matches!(slashes.as_str(), "" | "IMPLEMENTATION_SPECIFIC_DEFAULT" | "KEEP_UNCHANGED")
+            || !matches!(
+                slashes.as_str(),
+                "" | "IMPLEMENTATION_SPECIFIC_DEFAULT" | "KEEP_UNCHANGED"
+            )
     }
 
     fn lost_extension(&self, direction: Direction, is_http: bool) -> Option<String> {
@@ -161,7 +181,9 @@ impl Enforcer<'_> {
             (ExtensionKind::HttpAuthorization | ExtensionKind::GrpcAuthorization, _) => {
                 self.program == Program::BuiltIn
             }
-            (ExtensionKind::Lua | ExtensionKind::RateLimit, true) => self.program == Program::BuiltIn,
+            (ExtensionKind::Lua | ExtensionKind::RateLimit, true) => {
+                self.program == Program::BuiltIn
+            }
             // They filter requests, and this protocol has none.
             (ExtensionKind::Lua | ExtensionKind::RateLimit, false) => extension.is_required,
         };
@@ -179,35 +201,64 @@ mod tests {
     fn what_a_proxy_cannot_enforce_blocks_its_traffic() {
         let extension = |name: &str, is_required: bool, arguments: Json| json!({"EnvoyExtensions": [{"Name": name, "Required": is_required, "Arguments": arguments}]});
         let lua = json!({"Listener": "inbound", "Script": "x"});
-        let authorization = |way: &str| json!({"Config": [{way: {"Target": {"URI": "localhost:9191"}}}]});
+        let authorization =
+            |way: &str| json!({"Config": [{way: {"Target": {"URI": "localhost:9191"}}}]});
         // Envoy with HTTP and with TCP, then the built-in proxy with both.
         for (settings, expected) in [
             (
                 json!({"Config": {"envoy_public_listener_json": "", "EnvoyPublicListenerJSON": "{}"}}),
                 [false, false, true, true],
             ),
-            (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), [false, true, true, true]),
-            (extension("builtin/ext-authz", false, authorization("GrpcService")), [false, false, true, true]),
-            (extension("builtin/ext-authz", false, authorization("HttpService")), [false, true, true, true]),
-            (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 0, "Routes": null}}}), [false; 4]),
+            (
+                json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}),
+                [false, true, true, true],
+            ),
+            (
+                extension("builtin/ext-authz", false, authorization("GrpcService")),
+                [false, false, true, true],
+            ),
+            (
+                extension("builtin/ext-authz", false, authorization("HttpService")),
+                [false, true, true, true],
+            ),
+            (
+                json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 0, "Routes": null}}}),
+                [false; 4],
+            ),
             (json!({"Config": {"max_request_headers_kb": "8"}}), [false, false, true, false]),
             (extension("builtin/ext-authz", false, Json::Null), [true; 4]),
             (extension("builtin/otel-access-logging", false, Json::Null), [false; 4]),
             (extension("builtin/otel-access-logging", true, Json::Null), [true; 4]),
             (extension("builtin/lua", false, lua.clone()), [false, false, true, false]),
             (extension("builtin/lua", true, lua), [false, true, true, true]),
-            (extension("builtin/lua", true, json!({"Listener": "outbound", "Script": "x"})), [false; 4]),
+            (
+                extension("builtin/lua", true, json!({"Listener": "outbound", "Script": "x"})),
+                [false; 4],
+            ),
             (extension("builtin/lua", false, json!({"Listener": "in", "Script": "x"})), [true; 4]),
             (extension("builtin/lua", false, json!({"Skript": "x"})), [true; 4]),
         ] {
             let blocks = |(program, is_http)| {
                 let (proxy, service) = (decode(&settings).unwrap(), decode(&settings).unwrap());
-                let settings = &crate::merge_central_config(&proxy, &service, &crate::entry::ProxyDefaults::default());
-                let enforcer = Enforcer { program, kind: ServiceKind::ConnectProxy, settings, mesh: &Mesh::default() };
+                let settings = &crate::merge_central_config(
+                    &proxy,
+                    &service,
+                    &crate::entry::ProxyDefaults::default(),
+                );
+                let enforcer = Enforcer {
+                    program,
+                    kind: ServiceKind::ConnectProxy,
+                    settings,
+                    mesh: &Mesh::default(),
+                };
                 enforcer.blocks_callers(is_http).is_some()
             };
-            let cases =
-                [(Program::Envoy, true), (Program::Envoy, false), (Program::BuiltIn, true), (Program::BuiltIn, false)];
+            let cases = [
+                (Program::Envoy, true),
+                (Program::Envoy, false),
+                (Program::BuiltIn, true),
+                (Program::BuiltIn, false),
+            ];
             assert_eq!(cases.map(blocks), expected, "{settings}");
         }
     }

@@ -1,12 +1,13 @@
-//! Fields of config entries that do not work. Writes warn about the ignored ones, and `docs/mesh-support.md` lists all.
+//! Fields of config entries that do not work. Writes warn about the ignored ones, and
+//! `docs/mesh-support.md` lists all.
 
 use super::is_set;
 use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json};
 
 use EntryKind::{
-    ApiGateway, ControlPlaneRequestLimit, HttpRoute, InferenceGateway, IngressGateway, JwtProvider, Mesh,
-    ProxyDefaults, RateLimit, SamenessGroup, ServiceDefaults, ServiceIntentions, ServiceResolver, ServiceRouter,
-    ServiceSplitter, TcpRoute, TerminatingGateway,
+    ApiGateway, ControlPlaneRequestLimit, HttpRoute, InferenceGateway, IngressGateway, JwtProvider,
+    Mesh, ProxyDefaults, RateLimit, SamenessGroup, ServiceDefaults, ServiceIntentions,
+    ServiceResolver, ServiceRouter, ServiceSplitter, TcpRoute, TerminatingGateway,
 };
 use Handling::{Denied, Ignored, Refused};
 
@@ -34,7 +35,12 @@ pub struct Unsupported {
     pub note: &'static str,
 }
 
-const fn row(kind: EntryKind, path: &'static str, handling: Handling, note: &'static str) -> Unsupported {
+const fn row(
+    kind: EntryKind,
+    path: &'static str,
+    handling: Handling,
+    note: &'static str,
+) -> Unsupported {
     Unsupported { kind, path, handling, note }
 }
 
@@ -52,7 +58,12 @@ const ROUTE_SDS: &str = "set TLS.SDS in the listener";
 /// All fields that do not work. The first row that covers a field applies.
 pub static UNSUPPORTED: &[Unsupported] = &[
     row(ApiGateway, "ExtAuthz", Denied, EXT_AUTHZ),
-    row(ControlPlaneRequestLimit, "Mode", Refused, "only enforcing is refused; the other modes have no effect"),
+    row(
+        ControlPlaneRequestLimit,
+        "Mode",
+        Refused,
+        "only enforcing is refused; the other modes have no effect",
+    ),
     row(ControlPlaneRequestLimit, "*", Ignored, REQUEST_LIMITS),
     row(HttpRoute, "Rules.Filters.ExtAuthz", Denied, EXT_AUTHZ),
     row(HttpRoute, "Rules.Filters.ExtProc", Denied, EXT_PROC),
@@ -101,7 +112,11 @@ impl Unsupported {
     #[must_use]
     pub fn covers(&self, kind: EntryKind, path: &str) -> bool {
         let mut steps = path.split('.');
-        self.kind == kind && self.path.split('.').all(|own| steps.next().is_some_and(|step| own == "*" || own == step))
+        self.kind == kind
+            && self
+                .path
+                .split('.')
+                .all(|own| steps.next().is_some_and(|step| own == "*" || own == step))
     }
 }
 

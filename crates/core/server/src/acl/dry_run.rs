@@ -1,7 +1,8 @@
 //! Preview of ACL changes: permissions that existing tokens would lose or gain. Nothing is changed.
 //!
-//! The change is applied to a copy of the state. The permissions of each token before and after the change are compared
-//! for all existing services, nodes, keys and queries, and for all names in the rules.
+//! The change is applied to a copy of the state. The permissions of each token before and after the
+//! change are compared for all existing services, nodes, keys and queries, and for all names in the
+//! rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,23 +25,31 @@ struct Group {
 }
 
 /// Returns the affected tokens, grouped by effect, with the changes of their permissions.
-pub fn effect(view: &View, settings: &AclSettings, command: &AclCommand) -> Result<Json, RequestError> {
+pub fn effect(
+    view: &View,
+    settings: &AclSettings,
+    command: &AclCommand,
+) -> Result<Json, RequestError> {
     let changed = view.after(&Command::Acl(command.clone()).encode());
     let mut groups: BTreeMap<(String, String), Group> = BTreeMap::new();
     let accessors: BTreeSet<&String> =
         view.acl_tokens().chain(changed.acl_tokens()).map(|token| &token.accessor_id).collect();
     for accessor in accessors {
         let (old, new) = (view.acl_token(accessor), changed.acl_token(accessor));
-        let of = |view: &View, token: Option<&AclToken>| Policies::of(view, token, &settings.datacenter);
-        let (before, after) = (of(view, old.map(|token| &**token)), of(&changed, new.map(|token| &**token)));
+        let of =
+            |view: &View, token: Option<&AclToken>| Policies::of(view, token, &settings.datacenter);
+        let (before, after) =
+            (of(view, old.map(|token| &**token)), of(&changed, new.map(|token| &**token)));
         if before.key == after.key {
             continue;
         }
         let group = match groups.entry((before.key.clone(), after.key.clone())) {
             std::collections::btree_map::Entry::Occupied(group) => group.into_mut(),
-            std::collections::btree_map::Entry::Vacant(entry) => {
-                entry.insert(Group { tokens: Vec::new(), before: before.rules()?, after: after.rules()? })
-            }
+            std::collections::btree_map::Entry::Vacant(entry) => entry.insert(Group {
+                tokens: Vec::new(),
+                before: before.rules()?,
+                after: after.rules()?,
+            }),
         };
         let description = new.or(old).map(|token| token.description.clone());
         group.tokens.push(AffectedToken { accessor_id: accessor.to_string(), description });
@@ -57,9 +66,13 @@ pub fn effect(view: &View, settings: &AclSettings, command: &AclCommand) -> Resu
 fn names(view: &View) -> Names {
     let nodes: BTreeSet<String> = view.nodes().map(|node| node.node.to_string()).collect();
     let root = Key::default();
-    let keys = view.kv_under(&root).take(DRY_RUN_KEYS_MAX).map(|entry| entry.key.to_text().into_owned());
+    let keys =
+        view.kv_under(&root).take(DRY_RUN_KEYS_MAX).map(|entry| entry.key.to_text().into_owned());
     Names::from([
-        (Resource::Service, view.instances().map(|instance| instance.service.service.to_string()).collect()),
+        (
+            Resource::Service,
+            view.instances().map(|instance| instance.service.service.to_string()).collect(),
+        ),
         (Resource::Key, keys.collect()),
         (Resource::Query, view.prepared_queries().map(|query| query.name.clone()).collect()),
         (Resource::Agent, nodes.clone()),
@@ -84,13 +97,16 @@ impl Group {
             names.insert(Resource::Intention, services);
         }
         let (mut rows, mut more) = (Vec::new(), 0);
-        for (resource, name) in names.iter().flat_map(|(resource, names)| names.iter().map(|name| (*resource, name))) {
+        for (resource, name) in
+            names.iter().flat_map(|(resource, names)| names.iter().map(|name| (*resource, name)))
+        {
             let (old, new) = (access(&before, resource, name), access(&after, resource, name));
             if old == new {
                 continue;
             }
             if rows.len() < DRY_RUN_ROWS_MAX {
-                let resource = if resource == Resource::Intention { "intention" } else { resource.as_str() };
+                let resource =
+                    if resource == Resource::Intention { "intention" } else { resource.as_str() };
                 let [resource, name, before, after] = [resource, name, old, new].map(str::to_owned);
                 rows.push(AccessChange { resource, name, before, after });
             } else {
@@ -106,7 +122,8 @@ fn access(authorizer: &Authorizer, resource: Resource, name: &str) -> &'static s
     let levels = [(Level::Write, "write"), (Level::List, "list"), (Level::Read, "read")];
     let found = levels.into_iter().find(|(level, _)| {
         // Only keys have the `list` level.
-        (*level != Level::List || resource == Resource::Key) && authorizer.allows(resource, name, *level)
+        (*level != Level::List || resource == Resource::Key)
+            && authorizer.allows(resource, name, *level)
     });
     found.map_or("deny", |(_, rendered)| rendered)
 }

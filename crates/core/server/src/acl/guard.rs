@@ -1,7 +1,8 @@
 //! Resolution of tokens to permissions.
 //!
-//! Results are cached for the index of the ACL tables that they were computed from. Tokens with the same policies share an authorizer, whose number
-//! separates the cached responses of different permissions.
+//! Results are cached for the index of the ACL tables that they were computed from. Tokens with the
+//! same policies share an authorizer, whose number separates the cached responses of different
+//! permissions.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,8 +10,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use acl::{Authorizer, Level, Resource, Rules, Syntax};
 use model::{
-    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy, Timestamp,
-    Token,
+    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclLink, AclToken, NodeIdentity, ServiceIdentity,
+    TemplatedPolicy, Timestamp, Token,
 };
 use state::{Source, Table, View};
 
@@ -80,14 +81,20 @@ impl Caller {
         Self(None)
     }
 
-    /// Creates a caller with these policies, for agents that authorize requests themselves. `accessor` is the accessor
-    /// ID of its token.
+    /// Creates a caller with these policies, for agents that authorize requests themselves.
+    /// `accessor` is the accessor ID of its token.
     ///
     /// # Errors
     /// Returns an error if a policy cannot be parsed.
-    pub fn with_rules(texts: &[String], accessor: &str, default: acl::Default) -> Result<Self, acl::RulesError> {
-        let rules =
-            texts.iter().map(|text| Rules::parse_stored(text, Syntax::Current)).collect::<Result<Vec<_>, _>>()?;
+    pub fn with_rules(
+        texts: &[String],
+        accessor: &str,
+        default: acl::Default,
+    ) -> Result<Self, acl::RulesError> {
+        let rules = texts
+            .iter()
+            .map(|text| Rules::parse_stored(text, Syntax::Current))
+            .collect::<Result<Vec<_>, _>>()?;
         let scope = Scope {
             // Agents do not share cached results between callers.
             number: u64::MAX,
@@ -101,7 +108,8 @@ impl Caller {
         Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token })))
     }
 
-    /// Returns whether the caller has full access without any rules: ACLs are disabled, or it is a server.
+    /// Returns whether the caller has full access without any rules: ACLs are disabled, or it is a
+    /// server.
     #[must_use]
     pub fn is_unrestricted(&self) -> bool {
         self.0.is_none()
@@ -128,7 +136,9 @@ impl Caller {
     /// Returns whether the caller has a level for all names with a prefix.
     #[must_use]
     pub fn allows_prefix(&self, resource: Resource, prefix: &[u8], level: Level) -> bool {
-        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_prefix(resource, prefix, level))
+        self.0
+            .as_ref()
+            .is_none_or(|known| known.scope.authorizer.allows_prefix(resource, prefix, level))
     }
 
     /// Returns whether the caller has a level for all names.
@@ -143,10 +153,13 @@ impl Caller {
         self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_some(resource, level))
     }
 
-    /// Returns whether the caller has a token, or can change something without one. Other callers get small budgets.
+    /// Returns whether the caller has a token, or can change something without one. Other callers
+    /// get small budgets.
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
-        let can_write = |resource| self.allows(resource, "", Level::Write) || self.allows_some(resource, Level::Write);
+        let can_write = |resource| {
+            self.allows(resource, "", Level::Write) || self.allows_some(resource, Level::Write)
+        };
         self.token().is_some_and(|token| token.accessor_id != ANONYMOUS_ACCESSOR)
             || Resource::ALL.into_iter().any(can_write)
     }
@@ -160,9 +173,18 @@ impl Caller {
     ///
     /// # Errors
     /// Returns `Permission denied` with the missing permission.
-    pub fn require(&self, resource: Resource, name: impl AsRef<[u8]>, level: Level) -> Result<(), RequestError> {
+    pub fn require(
+        &self,
+        resource: Resource,
+        name: impl AsRef<[u8]>,
+        level: Level,
+    ) -> Result<(), RequestError> {
         let name = name.as_ref();
-        if self.allows(resource, name, level) { Ok(()) } else { Err(self.lacks(resource, name, level)) }
+        if self.allows(resource, name, level) {
+            Ok(())
+        } else {
+            Err(self.lacks(resource, name, level))
+        }
     }
 
     /// Returns the error for a missing permission, with Consul's text.
@@ -175,19 +197,22 @@ impl Caller {
             accessor => format!("token with AccessorID '{accessor}'"),
         };
         let word = if resource == Resource::Intention { "intention" } else { resource.as_str() };
-        let mut text = format!("Permission denied: {token} lacks permission '{word}:{}'", level.as_str());
+        let mut text =
+            format!("Permission denied: {token} lacks permission '{word}:{}'", level.as_str());
         let name = String::from_utf8_lossy(name.as_ref());
         if !name.is_empty() && !resource.is_unnamed() {
             text.push_str(&format!(" on {name:?}"));
         }
         if accessor == ANONYMOUS_ACCESSOR {
-            text.push_str(". The anonymous token is used implicitly when a request does not specify a token.");
+            text.push_str(
+                ". The anonymous token is used implicitly when a request does not specify a token.",
+            );
         }
         RequestError::new(ErrorKind::Denied, text)
     }
 
-    /// Returns a number that identifies the permissions; 0 means full access. Results are only shared between callers
-    /// with the same number.
+    /// Returns a number that identifies the permissions; 0 means full access. Results are only
+    /// shared between callers with the same number.
     #[must_use]
     pub fn scope(&self) -> u64 {
         self.0.as_ref().map_or(0, |known| known.scope.number)
@@ -207,12 +232,18 @@ impl Caller {
 
     /// Returns the rule that decides, and its policy.
     #[must_use]
-    pub fn explain(&self, resource: Resource, name: &str, level: Level) -> (acl::Decision, Option<&str>) {
+    pub fn explain(
+        &self,
+        resource: Resource,
+        name: &str,
+        level: Level,
+    ) -> (acl::Decision, Option<&str>) {
         match &self.0 {
             None => (acl::Decision { allowed: true, rule: None, policy: None }, None),
             Some(known) => {
                 let decision = known.scope.authorizer.explain(resource, name, level);
-                let policy = decision.policy.and_then(|at| known.scope.policies.get(at)).map(String::as_str);
+                let policy =
+                    decision.policy.and_then(|at| known.scope.policies.get(at)).map(String::as_str);
                 (decision, policy)
             }
         }
@@ -221,7 +252,8 @@ impl Caller {
 
 #[derive(Default)]
 struct Cache {
-    /// Index of the ACL tables in the views that the entries were computed from. Other views cannot use them.
+    /// Index of the ACL tables in the views that the entries were computed from. Other views cannot
+    /// use them.
     index: u64,
     /// Number of results from the primary datacenter so far.
     remote_updates: u64,
@@ -259,18 +291,28 @@ impl Guard {
     ///
     /// # Errors
     /// Returns `ACL not found` if the token does not exist or has expired.
-    pub fn caller(&self, view: &View, secret: &Token, now: Timestamp) -> Result<Caller, RequestError> {
+    pub fn caller(
+        &self,
+        view: &View,
+        secret: &Token,
+        now: Timestamp,
+    ) -> Result<Caller, RequestError> {
         if !self.settings.enabled {
             return Ok(Caller::everything());
         }
         let index = view.index_of(Source::Tables(TABLES));
         let (cached, remote_updates) = {
             let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
-            (cache.by_secret.get(secret).filter(|_| cache.index == index).cloned(), cache.remote_updates)
+            (
+                cache.by_secret.get(secret).filter(|_| cache.index == index).cloned(),
+                cache.remote_updates,
+            )
         };
         let known = match cached {
             Some(known) => known,
-            None if view.server_secret().is_some_and(|server| server == secret) => return Ok(Caller::everything()),
+            None if view.server_secret().is_some_and(|server| server == secret) => {
+                return Ok(Caller::everything());
+            }
             None => self.find(view, secret, index, remote_updates)?,
         };
         if known.token.as_ref().is_some_and(|token| token.is_expired(now)) {
@@ -285,9 +327,14 @@ impl Guard {
         self.remote_tokens.is_fresh(secret, now)
     }
 
-    /// Caches the token that the primary datacenter returned for a secret, if it exists. It is treated like a token in
-    /// the local state.
-    pub fn insert_remote_token(&self, secret: &Token, token: Option<Arc<AclToken>>, until: Timestamp) {
+    /// Caches the token that the primary datacenter returned for a secret, if it exists. It is
+    /// treated like a token in the local state.
+    pub fn insert_remote_token(
+        &self,
+        secret: &Token,
+        token: Option<Arc<AclToken>>,
+        until: Timestamp,
+    ) {
         self.remote_tokens.insert(secret.clone(), token, until);
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
         cache.remote_updates += 1;
@@ -304,7 +351,8 @@ impl Guard {
         }
     }
 
-    /// Resolves a token, and caches the result unless the ACL tables or the remote tokens have changed meanwhile.
+    /// Resolves a token, and caches the result unless the ACL tables or the remote tokens have
+    /// changed meanwhile.
     fn find(
         &self,
         view: &View,
@@ -315,8 +363,10 @@ impl Guard {
         let anonymous = Token::new(ANONYMOUS_SECRET);
         let is_anonymous = secret.secret().is_empty() || *secret == anonymous;
         let effective_secret = if is_anonymous { &anonymous } else { secret };
-        let token =
-            view.acl_token_by_secret(effective_secret).cloned().or_else(|| self.remote_tokens.token(effective_secret));
+        let token = view
+            .acl_token_by_secret(effective_secret)
+            .cloned()
+            .or_else(|| self.remote_tokens.token(effective_secret));
         if token.is_none() && !is_anonymous {
             let is_bootstrapped = !self.settings.is_primary || view.acl_bootstrap_index() != 0;
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });
@@ -352,7 +402,8 @@ impl Guard {
     }
 }
 
-/// All policies of a token: linked directly, through roles, and derived from identities and templates.
+/// All policies of a token: linked directly, through roles, and derived from identities and
+/// templates.
 pub(super) struct Policies {
     /// Key that is equal for equal sets of policies.
     pub(super) key: String,
@@ -381,7 +432,9 @@ impl Policies {
         nodes.dedup();
         templates.sort();
         templates.dedup();
-        let holds = |datacenters: &[String]| datacenters.is_empty() || datacenters.iter().any(|dc| dc == datacenter);
+        let holds = |datacenters: &[String]| {
+            datacenters.is_empty() || datacenters.iter().any(|dc| dc == datacenter)
+        };
         for policy in links.iter().filter_map(|link| view.acl_policy(&link.id)) {
             if holds(&policy.datacenters) {
                 found.add(&policy.name, Syntax::Current, policy.rules.clone());
@@ -389,11 +442,19 @@ impl Policies {
         }
         for service in services.iter().filter(|service| holds(&service.datacenters)) {
             let name = &service.service_name;
-            found.add(&format!("service identity {name}"), Syntax::Current, acl::service_identity_rules(name));
+            found.add(
+                &format!("service identity {name}"),
+                Syntax::Current,
+                acl::service_identity_rules(name),
+            );
         }
         for node in nodes.iter().filter(|node| node.datacenter == datacenter) {
             let name = &node.node_name;
-            found.add(&format!("node identity {name}"), Syntax::Current, acl::node_identity_rules(name));
+            found.add(
+                &format!("node identity {name}"),
+                Syntax::Current,
+                acl::node_identity_rules(name),
+            );
         }
         for template in templates.iter().filter(|template| holds(&template.datacenters)) {
             if let Some(rules) = templates::rules(template) {
@@ -409,10 +470,11 @@ impl Policies {
     /// Returns the parsed rules.
     pub(super) fn rules(&self) -> Result<Vec<Rules>, RequestError> {
         let read = |(name, syntax, text): &(String, Syntax, String)| {
-            // The rules were validated when they were written. If they cannot be parsed nevertheless, they must not be
-            // ignored, because they may deny access.
-            Rules::parse_stored(text, *syntax)
-                .map_err(|error| failed(format!("failed to parse the ACL policy {name:?}: {error}")))
+            // The rules were validated when they were written. If they cannot be parsed
+            // nevertheless, they must not be ignored, because they may deny access.
+            Rules::parse_stored(text, *syntax).map_err(|error| {
+                failed(format!("failed to parse the ACL policy {name:?}: {error}"))
+            })
         };
         self.texts.iter().map(read).collect()
     }

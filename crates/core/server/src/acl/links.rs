@@ -1,4 +1,5 @@
-//! Links between tokens, roles and policies. The state contains IDs, and responses also contain names.
+//! Links between tokens, roles and policies. The state contains IDs, and responses also contain
+//! names.
 
 use model::{AclLink, AclRole, AclToken};
 use state::View;
@@ -39,12 +40,22 @@ fn name_policies(view: &View, links: &mut Vec<AclLink>) {
 
 /// Resolves links to policies, given by ID or name, to IDs without duplicates.
 pub(super) fn policies_by_id(view: &View, links: &[AclLink]) -> Result<Vec<AclLink>, RequestError> {
-    by_id(links, "policy", |id| view.acl_policy(id).is_some(), |name| Some(view.acl_policy_by_name(name)?.id.clone()))
+    by_id(
+        links,
+        "policy",
+        |id| view.acl_policy(id).is_some(),
+        |name| Some(view.acl_policy_by_name(name)?.id.clone()),
+    )
 }
 
 /// Resolves links to roles, given by ID or name, to IDs without duplicates.
 pub(super) fn roles_by_id(view: &View, links: &[AclLink]) -> Result<Vec<AclLink>, RequestError> {
-    by_id(links, "role", |id| view.acl_role(id).is_some(), |name| Some(view.acl_role_by_name(name)?.id.clone()))
+    by_id(
+        links,
+        "role",
+        |id| view.acl_role(id).is_some(),
+        |name| Some(view.acl_role_by_name(name)?.id.clone()),
+    )
 }
 
 fn by_id(
@@ -56,7 +67,8 @@ fn by_id(
     let mut found: Vec<AclLink> = Vec::with_capacity(links.len());
     for link in links {
         let id = if link.id.is_empty() {
-            find(&link.name).ok_or_else(|| failed(format!("No such ACL {what} with name {:?}", link.name)))?
+            find(&link.name)
+                .ok_or_else(|| failed(format!("No such ACL {what} with name {:?}", link.name)))?
         } else if exists(&link.id) {
             link.id.clone()
         } else {

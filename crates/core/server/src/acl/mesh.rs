@@ -1,5 +1,5 @@
-//! Permissions for the service mesh. Config entries require access to a service or to the operator resource, and
-//! intentions require access to the destination service.
+//! Permissions for the service mesh. Config entries require access to a service or to the operator
+//! resource, and intentions require access to the destination service.
 
 use acl::Level::{self, Read, Write as Change};
 use acl::Resource::{Intention as IntentionRight, Mesh, Node, Operator, Service};
@@ -48,12 +48,16 @@ pub(super) fn check_write(caller: &Caller, write: &MeshWrite) -> Result<(), Requ
             authorize(caller, &written)
         }
         MeshWrite::DeleteEntry { kind, name, .. } => entry(caller, *kind, name, Change),
-        MeshWrite::CreateIntention(given) | MeshWrite::PutIntention(given) | MeshWrite::UpdateIntention(given) => {
+        MeshWrite::CreateIntention(given)
+        | MeshWrite::PutIntention(given)
+        | MeshWrite::UpdateIntention(given) => {
             caller.require(IntentionRight, &given.destination_name, Change)
         }
         // The destination depends on the state.
         MeshWrite::DeleteIntention { .. } => Ok(()),
-        MeshWrite::DeleteExactIntention { destination, .. } => caller.require(IntentionRight, destination, Change),
+        MeshWrite::DeleteExactIntention { destination, .. } => {
+            caller.require(IntentionRight, destination, Change)
+        }
         MeshWrite::SetCa(_) => caller.require(Operator, "", Change),
         MeshWrite::AssignVirtualIps(_) => caller.require(Mesh, "", Change),
     }
@@ -72,7 +76,8 @@ pub(crate) fn can_read_entry(caller: &Caller, kind: EntryKind, name: &str) -> bo
     entry(caller, kind, name, Read).is_ok()
 }
 
-/// Returns whether the caller can read an intention, which requires access to its source or its destination.
+/// Returns whether the caller can read an intention, which requires access to its source or its
+/// destination.
 pub(crate) fn can_read_intention(caller: &Caller, intention: &Intention) -> bool {
     let ends = [IntentionSide::Source, IntentionSide::Destination];
     ends.iter().any(|side| caller.allows(IntentionRight, intention.end(*side).1, Read))
@@ -83,11 +88,19 @@ pub(crate) fn can_read_service(caller: &Caller, name: &str) -> bool {
     caller.allows(Service, name, Read)
 }
 
-/// Authorizes access to a config entry. Entries of a service require access to the service, and those of the mesh
-/// require access to the mesh, which operators have. Settings for all proxies are readable by everyone.
-pub(super) fn entry(caller: &Caller, kind: EntryKind, name: &str, level: Level) -> Result<(), RequestError> {
+/// Authorizes access to a config entry. Entries of a service require access to the service, and
+/// those of the mesh require access to the mesh, which operators have. Settings for all proxies are
+/// readable by everyone.
+pub(super) fn entry(
+    caller: &Caller,
+    kind: EntryKind,
+    name: &str,
+    level: Level,
+) -> Result<(), RequestError> {
     match kind {
-        EntryKind::ProxyDefaults | EntryKind::Mesh | EntryKind::SamenessGroup if level == Read => Ok(()),
+        EntryKind::ProxyDefaults | EntryKind::Mesh | EntryKind::SamenessGroup if level == Read => {
+            Ok(())
+        }
         EntryKind::IngressGateway | EntryKind::TerminatingGateway if level == Read => {
             caller.require(Service, name, level)
         }
@@ -98,7 +111,9 @@ pub(super) fn entry(caller: &Caller, kind: EntryKind, name: &str, level: Level) 
         | EntryKind::ServiceResolver
         | EntryKind::ServiceRouter
         | EntryKind::ServiceSplitter => caller.require(Service, name, level),
-        EntryKind::ControlPlaneRequestLimit | EntryKind::RateLimit => caller.require(Operator, "", level),
+        EntryKind::ControlPlaneRequestLimit | EntryKind::RateLimit => {
+            caller.require(Operator, "", level)
+        }
         EntryKind::ApiGateway
         | EntryKind::ExportedServices
         | EntryKind::FileSystemCertificate

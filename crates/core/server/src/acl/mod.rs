@@ -1,8 +1,8 @@
-//! ACL system: token resolution ([`Guard`]), permissions for requests (`table`), written objects (`objects`) and results
-//! (`rows`), and queries and changes of ACL objects.
+//! ACL system: token resolution ([`Guard`]), permissions for requests (`table`), written objects
+//! (`objects`) and results (`rows`), and queries and changes of ACL objects.
 //!
-//! Tokens are resolved with the same view of the state as the request, so a policy change takes effect on a server
-//! immediately.
+//! Tokens are resolved with the same view of the state as the request, so a policy change takes
+//! effect on a server immediately.
 
 pub(crate) mod check;
 pub mod dry_run;
@@ -68,8 +68,12 @@ pub fn check_enabled(settings: &AclSettings, action: &Action) -> Result<(), Requ
     match action {
         // Agents request permissions even if ACLs are disabled.
         Action::Read(_, Query::Acl(AclQuery::CallerPermissions)) => Ok(()),
-        Action::Read(_, Query::Acl(_)) | Action::Write(Write::Acl(_)) if !settings.enabled => Err(disabled()),
-        Action::Read(_, Query::Changes(asked)) if asked.of.is_of_acls() && !settings.enabled => Err(disabled()),
+        Action::Read(_, Query::Acl(_)) | Action::Write(Write::Acl(_)) if !settings.enabled => {
+            Err(disabled())
+        }
+        Action::Read(_, Query::Changes(asked)) if asked.of.is_of_acls() && !settings.enabled => {
+            Err(disabled())
+        }
         Action::Read(..) | Action::Write(_) | Action::Cluster(_) => Ok(()),
     }
 }

@@ -1,4 +1,5 @@
-//! Permissions for the objects of a write set. The match is exhaustive, so a new kind of object needs a line here.
+//! Permissions for the objects of a write set. The match is exhaustive, so a new kind of object
+//! needs a line here.
 
 use acl::Level::{Read, Write};
 use acl::Resource::{Mesh, Node, Query, Service, Session};
@@ -12,7 +13,8 @@ use crate::request::RequestError;
 /// Authorizes all objects of a write.
 ///
 /// # Errors
-/// Returns `Permission denied` with the first missing permission, or Consul's error for an unknown object.
+/// Returns `Permission denied` with the first missing permission, or Consul's error for an unknown
+/// object.
 pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError> {
     if caller.is_unrestricted() {
         return Ok(());
@@ -53,11 +55,16 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
     })
 }
 
-/// Authorizes a command on a view and encodes it for the log. It is only applied while this decision still holds.
+/// Authorizes a command on a view and encodes it for the log. It is only applied while this
+/// decision still holds.
 ///
 /// # Errors
 /// See [`authorize`].
-pub fn encode_authorized(view: &View, caller: &Caller, command: &Command) -> Result<Vec<u8>, RequestError> {
+pub fn encode_authorized(
+    view: &View,
+    caller: &Caller,
+    command: &Command,
+) -> Result<Vec<u8>, RequestError> {
     if caller.is_unrestricted() {
         return Ok(command.encode());
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use acl::{Level, Resource};
 use model::{
-    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, Json, MANAGEMENT_POLICY_ID, TemplatedPolicy,
-    Token, to_json,
+    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, Json,
+    MANAGEMENT_POLICY_ID, TemplatedPolicy, Token, to_json,
 };
 use model::{AclExplanation, LegacyAclToken, ListedPolicy};
 use serde::Serialize;
@@ -38,18 +38,28 @@ pub(crate) fn source(query: &AclQuery) -> Source<'static> {
         | AclQuery::Templates
         | AclQuery::Template { .. }
         | AclQuery::TemplatePreview { .. } => &[AclPolicies],
-        AclQuery::Role { .. } | AclQuery::RoleByName { .. } | AclQuery::Roles { .. } => &[AclRoles, AclPolicies],
+        AclQuery::Role { .. } | AclQuery::RoleByName { .. } | AclQuery::Roles { .. } => {
+            &[AclRoles, AclPolicies]
+        }
         AclQuery::BindingRule { .. } | AclQuery::BindingRules { .. } => &[AclBindingRules],
         AclQuery::AuthMethod { .. } | AclQuery::AuthMethods => &[AclAuthMethods],
     })
 }
 
 /// Executes a query. The caller must already be authorized.
-pub(crate) fn evaluate(view: &View, caller: &Caller, query: &AclQuery) -> Result<AclResponse, RequestError> {
+pub(crate) fn evaluate(
+    view: &View,
+    caller: &Caller,
+    query: &AclQuery,
+) -> Result<AclResponse, RequestError> {
     let rendered = match query {
-        AclQuery::CallerPermissions => return Ok(AclResponse::CallerPermissions(permissions(caller))),
+        AclQuery::CallerPermissions => {
+            return Ok(AclResponse::CallerPermissions(permissions(caller)));
+        }
         AclQuery::StoredToken => {
-            return Ok(AclResponse::StoredToken(caller.token().filter(|token| !token.local).cloned()));
+            return Ok(AclResponse::StoredToken(
+                caller.token().filter(|token| !token.local).cloned(),
+            ));
         }
         AclQuery::TokenSelf => {
             let token = caller.token().ok_or_else(not_found)?;
@@ -60,7 +70,9 @@ pub(crate) fn evaluate(view: &View, caller: &Caller, query: &AclQuery) -> Result
         }
         AclQuery::Token { accessor } => {
             check_id("token", accessor)?;
-            show_some(view.acl_token(accessor).map(|token| visible_token(view, caller, token)).as_ref())?
+            show_some(
+                view.acl_token(accessor).map(|token| visible_token(view, caller, token)).as_ref(),
+            )?
         }
         AclQuery::TokenExpanded { accessor } => {
             check_id("token", accessor)?;
@@ -75,52 +87,67 @@ pub(crate) fn evaluate(view: &View, caller: &Caller, query: &AclQuery) -> Result
             check_id("policy", id)?;
             show_some(view.acl_policy(id).map(|policy| &**policy))?
         }
-        AclQuery::PolicyByName { name } => show_some(view.acl_policy_by_name(name).map(|policy| &**policy))?,
-        AclQuery::Policies => {
-            Some(Json::Array(view.acl_policies().map(|policy| listed_policy(policy)).collect::<Result<_, _>>()?))
+        AclQuery::PolicyByName { name } => {
+            show_some(view.acl_policy_by_name(name).map(|policy| &**policy))?
         }
+        AclQuery::Policies => Some(Json::Array(
+            view.acl_policies().map(|policy| listed_policy(policy)).collect::<Result<_, _>>()?,
+        )),
         AclQuery::Role { id } => {
             check_id("role", id)?;
             show_some(view.acl_role(id).map(|role| links::named_role(view, role)).as_ref())?
         }
-        AclQuery::RoleByName { name } => {
-            show_some(view.acl_role_by_name(name).map(|role| links::named_role(view, role)).as_ref())?
-        }
+        AclQuery::RoleByName { name } => show_some(
+            view.acl_role_by_name(name).map(|role| links::named_role(view, role)).as_ref(),
+        )?,
         AclQuery::Roles { policy } => Some(show(&roles(view, policy))?),
         AclQuery::BindingRule { id } => {
             check_id("binding rule", id)?;
             show_some(view.acl_binding_rule(id))?
         }
         AclQuery::BindingRules { auth_method } => {
-            let wanted = |rule: &&Arc<AclBindingRule>| auth_method.is_empty() || rule.auth_method == *auth_method;
+            let wanted = |rule: &&Arc<AclBindingRule>| {
+                auth_method.is_empty() || rule.auth_method == *auth_method
+            };
             Some(show(&view.acl_binding_rules().filter(wanted).collect::<Vec<_>>())?)
         }
-        AclQuery::AuthMethod { name } => {
-            show_some(view.acl_auth_method(name).map(|method| visible_method(caller, method)).as_ref())?
-        }
+        AclQuery::AuthMethod { name } => show_some(
+            view.acl_auth_method(name).map(|method| visible_method(caller, method)).as_ref(),
+        )?,
         AclQuery::AuthMethods => {
             let methods = view.acl_auth_methods().map(|method| listed_method(method));
             Some(Json::Array(methods.collect::<Result<_, _>>()?))
         }
         AclQuery::Translated { accessor } => {
             let token = view.acl_token(accessor).ok_or_else(not_found)?;
-            Some(Json::String(acl::translate(&token.rules).map_err(|error| failed(error.to_string()))?))
+            Some(Json::String(
+                acl::translate(&token.rules).map_err(|error| failed(error.to_string()))?,
+            ))
         }
-        AclQuery::Explain { resource, name, level } => Some(explain(caller, resource, name, level)?),
-        AclQuery::Templates | AclQuery::Template { .. } | AclQuery::TemplatePreview { .. } => template(query)?,
+        AclQuery::Explain { resource, name, level } => {
+            Some(explain(caller, resource, name, level)?)
+        }
+        AclQuery::Templates | AclQuery::Template { .. } | AclQuery::TemplatePreview { .. } => {
+            template(query)?
+        }
         AclQuery::LegacyInfo { secret } => Some(Json::Array(
-            view.acl_token_by_secret(&Token::new(secret)).map(|token| legacy(token)).into_iter().collect(),
+            view.acl_token_by_secret(&Token::new(secret))
+                .map(|token| legacy(token))
+                .into_iter()
+                .collect(),
         )),
-        AclQuery::LegacyList => {
-            Some(Json::Array(view.acl_tokens().filter(|token| is_legacy(token)).map(|token| legacy(token)).collect()))
-        }
+        AclQuery::LegacyList => Some(Json::Array(
+            view.acl_tokens().filter(|token| is_legacy(token)).map(|token| legacy(token)).collect(),
+        )),
     };
     Ok(AclResponse::Document(rendered))
 }
 
 /// Returns the roles that link a policy, or all if `policy` is empty.
 fn roles(view: &View, policy: &str) -> Vec<AclRole> {
-    let is_wanted = |role: &&Arc<AclRole>| policy.is_empty() || role.policies.iter().any(|link| link.id == *policy);
+    let is_wanted = |role: &&Arc<AclRole>| {
+        policy.is_empty() || role.policies.iter().any(|link| link.id == *policy)
+    };
     view.acl_roles().filter(is_wanted).map(|role| links::named_role(view, role)).collect()
 }
 
@@ -135,7 +162,8 @@ fn permissions(caller: &Caller) -> CallerPermissions {
 
 fn show<T: Serialize>(value: &T) -> Result<Json, RequestError> {
     let rendered = serde_json::to_value(value);
-    let mut rendered = rendered.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
+    let mut rendered =
+        rendered.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
     match &mut rendered {
         Json::Array(rows) => rows.iter_mut().for_each(templates::show_variables),
         one => templates::show_variables(one),
@@ -146,10 +174,13 @@ fn show<T: Serialize>(value: &T) -> Result<Json, RequestError> {
 /// Returns all tokens, or those that match the given filter.
 fn tokens(view: &View, caller: &Caller, filters: [&String; 4]) -> Result<Json, RequestError> {
     if filters.iter().filter(|filter| !filter.is_empty()).count() > 1 {
-        return Err(failed("can only filter by one of policy, role, serviceName, or methodName at a time"));
+        return Err(failed(
+            "can only filter by one of policy, role, serviceName, or methodName at a time",
+        ));
     }
     let [policy, role, service, auth_method] = filters;
-    let has = |links: &[AclLink], id: &str| id.is_empty() || links.iter().any(|link| link.id == *id);
+    let has =
+        |links: &[AclLink], id: &str| id.is_empty() || links.iter().any(|link| link.id == *id);
     let is_for_service = |token: &AclToken| {
         let is_template = |given: &TemplatedPolicy| {
             given.template_name == acl::Template::Service.name() && given.variable() == service
@@ -164,7 +195,10 @@ fn tokens(view: &View, caller: &Caller, filters: [&String; 4]) -> Result<Json, R
             && (auth_method.is_empty() || token.auth_method == *auth_method)
             && is_for_service(token)
     };
-    let listed = |token: &Arc<AclToken>| AclToken { rules: String::new(), ..visible_token(view, caller, token) };
+    let listed = |token: &Arc<AclToken>| AclToken {
+        rules: String::new(),
+        ..visible_token(view, caller, token)
+    };
     show(&view.acl_tokens().filter(wanted).map(listed).collect::<Vec<_>>())
 }
 
@@ -212,7 +246,16 @@ fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
 
 /// Returns a policy without its rules.
 fn listed_policy(policy: &AclPolicy) -> Result<Json, RequestError> {
-    let AclPolicy { id, name, description, rules: _, datacenters, hash, create_index, modify_index } = policy.clone();
+    let AclPolicy {
+        id,
+        name,
+        description,
+        rules: _,
+        datacenters,
+        hash,
+        create_index,
+        modify_index,
+    } = policy.clone();
     let datacenters = Some(datacenters).filter(|datacenters| !datacenters.is_empty());
     show(&ListedPolicy { id, name, description, datacenters, hash, create_index, modify_index })
 }
@@ -223,8 +266,9 @@ fn visible_method(caller: &Caller, method: &AclAuthMethod) -> AclAuthMethod {
     if !caller.allows(Resource::Acl, "", Level::Write)
         && let Some(config) = method.config.as_object_mut()
     {
-        let is_secret =
-            |name: &str| ["OIDCClientSecret", "ServiceAccountJWT"].iter().any(|it| lenient::same_name(it, name));
+        let is_secret = |name: &str| {
+            ["OIDCClientSecret", "ServiceAccountJWT"].iter().any(|it| lenient::same_name(it, name))
+        };
         for (name, value) in config {
             if is_secret(name) {
                 *value = Json::String(HIDDEN.to_owned());
@@ -266,18 +310,23 @@ fn legacy(token: &AclToken) -> Json {
 }
 
 fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<Json, RequestError> {
-    let wanted = Resource::ALL
-        .into_iter()
-        .find(|known| known.as_str() == resource || (resource == "intention" && *known == Resource::Intention));
+    let wanted = Resource::ALL.into_iter().find(|known| {
+        known.as_str() == resource || (resource == "intention" && *known == Resource::Intention)
+    });
     let Some(wanted) = wanted else {
         let words: Vec<&str> = Resource::ALL.iter().map(|resource| resource.as_str()).collect();
-        return Err(failed(format!("unknown resource {resource:?}: it must be one of {}", words.join(", "))));
+        return Err(failed(format!(
+            "unknown resource {resource:?}: it must be one of {}",
+            words.join(", ")
+        )));
     };
     let level = match level {
         "read" => Level::Read,
         "list" => Level::List,
         "write" => Level::Write,
-        _ => return Err(failed(format!("unknown level {level:?}: it must be read, list or write"))),
+        _ => {
+            return Err(failed(format!("unknown level {level:?}: it must be read, list or write")));
+        }
     };
     let (decision, policy) = caller.explain(wanted, name, level);
     let minimal = (!decision.allowed).then(|| acl::minimal_rule(wanted, name, level));

@@ -1,4 +1,5 @@
-//! Filters results by the caller's permissions. The matches are exhaustive, so a new result type needs a line here.
+//! Filters results by the caller's permissions. The matches are exhaustive, so a new result type
+//! needs a line here.
 
 use std::sync::Arc;
 
@@ -19,8 +20,9 @@ pub(crate) fn can_read_check(caller: &Caller, check: &HealthCheck) -> bool {
     can_read(caller, &check.node, &check.service_name)
 }
 
-/// Removes rows that the caller cannot read, and returns whether any were removed. The proxies of a service are hidden
-/// if the caller cannot read the service, regardless of the names of the proxies.
+/// Removes rows that the caller cannot read, and returns whether any were removed. The proxies of a
+/// service are hidden if the caller cannot read the service, regardless of the names of the
+/// proxies.
 pub fn retain_visible(caller: &Caller, query: &Query, response: &mut Answer) -> bool {
     let before = size(response);
     remove_hidden(caller, query, response);
@@ -43,7 +45,10 @@ fn size(response: &Answer) -> usize {
         Answer::Coordinates(rows) => rows.len(),
         Answer::Execution(found) => found.nodes.len(),
         // Internal results, or results that already depend on the caller.
-        Answer::KvHistory(..) | Answer::KvSince(_) | Answer::NodeDump(_) | Answer::SourceChanges(_) => 0,
+        Answer::KvHistory(..)
+        | Answer::KvSince(_)
+        | Answer::NodeDump(_)
+        | Answer::SourceChanges(_) => 0,
         Answer::Acl(_) | Answer::Document(_) | Answer::PreparedQueries(_) => 0,
     }
 }
@@ -74,12 +79,15 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
             since.entries.retain(|entry| caller.allows(Key, &entry.key, Read));
             let deletions = since.deleted.len();
             since.deleted.retain(|(key, _)| caller.allows(Key, key, Read));
-            // An invisible deletion of a tree may include visible keys, so the result is no longer complete.
+            // An invisible deletion of a tree may include visible keys, so the result is no longer
+            // complete.
             since.is_complete &= since.deleted.len() == deletions;
         }
         Answer::Nodes(rows) => rows.retain(|node| caller.allows(Node, &*node.node, Read)),
         Answer::Services(map) => map.retain(|name, _| caller.allows(Service, name, Read)),
-        Answer::ServiceNodes(rows) => rows.retain(|row| can_read(caller, &row.node.node, &row.service.service)),
+        Answer::ServiceNodes(rows) => {
+            rows.retain(|row| can_read(caller, &row.node.node, &row.service.service))
+        }
         Answer::NodeServices(node) => {
             node.take_if(|node| !caller.allows(Node, &*node.node.node, Read));
             if let Some(node) = node {
@@ -87,7 +95,8 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
             }
         }
         Answer::Health(rows) => {
-            Arc::make_mut(rows).retain(|row| can_read(caller, &row.node.node, &row.service.service));
+            Arc::make_mut(rows)
+                .retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
         Answer::Checks(rows) => rows.retain(|check| can_read_check(caller, check)),
         Answer::NodeDump(dump) => {
@@ -97,7 +106,9 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
                 checks.retain(|check| can_read_check(caller, check));
             }
         }
-        Answer::Sessions(rows) => rows.retain(|session| caller.allows(Session, &*session.node, Read)),
+        Answer::Sessions(rows) => {
+            rows.retain(|session| caller.allows(Session, &*session.node, Read))
+        }
         Answer::Txn(response) => retain_visible_results(caller, response),
         Answer::Coordinates(rows) => rows.retain(|row| caller.allows(Node, &*row.node, Read)),
         Answer::Execution(found) if !found.peer_name.is_empty() => {
@@ -109,12 +120,16 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
             found.nodes.retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
         // These results already depend on the caller.
-        Answer::SourceChanges(_) | Answer::Acl(_) | Answer::Document(_) | Answer::PreparedQueries(_) => {}
+        Answer::SourceChanges(_)
+        | Answer::Acl(_)
+        | Answer::Document(_)
+        | Answer::PreparedQueries(_) => {}
     }
 }
 
-/// Returns whether the caller can read imported services. Local rules do not apply to their names, so they are visible
-/// to callers with read access to all services and to services, which have write access to themselves.
+/// Returns whether the caller can read imported services. Local rules do not apply to their names,
+/// so they are visible to callers with read access to all services and to services, which have
+/// write access to themselves.
 pub(crate) fn can_read_imports(caller: &Caller) -> bool {
     caller.allows_some(Service, Write) || caller.allows_all(Service, Read)
 }

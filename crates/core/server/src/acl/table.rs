@@ -1,6 +1,7 @@
 //! Permissions for each request. The matches are exhaustive, so a new request needs a line here.
 //!
-//! Queries for multiple objects require no permissions. Their results are filtered instead (see `rows`).
+//! Queries for multiple objects require no permissions. Their results are filtered instead (see
+//! `rows`).
 
 use acl::Level::{List, Read, Write as Change};
 use acl::Resource::{Acl, Event, Key, Keyring, Node, Operator, Peering, Service, Session};
@@ -20,9 +21,9 @@ use crate::request::{Cluster, KeyOperation, Query, QueryChange, RequestError, Ui
 /// Returns `Permission denied`.
 pub fn check_query(caller: &Caller, query: &Query) -> Result<(), RequestError> {
     match query {
-        Query::KvGet { key, .. } | Query::KvHistory { key } | Query::KvAt { key, is_recurse: false, .. } => {
-            caller.require(Key, key, Read)
-        }
+        Query::KvGet { key, .. }
+        | Query::KvHistory { key }
+        | Query::KvAt { key, is_recurse: false, .. } => caller.require(Key, key, Read),
         Query::KvList { prefix, .. }
         | Query::KvKeys { prefix, .. }
         | Query::KvSince { prefix, .. }
@@ -35,7 +36,9 @@ pub fn check_query(caller: &Caller, query: &Query) -> Result<(), RequestError> {
         Query::Acl(query) => check_acl_query(caller, query),
         Query::Mesh(query) => mesh::check_query(caller, query),
         Query::Peering(_) => caller.require(Peering, "", Read),
-        Query::Ui(UiQuery::GatewayServices { gateway, .. }) => caller.require(Service, &**gateway, Read),
+        Query::Ui(UiQuery::GatewayServices { gateway, .. }) => {
+            caller.require(Service, &**gateway, Read)
+        }
         // The results are filtered instead.
         Query::KvList { .. }
         | Query::KvKeys { .. }
@@ -101,8 +104,8 @@ fn check_acl_query(caller: &Caller, query: &AclQuery) -> Result<(), RequestError
     }
 }
 
-/// Authorizes the names in a write, before it is validated. The objects that it affects are authorized afterwards (see
-/// `objects`).
+/// Authorizes the names in a write, before it is validated. The objects that it affects are
+/// authorized afterwards (see `objects`).
 pub fn check_write(caller: &Caller, write: &Write) -> Result<(), RequestError> {
     match write {
         Write::Kv(change) => check::kv(caller, change),
@@ -123,7 +126,9 @@ pub fn check_write(caller: &Caller, write: &Write) -> Result<(), RequestError> {
         // Authorized for each operation, with errors in the response.
         Write::Txn(_) => Ok(()),
         Write::Register(registration) => check::registration(caller, registration),
-        Write::RegisterAll(all) => all.iter().try_for_each(|registration| check::registration(caller, registration)),
+        Write::RegisterAll(all) => {
+            all.iter().try_for_each(|registration| check::registration(caller, registration))
+        }
         // The affected objects depend on the state.
         Write::Deregister(_) | Write::SessionDestroy(_) => Ok(()),
     }
@@ -163,17 +168,24 @@ pub fn check_acl_write(caller: &Caller, write: &AclWrite) -> Result<(), RequestE
 /// Returns `Permission denied`.
 pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<(), RequestError> {
     let level = match request {
-        Cluster::Leader | Cluster::Peers | Cluster::Datacenters | Cluster::DatacenterCoordinates => return Ok(()),
+        Cluster::Leader
+        | Cluster::Peers
+        | Cluster::Datacenters
+        | Cluster::DatacenterCoordinates => return Ok(()),
         Cluster::Replication { is_of_acls: true } => return Ok(()),
         Cluster::SignCertificate { request } => return mesh::check_signing(caller, request),
         Cluster::RenewSession { id } => return check::session(view, caller, id),
         Cluster::FireEvent { name, .. } => return caller.require(Event, name, Change),
-        Cluster::Keys { operation: KeyOperation::List, .. } => return caller.require(Keyring, "", Read),
+        Cluster::Keys { operation: KeyOperation::List, .. } => {
+            return caller.require(Keyring, "", Read);
+        }
         Cluster::Keys { .. } => return caller.require(Keyring, "", Change),
         Cluster::Peering(request) => match **request {
             // Authenticated by the secret of the peering.
             PeeringRequest::Peer(_) => return Ok(()),
-            PeeringRequest::GenerateToken { .. } | PeeringRequest::Establish { .. } | PeeringRequest::Delete { .. } => {
+            PeeringRequest::GenerateToken { .. }
+            | PeeringRequest::Establish { .. }
+            | PeeringRequest::Delete { .. } => {
                 return caller.require(Peering, "", Change);
             }
         },
@@ -181,10 +193,14 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
             // Consul authorizes it.
             MigrationRequest::Forward(_) => return Ok(()),
             MigrationRequest::Status => Read,
-            MigrationRequest::Follow | MigrationRequest::Switch { .. } | MigrationRequest::Abort => Change,
+            MigrationRequest::Follow
+            | MigrationRequest::Switch { .. }
+            | MigrationRequest::Abort => Change,
         },
         // A snapshot contains all secrets.
-        Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot => return caller.require(Acl, "", Change),
+        Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot => {
+            return caller.require(Acl, "", Change);
+        }
         Cluster::RaftConfiguration { .. }
         | Cluster::AutopilotConfig { .. }
         | Cluster::AutopilotHealth

@@ -1,4 +1,5 @@
-//! Templated policies: their representation in the API, and validation when they are assigned to tokens and roles.
+//! Templated policies: their representation in the API, and validation when they are assigned to
+//! tokens and roles.
 
 use std::collections::BTreeMap;
 
@@ -24,17 +25,25 @@ pub(super) fn rules(policy: &TemplatedPolicy) -> Option<String> {
 }
 
 /// Validates templated policies and removes duplicates.
-pub(super) fn check(policies: &mut Vec<TemplatedPolicy>, is_local: bool) -> Result<(), RequestError> {
+pub(super) fn check(
+    policies: &mut Vec<TemplatedPolicy>,
+    is_local: bool,
+) -> Result<(), RequestError> {
     for policy in policies.iter_mut() {
         let (name, variable) = (&policy.template_name, policy.variable());
-        let wrong = |reason: &str| failed(format!("validation error for templated policy {name:?}: {reason}"));
+        let wrong = |reason: &str| {
+            failed(format!("validation error for templated policy {name:?}: {reason}"))
+        };
         let template = Template::find(name);
-        let template = template.ok_or_else(|| failed(format!("no such ACL templated policy with Name {name:?}")))?;
+        let template = template
+            .ok_or_else(|| failed(format!("no such ACL templated policy with Name {name:?}")))?;
         if template.needs_name() && variable.is_empty() {
             return Err(wrong("it needs the variable name"));
         }
         if template.needs_name() && !is_identity(variable) {
-            return Err(wrong("the name has signs other than lower case letters, digits, '-' and '_'"));
+            return Err(wrong(
+                "the name has signs other than lower case letters, digits, '-' and '_'",
+            ));
         }
         if is_local && !policy.datacenters.is_empty() {
             return Err(wrong("it cannot specify a list of datacenters on a local token"));
@@ -58,18 +67,24 @@ fn to_api(template: Template) -> Json {
     })
 }
 
-/// Converts the names of template variables in tokens, roles and binding rules to lower case, as in Consul's responses.
+/// Converts the names of template variables in tokens, roles and binding rules to lower case, as in
+/// Consul's responses.
 pub(super) fn show_variables(rendered: &mut Json) {
     let Some(fields) = rendered.as_object_mut() else { return };
     let lower = |variables: &mut Json| {
         if let Some(fields) = variables.as_object_mut() {
-            *fields = std::mem::take(fields).into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
+            *fields = std::mem::take(fields)
+                .into_iter()
+                .map(|(name, value)| (name.to_lowercase(), value))
+                .collect();
         }
     };
     if let Some(variables) = fields.get_mut("BindVars") {
         lower(variables);
     }
-    for policy in fields.get_mut("TemplatedPolicies").and_then(Json::as_array_mut).into_iter().flatten() {
+    for policy in
+        fields.get_mut("TemplatedPolicies").and_then(Json::as_array_mut).into_iter().flatten()
+    {
         if let Some(variables) = policy.get_mut("TemplateVariables") {
             lower(variables);
         }
@@ -97,7 +112,10 @@ pub(super) fn preview(policy: &TemplatedPolicy) -> Result<AclPolicy, RequestErro
     let short = hex(&hash.0[..16]);
     Ok(AclPolicy {
         name: format!("synthetic-policy-{short}"),
-        description: format!("synthetic policy generated from templated policy: {}", policy.template_name),
+        description: format!(
+            "synthetic policy generated from templated policy: {}",
+            policy.template_name
+        ),
         rules,
         datacenters: policy.datacenters.clone(),
         hash,

@@ -1,7 +1,8 @@
-//! Visibility of catalog rows and keys, which is decided before any parameter of a query selects among them.
+//! Visibility of catalog rows and keys, which is decided before any parameter of a query selects
+//! among them.
 //!
-//! Otherwise, a filter could probe the values of hidden rows: through the time that it takes, through the size of a
-//! page, or through the header that reports hidden rows.
+//! Otherwise, a filter could probe the values of hidden rows: through the time that it takes,
+//! through the size of a page, or through the header that reports hidden rows.
 
 use std::sync::Arc;
 
@@ -15,7 +16,10 @@ use super::rows::{can_read, can_read_check, can_read_imports};
 use crate::request::{Answer, Query};
 
 /// Returns the instances among which a query selects, including hidden ones.
-fn candidates<'a>(view: &'a View, query: &'a Query) -> Box<dyn Iterator<Item = &'a Arc<Instance>> + 'a> {
+fn candidates<'a>(
+    view: &'a View,
+    query: &'a Query,
+) -> Box<dyn Iterator<Item = &'a Arc<Instance>> + 'a> {
     match query {
         Query::ServiceNodes { service, .. } | Query::ServiceHealth { service, .. } => {
             Box::new(view.instances_of(service))
@@ -24,7 +28,9 @@ fn candidates<'a>(view: &'a View, query: &'a Query) -> Box<dyn Iterator<Item = &
             let gateways = view.gateway_instances(EntryKind::TerminatingGateway, service);
             Box::new(view.mesh_instances_of(service).chain(gateways))
         }
-        Query::IngressHealth { service, .. } => Box::new(view.gateway_instances(EntryKind::IngressGateway, service)),
+        Query::IngressHealth { service, .. } => {
+            Box::new(view.gateway_instances(EntryKind::IngressGateway, service))
+        }
         Query::NodeServices { node } => Box::new(view.instances_on(node)),
         Query::AllHealth { .. } => Box::new(view.instances()),
         _ => Box::new(std::iter::empty()),
@@ -45,23 +51,40 @@ pub(crate) fn instances<'a>(
     candidates(view, query).filter(|instance| can_read_instance(caller, instance))
 }
 
-/// Returns the node from which to measure distances. A hidden node counts as none, because the order of the rows would
-/// reveal its position.
+/// Returns the node from which to measure distances. A hidden node counts as none, because the
+/// order of the rows would reveal its position.
 pub(crate) fn origin<'a>(view: &View, caller: &Caller, near: &'a str) -> &'a str {
-    let is_visible = !near.is_empty() && view.node(near).is_some_and(|node| caller.allows(Node, &*node.node, Read));
+    let is_visible = !near.is_empty()
+        && view.node(near).is_some_and(|node| caller.allows(Node, &*node.node, Read));
     if is_visible || caller.is_unrestricted() { near } else { "" }
 }
 
-/// Returns whether ACLs hide any of the rows among which a query selects. This depends only on their names. `None` for
-/// queries that do not select by values, for which the removed rows give the result.
-pub(crate) fn hides_rows(view: &View, caller: &Caller, query: &Query, response: &Answer) -> Option<bool> {
+/// Returns whether ACLs hide any of the rows among which a query selects. This depends only on
+/// their names. `None` for queries that do not select by values, for which the removed rows give
+/// the result.
+pub(crate) fn hides_rows(
+    view: &View,
+    caller: &Caller,
+    query: &Query,
+    response: &Answer,
+) -> Option<bool> {
     let is_hidden = |instance: &Arc<Instance>| !can_read_instance(caller, instance);
     let is_hidden_check = |check: &Arc<HealthCheck>| !can_read_check(caller, check);
     Some(match (query, response) {
-        (Query::KvKeys { prefix, .. }, _) => view.kv_under(prefix).any(|entry| !caller.allows(Key, &entry.key, Read)),
-        (Query::Nodes { .. }, _) => view.nodes().any(|node| !caller.allows(Node, &*node.node, Read)),
-        (Query::Services { .. }, _) => view.instances().any(|it| !caller.allows(Service, &*it.service.service, Read)),
-        (Query::NodeServices { node }, _) if view.node(node).is_some_and(|it| !can_read(caller, &it.node, "")) => true,
+        (Query::KvKeys { prefix, .. }, _) => {
+            view.kv_under(prefix).any(|entry| !caller.allows(Key, &entry.key, Read))
+        }
+        (Query::Nodes { .. }, _) => {
+            view.nodes().any(|node| !caller.allows(Node, &*node.node, Read))
+        }
+        (Query::Services { .. }, _) => {
+            view.instances().any(|it| !caller.allows(Service, &*it.service.service, Read))
+        }
+        (Query::NodeServices { node }, _)
+            if view.node(node).is_some_and(|it| !can_read(caller, &it.node, "")) =>
+        {
+            true
+        }
         (Query::MeshNodes { service, .. } | Query::MeshHealth { service, .. }, _)
             if !caller.allows(Service, &**service, Read) =>
         {
@@ -81,7 +104,9 @@ pub(crate) fn hides_rows(view: &View, caller: &Caller, query: &Query, response: 
         (Query::ServiceChecks { service, .. }, _) => view.checks_of(service).any(is_hidden_check),
         (Query::ChecksInState { .. }, _) => view.checks().any(is_hidden_check),
         (Query::NodesByAddress { .. } | Query::ServicesByAddress { .. }, _) => false,
-        (Query::Coordinates { .. }, _) => view.coordinates().any(|row| !caller.allows(Node, &*row.node, Read)),
+        (Query::Coordinates { .. }, _) => {
+            view.coordinates().any(|row| !caller.allows(Node, &*row.node, Read))
+        }
         (Query::Imported { .. }, _) => !can_read_imports(caller),
         (_, Answer::Execution(found)) if !found.peer_name.is_empty() => !can_read_imports(caller),
         (_, Answer::Execution(found)) => view.instances_of(&found.service).any(is_hidden),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use model::{
     ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, Blob, Json, MANAGEMENT_POLICY_ID,
-    MANAGEMENT_POLICY_NAME, NodeIdentity, READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME, ServiceIdentity, Timestamp,
-    Token, format_duration,
+    MANAGEMENT_POLICY_NAME, NodeIdentity, READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME,
+    ServiceIdentity, Timestamp, Token, format_duration,
 };
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
@@ -57,8 +57,8 @@ pub enum Subject {
 /// Command to propose, if any, and the object for the response.
 pub type Prepared = (Option<AclCommand>, Subject);
 
-/// Validates a change and returns the command to propose, if there is anything to change. The caller must already be
-/// authorized.
+/// Validates a change and returns the command to propose, if there is anything to change. The
+/// caller must already be authorized.
 ///
 /// # Errors
 /// Returns an error if the change is invalid. Nothing is changed.
@@ -71,7 +71,9 @@ pub fn prepare(
     match write {
         AclWrite::CreateToken { token, ttl } => create_token(view, token, *ttl, context),
         AclWrite::UpdateToken { token, ttl } => update_token(view, token, *ttl),
-        AclWrite::CloneToken { accessor, description } => clone_token(view, accessor, description, context),
+        AclWrite::CloneToken { accessor, description } => {
+            clone_token(view, accessor, description, context)
+        }
         AclWrite::DeleteToken { accessor } => delete_token(view, caller, accessor),
         AclWrite::Policy(policy) => put_policy(view, policy, context),
         AclWrite::DeletePolicy { id } => delete_policy(view, id),
@@ -84,7 +86,8 @@ pub fn prepare(
         AclWrite::BindingRule(rule) => login::put_binding_rule(view, rule, context),
         AclWrite::DeleteBindingRule { id } => login::delete_binding_rule(view, id),
         AclWrite::AuthMethod(method) => login::put_auth_method(view, method),
-        // Handled by `login::token` after the verification of the identity, and by `dry_run::effect`.
+        // Handled by `login::token` after the verification of the identity, and by
+        // `dry_run::effect`.
         AclWrite::Login(_) | AclWrite::DryRun(_) => Err(denied()),
         AclWrite::DeleteAuthMethod { name } => {
             view.acl_auth_method(name).ok_or_else(|| nothing_to_delete("auth method"))?;
@@ -96,7 +99,10 @@ pub fn prepare(
             if token.auth_method.is_empty() {
                 return Err(denied());
             }
-            Ok((Some(AclCommand::DeleteTokens(vec![token.accessor_id.clone()])), Subject::DeletedNames))
+            Ok((
+                Some(AclCommand::DeleteTokens(vec![token.accessor_id.clone()])),
+                Subject::DeletedNames,
+            ))
         }
         AclWrite::LegacySet { secret, name, is_management, rules } => {
             legacy_set(view, secret, name, *is_management, rules, context)
@@ -128,13 +134,17 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
     let query = match subject {
         Subject::Token(accessor) => AclQuery::Token { accessor: accessor.clone() },
         Subject::Bootstrapped(accessor) => {
-            let AclResponse::Document(Some(token)) =
-                query::evaluate(view, &everything, &AclQuery::Token { accessor: accessor.clone() })?
+            let AclResponse::Document(Some(token)) = query::evaluate(
+                view,
+                &everything,
+                &AclQuery::Token { accessor: accessor.clone() },
+            )?
             else {
                 return Err(not_found());
             };
-            let mut rendered =
-                serde_json::Map::from_iter(token.get("SecretID").map(|id| ("ID".to_owned(), id.clone())));
+            let mut rendered = serde_json::Map::from_iter(
+                token.get("SecretID").map(|id| ("ID".to_owned(), id.clone())),
+            );
             rendered.extend(token.as_object().cloned().unwrap_or_default());
             return Ok(Json::Object(rendered));
         }
@@ -147,27 +157,27 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
     };
     match query::evaluate(view, &everything, &query)? {
         AclResponse::Document(Some(rendered)) => Ok(rendered),
-        AclResponse::Document(None) | AclResponse::CallerPermissions(_) | AclResponse::StoredToken(_) => {
-            Err(not_found())
-        }
+        AclResponse::Document(None)
+        | AclResponse::CallerPermissions(_)
+        | AclResponse::StoredToken(_) => Err(not_found()),
     }
 }
 
 pub(super) fn is_uuid(text: &str) -> bool {
     let is_group_end = |at: usize| matches!(at, 8 | 13 | 18 | 23);
     text.len() == 36
-        && text.bytes().enumerate().all(
-            |(at, byte)| {
-                if is_group_end(at) { byte == b'-' } else { byte.is_ascii_hexdigit() }
-            },
-        )
+        && text.bytes().enumerate().all(|(at, byte)| {
+            if is_group_end(at) { byte == b'-' } else { byte.is_ascii_hexdigit() }
+        })
 }
 
 /// Returns an error if an ID is not a UUID, with the text of Consul's state store.
 pub(super) fn check_id(kind: &str, id: &str) -> Result<(), RequestError> {
     match is_uuid(id) {
         true => Ok(()),
-        false => Err(failed(format!("failed acl {kind} lookup: index error: UUID must be 36 characters"))),
+        false => Err(failed(format!(
+            "failed acl {kind} lookup: index error: UUID must be 36 characters"
+        ))),
     }
 }
 
@@ -176,8 +186,8 @@ pub(super) fn is_name(text: &str, longest: usize) -> bool {
     !text.is_empty() && text.len() <= longest && text.chars().all(fits)
 }
 
-/// Returns whether a text is a valid name of a service or node identity: lower case, starting and ending with a letter
-/// or digit.
+/// Returns whether a text is a valid name of a service or node identity: lower case, starting and
+/// ending with a letter or digit.
 pub(super) fn is_identity(text: &str) -> bool {
     is_name(text, 256)
         && !text.chars().any(|c| c.is_ascii_uppercase())
@@ -187,7 +197,8 @@ pub(super) fn is_identity(text: &str) -> bool {
 
 /// Returns a hash of the user-defined fields, which allows clients to detect changes.
 pub(super) fn fingerprint(value: &impl Serialize) -> Blob {
-    let bytes = serde_json::to_vec(value).expect("the model serializes into memory without failing");
+    let bytes =
+        serde_json::to_vec(value).expect("the model serializes into memory without failing");
     Blob::new(digest(&SHA256, &bytes).as_ref().to_vec())
 }
 
@@ -200,7 +211,9 @@ pub(super) fn complete_token(view: &View, given: &AclToken) -> Result<AclToken, 
         && let Some(service) = token.service_identities.iter().find(|it| !it.datacenters.is_empty())
     {
         let name = &service.service_name;
-        return Err(failed(format!("Service identity {name:?} cannot specify a list of datacenters on a local token")));
+        return Err(failed(format!(
+            "Service identity {name:?} cannot specify a list of datacenters on a local token"
+        )));
     }
     templates::check(&mut token.templated_policies, token.local)?;
     let identities = (&token.service_identities, &token.node_identities, &token.templated_policies);
@@ -214,11 +227,14 @@ fn check_identities(
     nodes: &mut Vec<NodeIdentity>,
     owner: &str,
 ) -> Result<(), RequestError> {
-    const WRONG: &str = "has an invalid name. Only alphanumeric characters, '-' and '_' are allowed";
+    const WRONG: &str =
+        "has an invalid name. Only alphanumeric characters, '-' and '_' are allowed";
     for service in services.iter() {
         let name = &service.service_name;
         if name.is_empty() {
-            return Err(failed(format!("Service identity is missing the service name field on this {owner}")));
+            return Err(failed(format!(
+                "Service identity is missing the service name field on this {owner}"
+            )));
         }
         if !is_identity(name) {
             return Err(failed(format!("Service identity {name:?} {WRONG}")));
@@ -226,13 +242,17 @@ fn check_identities(
     }
     for node in nodes.iter() {
         if node.node_name.is_empty() {
-            return Err(failed(format!("Node identity is missing the node name field on this {owner}")));
+            return Err(failed(format!(
+                "Node identity is missing the node name field on this {owner}"
+            )));
         }
         if !is_identity(&node.node_name) {
             return Err(failed(format!("Node identity {WRONG}")));
         }
         if node.datacenter.is_empty() {
-            return Err(failed(format!("Node identity is missing the datacenter field on this {owner}")));
+            return Err(failed(format!(
+                "Node identity is missing the datacenter field on this {owner}"
+            )));
         }
     }
     let mut seen = Vec::new();
@@ -252,12 +272,19 @@ fn check_identities(
     Ok(())
 }
 
-fn create_token(view: &View, given: &AclToken, ttl: i64, context: &Context<'_>) -> Result<Prepared, RequestError> {
+fn create_token(
+    view: &View,
+    given: &AclToken,
+    ttl: i64,
+    context: &Context<'_>,
+) -> Result<Prepared, RequestError> {
     let mut token = complete_token(view, given)?;
     if !token.auth_method.is_empty() {
         return Err(failed("AuthMethod field is disallowed outside of Login"));
     }
-    for (id, what) in [(&given.accessor_id, "AccessorID"), (&given.secret_id.secret().to_owned(), "SecretID")] {
+    for (id, what) in
+        [(&given.accessor_id, "AccessorID"), (&given.secret_id.secret().to_owned(), "SecretID")]
+    {
         if id.is_empty() {
             continue;
         }
@@ -265,9 +292,12 @@ fn create_token(view: &View, given: &AclToken, ttl: i64, context: &Context<'_>) 
             return Err(failed(format!("Invalid Token: {what} is not a valid UUID")));
         }
         if id.starts_with(RESERVED) {
-            return Err(failed(format!("Invalid Token: UUIDs with the prefix {RESERVED:?} are reserved")));
+            return Err(failed(format!(
+                "Invalid Token: UUIDs with the prefix {RESERVED:?} are reserved"
+            )));
         }
-        let is_used = view.acl_token(id).is_some() || view.acl_token_by_secret(&Token::new(id)).is_some();
+        let is_used =
+            view.acl_token(id).is_some() || view.acl_token_by_secret(&Token::new(id)).is_some();
         if is_used {
             return Err(failed(format!("Invalid Token: {what} is already in use")));
         }
@@ -284,7 +314,11 @@ fn create_token(view: &View, given: &AclToken, ttl: i64, context: &Context<'_>) 
     Ok((Some(AclCommand::PutToken(Box::new(token))), Subject::Token(accessor)))
 }
 
-fn expiration(given: &AclToken, ttl: i64, now: Timestamp) -> Result<Option<Timestamp>, RequestError> {
+fn expiration(
+    given: &AclToken,
+    ttl: i64,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, RequestError> {
     if ttl == 0 && given.expiration_time.is_none() {
         return Ok(None);
     }
@@ -363,7 +397,8 @@ fn clone_token(
     if !old.rules.is_empty() {
         return Err(failed("Cannot clone a legacy ACL with this endpoint"));
     }
-    let description = if description.is_empty() { old.description.clone() } else { description.to_owned() };
+    let description =
+        if description.is_empty() { old.description.clone() } else { description.to_owned() };
     let accessor = (context.new_id)();
     let token = AclToken {
         accessor_id: accessor.clone(),
@@ -388,7 +423,9 @@ fn delete_token(view: &View, caller: &Caller, accessor: &str) -> Result<Prepared
         return Err(failed("Deletion of the request's authorization token is not permitted"));
     }
     match view.acl_token(accessor) {
-        Some(_) => Ok((Some(AclCommand::DeleteTokens(vec![accessor.to_owned()])), Subject::DeletedNames)),
+        Some(_) => {
+            Ok((Some(AclCommand::DeleteTokens(vec![accessor.to_owned()])), Subject::DeletedNames))
+        }
         None => Err(nothing_to_delete("token")),
     }
 }
@@ -396,19 +433,29 @@ fn delete_token(view: &View, caller: &Caller, accessor: &str) -> Result<Prepared
 fn delete_policy(view: &View, id: &str) -> Result<Prepared, RequestError> {
     check_id("policy", id)?;
     if let Some(policy) = builtin_policy(id) {
-        return Err(failed(format!("Delete operation not permitted on the builtin {} policy", policy.name)));
+        return Err(failed(format!(
+            "Delete operation not permitted on the builtin {} policy",
+            policy.name
+        )));
     }
     view.acl_policy(id).ok_or_else(|| nothing_to_delete("policy"))?;
     Ok((Some(AclCommand::DeletePolicy(id.to_owned())), Subject::DeletedNames))
 }
 
-fn put_policy(view: &View, given: &AclPolicy, context: &Context<'_>) -> Result<Prepared, RequestError> {
+fn put_policy(
+    view: &View,
+    given: &AclPolicy,
+    context: &Context<'_>,
+) -> Result<Prepared, RequestError> {
     if given.name.is_empty() {
         return Err(failed("Invalid Policy: no Name is set"));
     }
     let builtin = builtin_policy(&given.id);
-    if !is_name(&given.name, 128) && builtin.as_ref().is_none_or(|builtin| builtin.name != given.name) {
-        let text = "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
+    if !is_name(&given.name, 128)
+        && builtin.as_ref().is_none_or(|builtin| builtin.name != given.name)
+    {
+        let text =
+            "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
         return Err(failed(text));
     }
     let mut policy = given.clone();
@@ -421,16 +468,26 @@ fn put_policy(view: &View, given: &AclPolicy, context: &Context<'_>) -> Result<P
         }
         let old = view.acl_policy(&given.id);
         let old = old.ok_or_else(|| failed(format!("cannot find policy {}", given.id)))?;
-        if let Some(builtin) = builtin.filter(|_| given.rules != old.rules || !given.datacenters.is_empty()) {
-            let (what, name) = (if given.rules == old.rules { "Datacenters" } else { "Rules" }, builtin.name);
-            return Err(failed(format!("Changing the {what} for the builtin {name} policy is not permitted")));
+        if let Some(builtin) =
+            builtin.filter(|_| given.rules != old.rules || !given.datacenters.is_empty())
+        {
+            let (what, name) =
+                (if given.rules == old.rules { "Datacenters" } else { "Rules" }, builtin.name);
+            return Err(failed(format!(
+                "Changing the {what} for the builtin {name} policy is not permitted"
+            )));
         }
     }
     if same_name.is_some_and(|other| other.id != policy.id) {
-        return Err(failed(format!("Invalid Policy: A Policy with Name {:?} already exists", given.name)));
+        return Err(failed(format!(
+            "Invalid Policy: A Policy with Name {:?} already exists",
+            given.name
+        )));
     }
-    acl::Rules::parse(&policy.rules, acl::Syntax::Current).map_err(|error| failed(error.to_string()))?;
-    policy.hash = fingerprint(&(&policy.name, &policy.description, &policy.rules, &policy.datacenters));
+    acl::Rules::parse(&policy.rules, acl::Syntax::Current)
+        .map_err(|error| failed(error.to_string()))?;
+    policy.hash =
+        fingerprint(&(&policy.name, &policy.description, &policy.rules, &policy.datacenters));
     let id = policy.id.clone();
     Ok((Some(AclCommand::PutPolicy(Box::new(policy))), Subject::Policy(id)))
 }
@@ -440,13 +497,18 @@ fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepa
         return Err(failed("Invalid Role: no Name is set"));
     }
     if !is_name(&given.name, 256) {
-        return Err(failed("Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed"));
+        return Err(failed(
+            "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
+        ));
     }
     let same_name = view.acl_role_by_name(&given.name);
     let mut role = given.clone();
     if given.id.is_empty() {
         if same_name.is_some() {
-            return Err(failed(format!("Invalid Role: A Role with Name {:?} already exists", given.name)));
+            return Err(failed(format!(
+                "Invalid Role: A Role with Name {:?} already exists",
+                given.name
+            )));
         }
         role.id = (context.new_id)();
     } else {
@@ -457,13 +519,17 @@ fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepa
             return Err(failed(format!("cannot find role {}", given.id)));
         }
         if same_name.is_some_and(|other| other.id != given.id) {
-            return Err(failed(format!("Invalid Role: A role with name {:?} already exists", given.name)));
+            return Err(failed(format!(
+                "Invalid Role: A role with name {:?} already exists",
+                given.name
+            )));
         }
     }
     role.policies = links::policies_by_id(view, &given.policies)?;
     check_identities(&mut role.service_identities, &mut role.node_identities, "role")?;
     templates::check(&mut role.templated_policies, false)?;
-    let permissions = (&role.policies, &role.service_identities, &role.node_identities, &role.templated_policies);
+    let permissions =
+        (&role.policies, &role.service_identities, &role.node_identities, &role.templated_policies);
     role.hash = fingerprint(&(&role.name, &role.description, permissions));
     let id = role.id.clone();
     Ok((Some(AclCommand::PutRole(Box::new(role))), Subject::Role(id)))
@@ -471,11 +537,14 @@ fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepa
 
 fn bootstrap(view: &View, secret: &Token, context: &Context<'_>) -> Result<Prepared, RequestError> {
     if !secret.secret().is_empty() && !is_uuid(secret.secret()) {
-        return Err(RequestError::new(ErrorKind::BadRequest, "Bad request: BootstrapSecret must be a UUID"));
+        return Err(RequestError::new(
+            ErrorKind::BadRequest,
+            "Bad request: BootstrapSecret must be a UUID",
+        ));
     }
     let done_at = view.acl_bootstrap_index();
-    // Repeating a bootstrap with the same secret returns the existing token, because the caller already knows the
-    // secret.
+    // Repeating a bootstrap with the same secret returns the existing token, because the caller
+    // already knows the secret.
     if let Some(token) = view.acl_token_by_secret(secret)
         && !secret.secret().is_empty()
         && done_at != 0
@@ -485,9 +554,13 @@ fn bootstrap(view: &View, secret: &Token, context: &Context<'_>) -> Result<Prepa
     }
     if done_at != 0 && done_at != context.reset_index {
         let text = match context.reset_index {
-            0 => format!("Permission denied: ACL bootstrap no longer allowed (reset index: {done_at})"),
+            0 => format!(
+                "Permission denied: ACL bootstrap no longer allowed (reset index: {done_at})"
+            ),
             given => {
-                format!("Permission denied: Invalid bootstrap reset index (specified {given}, reset index: {done_at})")
+                format!(
+                    "Permission denied: Invalid bootstrap reset index (specified {given}, reset index: {done_at})"
+                )
             }
         };
         return Err(RequestError::new(ErrorKind::Denied, text));
@@ -497,12 +570,17 @@ fn bootstrap(view: &View, secret: &Token, context: &Context<'_>) -> Result<Prepa
         token.secret_id = secret.clone();
     }
     let accessor = token.accessor_id.clone();
-    let command = AclCommand::Bootstrap { token: Box::new(token), reset_index: context.reset_index };
+    let command =
+        AclCommand::Bootstrap { token: Box::new(token), reset_index: context.reset_index };
     Ok((Some(command), Subject::Bootstrapped(accessor)))
 }
 
 /// Creates a token with the global management policy.
-fn management_token(view: &View, description: &str, context: &Context<'_>) -> Result<AclToken, RequestError> {
+fn management_token(
+    view: &View,
+    description: &str,
+    context: &Context<'_>,
+) -> Result<AclToken, RequestError> {
     let link = AclLink { id: MANAGEMENT_POLICY_ID.to_owned(), name: String::new() };
     let token = AclToken {
         accessor_id: (context.new_id)(),
@@ -526,7 +604,8 @@ fn legacy_set(
     acl::Rules::parse(rules, acl::Syntax::Legacy)
         .map_err(|error| failed(format!("ACL rule compilation failed: {error}")))?;
     let old = if secret.secret().is_empty() { None } else { view.acl_token_by_secret(secret) };
-    let secret = if secret.secret().is_empty() { Token::new((context.new_id)()) } else { secret.clone() };
+    let secret =
+        if secret.secret().is_empty() { Token::new((context.new_id)()) } else { secret.clone() };
     let link = AclLink { id: MANAGEMENT_POLICY_ID.to_owned(), name: String::new() };
     let token = AclToken {
         accessor_id: old.map_or_else(context.new_id, |old| old.accessor_id.clone()),
@@ -562,10 +641,14 @@ fn builtin_policy(id: &str) -> Option<AclPolicy> {
     builtin_policies().into_iter().find(|policy| policy.id == id)
 }
 
-/// Returns the commands that initialize the ACL system: built-in policies, the anonymous token, the configured
-/// management token, and the secret of the servers. Empty if everything exists.
+/// Returns the commands that initialize the ACL system: built-in policies, the anonymous token, the
+/// configured management token, and the secret of the servers. Empty if everything exists.
 #[must_use]
-pub fn initialize(view: &View, initial_management: &Token, context: &Context<'_>) -> Vec<AclCommand> {
+pub fn initialize(
+    view: &View,
+    initial_management: &Token,
+    context: &Context<'_>,
+) -> Vec<AclCommand> {
     let mut commands: Vec<AclCommand> = server_secret(view, context).into_iter().collect();
     for mut policy in builtin_policies() {
         let old = view.acl_policy(&policy.id);
@@ -575,11 +658,14 @@ pub fn initialize(view: &View, initial_management: &Token, context: &Context<'_>
         if let Some(old) = old {
             policy.name.clone_from(&old.name);
         }
-        policy.hash = fingerprint(&(&policy.name, &policy.description, &policy.rules, &policy.datacenters));
+        policy.hash =
+            fingerprint(&(&policy.name, &policy.description, &policy.rules, &policy.datacenters));
         commands.push(AclCommand::PutPolicy(Box::new(policy)));
     }
     let link = AclLink { id: MANAGEMENT_POLICY_ID.to_owned(), name: String::new() };
-    if !initial_management.secret().is_empty() && view.acl_token_by_secret(initial_management).is_none() {
+    if !initial_management.secret().is_empty()
+        && view.acl_token_by_secret(initial_management).is_none()
+    {
         let mut token = AclToken {
             accessor_id: (context.new_id)(),
             secret_id: initial_management.clone(),
@@ -610,8 +696,8 @@ pub fn initialize(view: &View, initial_management: &Token, context: &Context<'_>
     commands
 }
 
-/// Creates the secret that the servers share, unless it exists. A datacenter that replicates all other objects needs
-/// nothing else.
+/// Creates the secret that the servers share, unless it exists. A datacenter that replicates all
+/// other objects needs nothing else.
 #[must_use]
 pub fn server_secret(view: &View, context: &Context<'_>) -> Option<AclCommand> {
     view.server_secret().is_none().then(|| AclCommand::ServerSecret(Token::new((context.new_id)())))
@@ -620,7 +706,10 @@ pub fn server_secret(view: &View, context: &Context<'_>) -> Option<AclCommand> {
 /// Deletes expired tokens. Returns `None` if there are none.
 #[must_use]
 pub fn reap(view: &View, now: Timestamp) -> Option<AclCommand> {
-    let expired = view.acl_tokens().filter(|token| token.is_expired(now)).take(crate::limits::REAPED_TOKENS_MAX);
+    let expired = view
+        .acl_tokens()
+        .filter(|token| token.is_expired(now))
+        .take(crate::limits::REAPED_TOKENS_MAX);
     let accessors: Vec<String> = expired.map(|token| token.accessor_id.clone()).collect();
     (!accessors.is_empty()).then_some(AclCommand::DeleteTokens(accessors))
 }

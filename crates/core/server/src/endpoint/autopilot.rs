@@ -35,7 +35,10 @@ pub fn config(view: &View) -> AutopilotConfig {
 pub fn usage(view: &View) -> ServiceUsage {
     let mut usage = ServiceUsage {
         nodes: view.nodes().count() as u64,
-        connect_service_instances: KINDS.iter().map(|kind| ((*kind).to_owned(), 0)).collect::<BTreeMap<_, _>>(),
+        connect_service_instances: KINDS
+            .iter()
+            .map(|kind| ((*kind).to_owned(), 0))
+            .collect::<BTreeMap<_, _>>(),
         ..ServiceUsage::default()
     };
     let mut names = BTreeSet::new();

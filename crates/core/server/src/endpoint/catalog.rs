@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use filter::Filter;
 use model::{
-    CheckId, Deregistration, HealthCheck, NodeName, NodeService, NodeServices, Registration, ServiceId,
-    ServiceInstance, ServiceName, TextMap,
+    CheckId, Deregistration, HealthCheck, NodeName, NodeService, NodeServices, Registration,
+    ServiceId, ServiceInstance, ServiceName, TextMap,
 };
 use state::{Instance, View};
 
@@ -18,17 +18,29 @@ use crate::filter_rows::{NodeRow, NodeServiceRow, ServiceInstanceRow};
 use crate::near::Near;
 use crate::request::{Answer, RequestError};
 
-pub(super) fn nodes(view: &View, caller: &Caller, meta: &TextMap, near: &str, filter: Option<&Filter>) -> Answer {
+pub(super) fn nodes(
+    view: &View,
+    caller: &Caller,
+    meta: &TextMap,
+    near: &str,
+    filter: Option<&Filter>,
+) -> Answer {
     let visible = view.nodes().filter(|node| can_read(caller, &node.node, ""));
     let with_meta = visible.filter(|node| has_meta(node.meta.as_ref(), meta));
-    let wanted = with_meta.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
+    let wanted =
+        with_meta.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
     let rows = wanted.map(Arc::clone).collect();
     Answer::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
 }
 
-/// Returns the names and tags of services. They need no permission for nodes, so a hidden node counts as one without
-/// any values.
-pub(super) fn services(view: &View, caller: &Caller, meta: &TextMap, filter: Option<&Filter>) -> Answer {
+/// Returns the names and tags of services. They need no permission for nodes, so a hidden node
+/// counts as one without any values.
+pub(super) fn services(
+    view: &View,
+    caller: &Caller,
+    meta: &TextMap,
+    filter: Option<&Filter>,
+) -> Answer {
     let mut tags_by_name: BTreeMap<&ServiceName, BTreeSet<&String>> = BTreeMap::new();
     let blank = Arc::default();
     let wanted = |instance: &&Arc<Instance>| {
@@ -36,14 +48,20 @@ pub(super) fn services(view: &View, caller: &Caller, meta: &TextMap, filter: Opt
             return true;
         }
         let node = if can_read(caller, &instance.node.node, "") { &instance.node } else { &blank };
-        let row = ServiceInstance { node: Arc::clone(node), service: Arc::clone(&instance.service) };
-        has_meta(node.meta.as_ref(), meta) && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&row)))
+        let row =
+            ServiceInstance { node: Arc::clone(node), service: Arc::clone(&instance.service) };
+        has_meta(node.meta.as_ref(), meta)
+            && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&row)))
     };
-    for instance in view.instances().filter(|it| can_read_service(caller, &it.service.service)).filter(wanted) {
+    for instance in
+        view.instances().filter(|it| can_read_service(caller, &it.service.service)).filter(wanted)
+    {
         tags_by_name.entry(&instance.service.service).or_default().extend(&instance.service.tags);
     }
     let plain = |tags: BTreeSet<&String>| tags.into_iter().cloned().collect();
-    Answer::Services(tags_by_name.into_iter().map(|(name, tags)| (name.to_string(), plain(tags))).collect())
+    Answer::Services(
+        tags_by_name.into_iter().map(|(name, tags)| (name.to_string(), plain(tags))).collect(),
+    )
 }
 
 pub(super) fn flat(instance: &Arc<Instance>) -> ServiceInstance {
@@ -71,9 +89,11 @@ fn node_with_services<'a>(
     filter: Option<&Filter>,
 ) -> Option<NodeServices> {
     let node = Arc::clone(view.node(name)?);
-    let wanted =
-        |instance: &&Arc<Instance>| filter.is_none_or(|filter| filter.matches(&NodeServiceRow(&instance.service)));
-    let by_id = |instance: &Arc<Instance>| (instance.service.id.to_string(), Arc::clone(&instance.service));
+    let wanted = |instance: &&Arc<Instance>| {
+        filter.is_none_or(|filter| filter.matches(&NodeServiceRow(&instance.service)))
+    };
+    let by_id =
+        |instance: &Arc<Instance>| (instance.service.id.to_string(), Arc::clone(&instance.service));
     Some(NodeServices { node, services: instances.filter(wanted).map(by_id).collect() })
 }
 
@@ -88,7 +108,9 @@ pub(super) fn node_services<'a>(
 
 pub(super) fn node_dump(view: &View, name: &NodeName) -> Answer {
     let services = node_with_services(view, name, view.instances_on(name), None);
-    Answer::NodeDump(services.map(|services| (services, view.checks_on(name).map(Arc::clone).collect())))
+    Answer::NodeDump(
+        services.map(|services| (services, view.checks_on(name).map(Arc::clone).collect())),
+    )
 }
 
 pub(super) fn nodes_by_address(view: &View, address: &str) -> Answer {
@@ -96,11 +118,16 @@ pub(super) fn nodes_by_address(view: &View, address: &str) -> Answer {
 }
 
 pub(super) fn services_by_address(view: &View, address: &str) -> Answer {
-    Answer::ServiceNodes(view.instances().filter(|instance| instance.service.address == address).map(flat).collect())
+    Answer::ServiceNodes(
+        view.instances().filter(|instance| instance.service.address == address).map(flat).collect(),
+    )
 }
 
 /// Validates a registration and sets derived fields.
-pub(super) fn prepare_register(given: &Registration, datacenter: &str) -> Result<Registration, RequestError> {
+pub(super) fn prepare_register(
+    given: &Registration,
+    datacenter: &str,
+) -> Result<Registration, RequestError> {
     if given.node.is_empty() {
         return Err(failed("Must provide node"));
     }
@@ -115,7 +142,8 @@ pub(super) fn prepare_register(given: &Registration, datacenter: &str) -> Result
     if let Some(service) = &mut registration.service {
         prepare_service(service)?;
     }
-    let checks = registration.check.take().into_iter().chain(std::mem::take(&mut registration.checks));
+    let checks =
+        registration.check.take().into_iter().chain(std::mem::take(&mut registration.checks));
     registration.checks = checks.map(|check| prepare_check(check, &given.node)).collect();
     Ok(registration)
 }
@@ -131,10 +159,13 @@ pub(super) fn check_uuid(id: &str) -> Result<(), RequestError> {
     if id.bytes().enumerate().any(|(at, byte)| is_group_end(at) && byte != b'-') {
         return Err(failed("Bad node ID: uuid is improperly formatted"));
     }
-    match id.bytes().enumerate().find(|(at, byte)| !is_group_end(*at) && !byte.is_ascii_hexdigit()) {
+    match id.bytes().enumerate().find(|(at, byte)| !is_group_end(*at) && !byte.is_ascii_hexdigit())
+    {
         Some((_, byte)) => {
             let rendered = char::from(byte);
-            Err(failed(format!("Bad node ID: encoding/hex: invalid byte: U+{byte:04X} {rendered:?}")))
+            Err(failed(format!(
+                "Bad node ID: encoding/hex: invalid byte: U+{byte:04X} {rendered:?}"
+            )))
         }
         None => Ok(()),
     }
@@ -164,7 +195,9 @@ fn check_mesh(service: &NodeService) -> Result<(), RequestError> {
     match errors.len() {
         0 => Ok(()),
         1 => Err(failed(format!("1 error occurred:\n\t* {}\n\n", errors[0]))),
-        count => Err(failed(format!("{count} errors occurred:\n\t* {}\n\n", errors.join("\n\t* ")))),
+        count => {
+            Err(failed(format!("{count} errors occurred:\n\t* {}\n\n", errors.join("\n\t* "))))
+        }
     }
 }
 

@@ -24,8 +24,8 @@ pub(super) fn of_node(view: &View, node: &NodeName, segment: Option<&str>) -> An
     Answer::Coordinates(view.coordinates_of(node).filter(wanted).map(named).collect())
 }
 
-/// Returns the servers of the local datacenter with their coordinates. A server without a coordinate is at the origin
-/// with the maximum error.
+/// Returns the servers of the local datacenter with their coordinates. A server without a
+/// coordinate is at the origin with the maximum error.
 #[must_use]
 pub fn datacenters(view: &View, datacenter: &str) -> Vec<DatacenterCoordinates> {
     let coordinate = |node: &NodeName| {
@@ -43,7 +43,8 @@ pub fn datacenters(view: &View, datacenter: &str) -> Vec<DatacenterCoordinates> 
 /// Validates a coordinate before it is queued.
 ///
 /// # Errors
-/// Returns an error if the coordinate has other dimensions than those of the agents or is otherwise invalid.
+/// Returns an error if the coordinate has other dimensions than those of the agents or is otherwise
+/// invalid.
 pub fn check_coordinate(given: &NodeCoordinate) -> Result<(), RequestError> {
     if given.coord.is_valid() { Ok(()) } else { Err(failed("incompatible coordinate")) }
 }

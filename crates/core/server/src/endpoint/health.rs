@@ -33,13 +33,16 @@ impl InstanceSelection<'_> {
 }
 
 /// Returns the selected instances with their checks.
-pub(super) fn rows<'a>(instances: impl Iterator<Item = &'a Arc<Instance>>, wanted: &InstanceSelection<'_>) -> Answer {
+pub(super) fn rows<'a>(
+    instances: impl Iterator<Item = &'a Arc<Instance>>,
+    wanted: &InstanceSelection<'_>,
+) -> Answer {
     let rows = instances.filter(|instance| wanted.wants(instance)).map(|instance| instance.row());
     Answer::Health(Arc::new(rows.collect()))
 }
 
-/// Returns the JSON, and whether ACLs removed any instance. It combines the cached JSON of the instances, so only
-/// changed instances are encoded.
+/// Returns the JSON, and whether ACLs removed any instance. It combines the cached JSON of the
+/// instances, so only changed instances are encoded.
 pub(super) fn render<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     caller: &Caller,
@@ -51,7 +54,9 @@ pub(super) fn render<'a>(
         is_filtered |= !is_seen;
         is_seen
     };
-    let json = join_json(instances.filter(is_seen).filter(|it| wanted.wants(it)).map(|instance| instance.json()));
+    let json = join_json(
+        instances.filter(is_seen).filter(|it| wanted.wants(it)).map(|instance| instance.json()),
+    );
     (json, is_filtered)
 }
 
@@ -65,11 +70,20 @@ pub(super) struct Rows<'a> {
 
 impl Rows<'_> {
     /// Returns the selected checks that the caller can read.
-    pub(super) fn collect<'a>(&self, view: &View, checks: impl Iterator<Item = &'a Arc<HealthCheck>>) -> Answer {
+    pub(super) fn collect<'a>(
+        &self,
+        view: &View,
+        checks: impl Iterator<Item = &'a Arc<HealthCheck>>,
+    ) -> Answer {
         let wanted = |check: &&Arc<HealthCheck>| {
-            on_node_with(view, self.meta, check) && self.filter.is_none_or(|filter| filter.matches(&CheckRow(check)))
+            on_node_with(view, self.meta, check)
+                && self.filter.is_none_or(|filter| filter.matches(&CheckRow(check)))
         };
-        let rows = checks.filter(|check| can_read_check(self.caller, check)).filter(wanted).map(Arc::clone).collect();
+        let rows = checks
+            .filter(|check| can_read_check(self.caller, check))
+            .filter(wanted)
+            .map(Arc::clone)
+            .collect();
         Answer::Checks(Near::new(view, self.near).sort(rows, |check| &check.node))
     }
 }

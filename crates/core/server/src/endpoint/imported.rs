@@ -47,21 +47,36 @@ fn refused() -> RequestError {
     RequestError::new(ErrorKind::BadRequest, text)
 }
 
-/// Returns the result of a query; empty if the peering or the service is unknown. Rows are not sorted by distance,
-/// because imported nodes have no coordinates.
-pub(super) fn rows(view: &View, peer: &str, query: &Query, filter: Option<&Filter>) -> Result<Answer, RequestError> {
-    let plain = |service: &str| view.imported_service(peer, service).into_iter().flat_map(|found| &found.instances);
-    let mesh = |service: &str| view.imported_service(peer, service).into_iter().flat_map(|found| &found.mesh_instances);
+/// Returns the result of a query; empty if the peering or the service is unknown. Rows are not
+/// sorted by distance, because imported nodes have no coordinates.
+pub(super) fn rows(
+    view: &View,
+    peer: &str,
+    query: &Query,
+    filter: Option<&Filter>,
+) -> Result<Answer, RequestError> {
+    let plain = |service: &str| {
+        view.imported_service(peer, service).into_iter().flat_map(|found| &found.instances)
+    };
+    let mesh = |service: &str| {
+        view.imported_service(peer, service).into_iter().flat_map(|found| &found.mesh_instances)
+    };
     let no_meta = &TextMap::new();
     Ok(match query {
-        Query::ServiceNodes { service, tags, meta, .. } => catalog::service_nodes(plain(service), tags, meta, filter),
-        Query::MeshNodes { service, meta, .. } => catalog::service_nodes(mesh(service), &[], meta, filter),
-        Query::ServiceHealth { service, tags, passing, meta, .. } => {
-            health::rows(plain(service), &health::InstanceSelection { tags, passing: *passing, meta, filter })
+        Query::ServiceNodes { service, tags, meta, .. } => {
+            catalog::service_nodes(plain(service), tags, meta, filter)
         }
-        Query::MeshHealth { service, passing, meta, .. } => {
-            health::rows(mesh(service), &health::InstanceSelection { tags: &[], passing: *passing, meta, filter })
+        Query::MeshNodes { service, meta, .. } => {
+            catalog::service_nodes(mesh(service), &[], meta, filter)
         }
+        Query::ServiceHealth { service, tags, passing, meta, .. } => health::rows(
+            plain(service),
+            &health::InstanceSelection { tags, passing: *passing, meta, filter },
+        ),
+        Query::MeshHealth { service, passing, meta, .. } => health::rows(
+            mesh(service),
+            &health::InstanceSelection { tags: &[], passing: *passing, meta, filter },
+        ),
         Query::AllHealth { tags, passing, meta } => {
             let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter };
             health::rows(all(view, peer, meta), &wanted)
@@ -69,15 +84,25 @@ pub(super) fn rows(view: &View, peer: &str, query: &Query, filter: Option<&Filte
         // Gateways are not exported.
         Query::IngressHealth { .. } => Answer::Health(Arc::default()),
         Query::ServiceChecks { service, .. } => checks(plain(service), filter, |_| true),
-        Query::NodeChecks { node } => checks(all(view, peer, no_meta), filter, |check| is_on(&check.node, node)),
+        Query::NodeChecks { node } => {
+            checks(all(view, peer, no_meta), filter, |check| is_on(&check.node, node))
+        }
         Query::ChecksInState { state, meta, .. } => {
-            checks(all(view, peer, meta), filter, |check| state == "any" || check.status.as_str() == state)
+            checks(all(view, peer, meta), filter, |check| {
+                state == "any" || check.status.as_str() == state
+            })
         }
         Query::NodeServices { node } => {
-            let found: Vec<_> = all(view, peer, no_meta).filter(|it| is_on(&it.node.node, node)).collect();
-            Answer::NodeServices(found.first().map(|first| NodeServices {
-                node: Arc::clone(&first.node),
-                services: found.iter().map(|it| (it.service.id.to_string(), Arc::clone(&it.service))).collect(),
+            let found: Vec<_> =
+                all(view, peer, no_meta).filter(|it| is_on(&it.node.node, node)).collect();
+            Answer::NodeServices(found.first().map(|first| {
+                NodeServices {
+                    node: Arc::clone(&first.node),
+                    services: found
+                        .iter()
+                        .map(|it| (it.service.id.to_string(), Arc::clone(&it.service)))
+                        .collect(),
+                }
             }))
         }
         Query::Nodes { meta, .. } => nodes(view, peer, meta, filter),
@@ -86,7 +111,11 @@ pub(super) fn rows(view: &View, peer: &str, query: &Query, filter: Option<&Filte
     })
 }
 
-fn all<'a>(view: &'a View, peer: &'a str, meta: &'a TextMap) -> impl Iterator<Item = &'a Arc<Instance>> {
+fn all<'a>(
+    view: &'a View,
+    peer: &'a str,
+    meta: &'a TextMap,
+) -> impl Iterator<Item = &'a Arc<Instance>> {
     let instances = view.imported_services(peer).flat_map(|imported| &imported.instances);
     instances.filter(|instance| has_meta(instance.node.meta.as_ref(), meta))
 }
@@ -101,24 +130,29 @@ fn checks<'a>(
     is_wanted: impl Fn(&HealthCheck) -> bool,
 ) -> Answer {
     let checks = instances.flat_map(|instance| instance.checks.iter());
-    let wanted = checks.filter(|check| is_wanted(check) && filter.is_none_or(|it| it.matches(&CheckRow(check))));
+    let wanted = checks
+        .filter(|check| is_wanted(check) && filter.is_none_or(|it| it.matches(&CheckRow(check))));
     Answer::Checks(wanted.map(Arc::clone).collect())
 }
 
 fn nodes(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Answer {
     let wanted = all(view, peer, meta).map(|instance| &instance.node);
     let wanted = wanted.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
-    let by_name: BTreeMap<&str, _> = wanted.map(|node| (node.node.as_str(), Arc::clone(node))).collect();
+    let by_name: BTreeMap<&str, _> =
+        wanted.map(|node| (node.node.as_str(), Arc::clone(node))).collect();
     Answer::Nodes(by_name.into_values().collect())
 }
 
 fn services(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Answer {
     let mut tags_by_name: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for instance in all(view, peer, meta) {
-        if filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&catalog::flat(instance)))) {
+        if filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&catalog::flat(instance))))
+        {
             let tags = tags_by_name.entry(instance.service.service.to_string()).or_default();
             tags.extend(instance.service.tags.iter().cloned());
         }
     }
-    Answer::Services(tags_by_name.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect())
+    Answer::Services(
+        tags_by_name.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect(),
+    )
 }

@@ -22,13 +22,16 @@ pub(super) fn list(view: &View, prefix: &Key) -> Answer {
     Answer::Kv(view.kv_under(prefix).map(Arc::clone).collect())
 }
 
-/// Returns the visible keys under a prefix. Each key is truncated after the first separator that follows the prefix, and
-/// duplicates are removed.
+/// Returns the visible keys under a prefix. Each key is truncated after the first separator that
+/// follows the prefix, and duplicates are removed.
 pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8]) -> Answer {
     let mut keys: Vec<Key> = Vec::new();
-    for entry in view.kv_under(prefix).filter(|entry| caller.allows(Resource::Key, &entry.key, Level::Read)) {
+    for entry in
+        view.kv_under(prefix).filter(|entry| caller.allows(Resource::Key, &entry.key, Level::Read))
+    {
         let key = &entry.key;
-        let cut = find(&key[prefix.len()..], separator).map(|at| &key[..prefix.len() + at + separator.len()]);
+        let cut = find(&key[prefix.len()..], separator)
+            .map(|at| &key[..prefix.len() + at + separator.len()]);
         match cut {
             Some(cut) if keys.last().is_some_and(|last| **last == *cut) => {}
             Some(cut) => keys.push(Key::new(cut)),
@@ -41,7 +44,9 @@ pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8])
 pub(super) fn wants_times(query: &Query) -> bool {
     matches!(
         query,
-        Query::KvGet { times: true, .. } | Query::KvList { times: true, .. } | Query::KvAt { times: true, .. }
+        Query::KvGet { times: true, .. }
+            | Query::KvList { times: true, .. }
+            | Query::KvAt { times: true, .. }
     )
 }
 
@@ -53,9 +58,13 @@ fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     if part.is_empty() { None } else { text.windows(part.len()).position(|window| window == part) }
 }
 
-/// Validates a change of a key. Returns `None` if a lock-delay prevents it. Only the deletion of a tree may have an
-/// empty key, which deletes all keys.
-pub(super) fn prepare(view: &View, change: &KvChange, leading: &Leading<'_>) -> Result<Option<KvChange>, RequestError> {
+/// Validates a change of a key. Returns `None` if a lock-delay prevents it. Only the deletion of a
+/// tree may have an empty key, which deletes all keys.
+pub(super) fn prepare(
+    view: &View,
+    change: &KvChange,
+    leading: &Leading<'_>,
+) -> Result<Option<KvChange>, RequestError> {
     if change.key.is_empty() && change.verb != KvVerb::DeleteTree {
         return Err(failed("Must provide key"));
     }
@@ -70,13 +79,16 @@ pub(super) fn prepare(view: &View, change: &KvChange, leading: &Leading<'_>) -> 
         return Err(failed("missing session"));
     }
     check_id(&change.session)?;
-    // The lock must fail if a lock-delay starts before the command is applied. The index identifies the state that was
-    // checked.
+    // The lock must fail if a lock-delay starts before the command is applied. The index identifies
+    // the state that was checked.
     Ok(Some(KvChange { index: view.index(), ..change }))
 }
 
 /// Returns the change with the current time, which determines when the entry expires.
-pub(super) fn with_timestamp(change: &KvChange, leading: &Leading<'_>) -> Result<KvChange, RequestError> {
+pub(super) fn with_timestamp(
+    change: &KvChange,
+    leading: &Leading<'_>,
+) -> Result<KvChange, RequestError> {
     let ttl = Duration::from_nanos(change.ttl);
     let refused = |text: String| Err(RequestError::new(ErrorKind::BadRequest, text));
     if !ttl.is_zero() && !(KEY_TTL_MIN..=KEY_TTL_MAX).contains(&ttl) {
@@ -89,7 +101,8 @@ pub(super) fn with_timestamp(change: &KvChange, leading: &Leading<'_>) -> Result
     Ok(KvChange { time: leading.time.whole_milliseconds(), ..change.clone() })
 }
 
-/// Returns whether the lock-delay of a key is active, because its last holder may not have noticed the loss.
+/// Returns whether the lock-delay of a key is active, because its last holder may not have noticed
+/// the loss.
 pub(super) fn is_delayed(view: &View, key: &Key, leading: &Leading<'_>) -> bool {
     view.lock_delay(key).is_some_and(|delay| !leading.locks.is_over(leading.now, delay))
 }

@@ -29,7 +29,12 @@ pub(super) fn versions(view: &View, key: &Key) -> Result<Answer, RequestError> {
     Ok(Answer::KvHistory(key.clone(), view.kv_history(key).map_err(refused)?))
 }
 
-pub(super) fn at(view: &View, key: &Key, index: u64, is_recurse: bool) -> Result<Answer, RequestError> {
+pub(super) fn at(
+    view: &View,
+    key: &Key,
+    index: u64,
+    is_recurse: bool,
+) -> Result<Answer, RequestError> {
     let found = match is_recurse {
         true => view.kv_under_at(key, index),
         false => view.kv_at(key, index).map(|entry| entry.into_iter().collect()),
@@ -40,7 +45,12 @@ pub(super) fn at(view: &View, key: &Key, index: u64, is_recurse: bool) -> Result
 pub(super) fn to_api<'a>(key: &'a Key, versions: &'a [KvVersion]) -> Vec<VersionJson<'a>> {
     let show = |version: &'a KvVersion| match &version.entry {
         Some(entry) => VersionJson::Entry(TimedKvEntry::from(&**entry)),
-        None => VersionJson::Deletion { key, deleted: true, modify_index: version.index, modify_time: version.time },
+        None => VersionJson::Deletion {
+            key,
+            deleted: true,
+            modify_index: version.index,
+            modify_time: version.time,
+        },
     };
     versions.iter().map(show).collect()
 }

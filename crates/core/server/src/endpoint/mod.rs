@@ -1,5 +1,5 @@
-//! Implementation of the requests: validation and commands of writes, and dependencies, rows and JSON of queries. Each
-//! family of endpoints has its own file.
+//! Implementation of the requests: validation and commands of writes, and dependencies, rows and
+//! JSON of queries. Each family of endpoints has its own file.
 
 pub mod autopilot;
 mod catalog;
@@ -26,7 +26,9 @@ pub use session::check_id as check_session_id;
 use crate::acl::{self, Caller, visibility};
 use crate::leader::lock_delays::LockClock;
 use crate::near::sorted;
-use crate::request::{Answer, ErrorKind, MeshQuery, Page, Query, RequestError, Response, UiQuery, Write};
+use crate::request::{
+    Answer, ErrorKind, MeshQuery, Page, Query, RequestError, Response, UiQuery, Write,
+};
 use crate::result_cache::QueryResult;
 use crate::{mesh, peering, replication};
 
@@ -45,33 +47,45 @@ impl<'a> Dependency<'a> {
     }
 }
 
-/// Returns the data that the result of a query depends on, which determines its index and watches. A filter can depend
-/// on more than the result contains.
+/// Returns the data that the result of a query depends on, which determines its index and watches.
+/// A filter can depend on more than the result contains.
 #[must_use]
 pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
     use Table::{Checks, Coordinates, Nodes, PreparedQueries, Services};
     Dependency(match query {
-        Query::KvGet { key, .. } | Query::KvHistory { key } | Query::KvAt { key, is_recurse: false, .. } => {
-            Source::Key(key)
-        }
+        Query::KvGet { key, .. }
+        | Query::KvHistory { key }
+        | Query::KvAt { key, is_recurse: false, .. } => Source::Key(key),
         Query::KvAt { key, .. } => Source::Prefix(key),
-        Query::KvList { prefix, .. } | Query::KvKeys { prefix, .. } | Query::KvSince { prefix, .. } => {
-            Source::Prefix(prefix)
-        }
+        Query::KvList { prefix, .. }
+        | Query::KvKeys { prefix, .. }
+        | Query::KvSince { prefix, .. } => Source::Prefix(prefix),
         Query::Nodes { .. } | Query::NodesByAddress { .. } => Source::Tables(&[Nodes]),
         Query::Services { meta } if meta.is_empty() && !is_filtered => Source::Tables(&[Services]),
-        Query::Services { .. } | Query::ServicesByAddress { .. } => Source::Tables(&[Nodes, Services]),
-        Query::ServiceNodes { service, .. } | Query::ServiceHealth { service, .. } => Source::Service(service),
-        Query::MeshNodes { service, .. } | Query::MeshHealth { service, .. } => Source::Mesh(service),
+        Query::Services { .. } | Query::ServicesByAddress { .. } => {
+            Source::Tables(&[Nodes, Services])
+        }
+        Query::ServiceNodes { service, .. } | Query::ServiceHealth { service, .. } => {
+            Source::Service(service)
+        }
+        Query::MeshNodes { service, .. } | Query::MeshHealth { service, .. } => {
+            Source::Mesh(service)
+        }
         Query::NodeServices { node } => Source::Node(node),
-        Query::ServiceChecks { meta, .. } | Query::ChecksInState { meta, .. } if !meta.is_empty() => {
+        Query::ServiceChecks { meta, .. } | Query::ChecksInState { meta, .. }
+            if !meta.is_empty() =>
+        {
             Source::Tables(&[Nodes, Checks])
         }
         Query::NodeChecks { .. } | Query::ServiceChecks { .. } | Query::ChecksInState { .. } => {
             Source::Tables(&[Checks])
         }
-        Query::Ui(UiQuery::GatewayServices { .. }) => Source::Tables(&[Nodes, Services, Checks, Table::ConfigEntries]),
-        Query::AllHealth { .. } | Query::NodeDump { .. } | Query::Ui(_) => Source::Tables(&[Nodes, Services, Checks]),
+        Query::Ui(UiQuery::GatewayServices { .. }) => {
+            Source::Tables(&[Nodes, Services, Checks, Table::ConfigEntries])
+        }
+        Query::AllHealth { .. } | Query::NodeDump { .. } | Query::Ui(_) => {
+            Source::Tables(&[Nodes, Services, Checks])
+        }
         Query::Session { id } => Source::Session(id),
         Query::Sessions => Source::Tables(&[Table::Sessions]),
         Query::NodeSessions { node } => Source::NodeSessions(node),
@@ -86,7 +100,9 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
         Query::Coordinates { .. } | Query::NodeCoordinates { .. } => Source::Tables(&[Coordinates]),
         Query::PreparedQueries | Query::PreparedQuery { .. } => Source::Tables(&[PreparedQueries]),
         // These queries do not block, and their index has no meaning.
-        Query::ExplainQuery { .. } | Query::ExecuteQuery(_) | Query::ServeQuery(_) => Source::Tables(&[]),
+        Query::ExplainQuery { .. } | Query::ExecuteQuery(_) | Query::ServeQuery(_) => {
+            Source::Tables(&[])
+        }
     })
 }
 
@@ -106,8 +122,8 @@ pub fn never_blocks(query: &Query) -> bool {
     )
 }
 
-/// Returns whether the rows are sorted by distance. The order then also depends on coordinates, which do not wake
-/// blocking queries.
+/// Returns whether the rows are sorted by distance. The order then also depends on coordinates,
+/// which do not wake blocking queries.
 pub(crate) fn is_sorted_by_distance(query: &Query) -> bool {
     match query {
         Query::Nodes { near, .. }
@@ -142,8 +158,8 @@ pub fn check_query(query: &Query) -> Result<(), RequestError> {
     }
 }
 
-/// Parses the filter expression of a query. Returns `None` for an empty text and for queries without support for
-/// filters.
+/// Parses the filter expression of a query. Returns `None` for an empty text and for queries
+/// without support for filters.
 ///
 /// # Errors
 /// Returns an error if the expression is invalid.
@@ -151,7 +167,9 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
     let schema: &Schema = match query {
         _ if text.is_empty() => return Ok(None),
         Query::Nodes { .. } => &filter::NODE,
-        Query::Services { .. } | Query::ServiceNodes { .. } | Query::MeshNodes { .. } => &filter::SERVICE_INSTANCE,
+        Query::Services { .. } | Query::ServiceNodes { .. } | Query::MeshNodes { .. } => {
+            &filter::SERVICE_INSTANCE
+        }
         Query::NodeServices { .. } => &filter::NODE_SERVICE,
         Query::ServiceHealth { .. } | Query::MeshHealth { .. } => &filter::HEALTH,
         Query::IngressHealth { .. } | Query::AllHealth { .. } => &filter::HEALTH,
@@ -161,23 +179,34 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
         Query::Mesh(MeshQuery::ImportedServices) => &filter::IMPORTED_SERVICE,
         Query::Ui(UiQuery::Services) => &filter::HEALTH,
         Query::Ui(UiQuery::Nodes) => &filter::NODE,
-        Query::Mesh(_) | Query::Ui(UiQuery::Node { .. } | UiQuery::GatewayServices { .. }) => return Ok(None),
-        Query::NodeChecks { .. } | Query::ServiceChecks { .. } | Query::ChecksInState { .. } => &filter::CHECK,
+        Query::Mesh(_) | Query::Ui(UiQuery::Node { .. } | UiQuery::GatewayServices { .. }) => {
+            return Ok(None);
+        }
+        Query::NodeChecks { .. } | Query::ServiceChecks { .. } | Query::ChecksInState { .. } => {
+            &filter::CHECK
+        }
         Query::KvGet { .. } | Query::KvList { .. } | Query::KvKeys { .. } => return Ok(None),
-        Query::NodeDump { .. } | Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => return Ok(None),
+        Query::NodeDump { .. } | Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => {
+            return Ok(None);
+        }
         Query::Session { .. } | Query::Sessions | Query::NodeSessions { .. } => return Ok(None),
         Query::KvHistory { .. } | Query::KvAt { .. } => return Ok(None),
         Query::Txn { .. } | Query::KvSince { .. } | Query::Acl(_) => return Ok(None),
-        Query::Coordinates { .. } | Query::NodeCoordinates { .. } | Query::PreparedQueries => return Ok(None),
+        Query::Coordinates { .. } | Query::NodeCoordinates { .. } | Query::PreparedQueries => {
+            return Ok(None);
+        }
         Query::PreparedQuery { .. } | Query::ExplainQuery { .. } => return Ok(None),
-        Query::ExecuteQuery(_) | Query::ServeQuery(_) | Query::Changes(_) | Query::Peering(_) => return Ok(None),
+        Query::ExecuteQuery(_) | Query::ServeQuery(_) | Query::Changes(_) | Query::Peering(_) => {
+            return Ok(None);
+        }
         Query::Imported { query, .. } => return parse_filter(query, text),
     };
     let wrong = |error| failed(format!("Failed to create boolean expression evaluator: {error}"));
     Filter::parse(text, schema).map(Some).map_err(wrong)
 }
 
-/// Returns the result of a query, without rows that the caller cannot read. `datacenter` is that of the server.
+/// Returns the result of a query, without rows that the caller cannot read. `datacenter` is that of
+/// the server.
 ///
 /// # Errors
 /// Returns an error if the caller lacks the permission for the query, or if the query fails.
@@ -223,27 +252,40 @@ fn rows(
         Query::KvList { prefix, .. } => kv::list(view, prefix),
         Query::KvKeys { prefix, separator } => kv::keys(view, caller, prefix, separator),
         Query::KvHistory { key } => kv_history::versions(view, key)?,
-        Query::KvAt { key, index, is_recurse, .. } => kv_history::at(view, key, *index, *is_recurse)?,
+        Query::KvAt { key, index, is_recurse, .. } => {
+            kv_history::at(view, key, *index, *is_recurse)?
+        }
         Query::Nodes { meta, near } => catalog::nodes(view, caller, meta, origin(near), filter),
         Query::Services { meta } => catalog::services(view, caller, meta, filter),
-        Query::ServiceNodes { tags, meta, near, .. } => catalog::service_nodes(instances(near), tags, meta, filter),
-        Query::MeshNodes { meta, near, .. } => catalog::service_nodes(instances(near), &[], meta, filter),
+        Query::ServiceNodes { tags, meta, near, .. } => {
+            catalog::service_nodes(instances(near), tags, meta, filter)
+        }
+        Query::MeshNodes { meta, near, .. } => {
+            catalog::service_nodes(instances(near), &[], meta, filter)
+        }
         Query::NodeServices { node } => catalog::node_services(view, node, instances(""), filter),
-        Query::ServiceHealth { tags, passing, meta, near, .. } => {
-            health::rows(instances(near), &health::InstanceSelection { tags, passing: *passing, meta, filter })
-        }
-        Query::MeshHealth { passing, meta, near, .. } | Query::IngressHealth { passing, meta, near, .. } => {
-            health::rows(instances(near), &health::InstanceSelection { tags: &[], passing: *passing, meta, filter })
-        }
+        Query::ServiceHealth { tags, passing, meta, near, .. } => health::rows(
+            instances(near),
+            &health::InstanceSelection { tags, passing: *passing, meta, filter },
+        ),
+        Query::MeshHealth { passing, meta, near, .. }
+        | Query::IngressHealth { passing, meta, near, .. } => health::rows(
+            instances(near),
+            &health::InstanceSelection { tags: &[], passing: *passing, meta, filter },
+        ),
         Query::NodeChecks { node } => {
-            health::Rows { meta: &TextMap::new(), near: "", filter, caller }.collect(view, view.checks_on(node))
+            health::Rows { meta: &TextMap::new(), near: "", filter, caller }
+                .collect(view, view.checks_on(node))
         }
         Query::ServiceChecks { service, meta, near } => {
-            health::Rows { meta, near: origin(near), filter, caller }.collect(view, view.checks_of(service))
+            health::Rows { meta, near: origin(near), filter, caller }
+                .collect(view, view.checks_of(service))
         }
-        Query::ChecksInState { state, meta, near } => {
-            health::checks_in_state(view, state, &health::Rows { meta, near: origin(near), filter, caller })
-        }
+        Query::ChecksInState { state, meta, near } => health::checks_in_state(
+            view,
+            state,
+            &health::Rows { meta, near: origin(near), filter, caller },
+        ),
         Query::NodeDump { node } => catalog::node_dump(view, node),
         Query::NodesByAddress { address } => catalog::nodes_by_address(view, address),
         Query::ServicesByAddress { address } => catalog::services_by_address(view, address),
@@ -251,24 +293,33 @@ fn rows(
         Query::Sessions => session::all(view),
         Query::NodeSessions { node } => session::on_node(view, node),
         Query::KvSince { prefix, since } => Answer::KvSince(view.kv_since(prefix, *since)),
-        Query::AllHealth { tags, passing, meta } => {
-            health::rows(instances(""), &health::InstanceSelection { tags, passing: *passing, meta, filter })
-        }
+        Query::AllHealth { tags, passing, meta } => health::rows(
+            instances(""),
+            &health::InstanceSelection { tags, passing: *passing, meta, filter },
+        ),
         Query::Txn { operations } => match acl::check::txn_reads(caller, operations) {
             refused if refused.errors.is_empty() => txn::read_txn(view, caller, operations),
             refused => Answer::Txn(refused),
         },
-        Query::Ui(query) => Answer::Document(ui::evaluate(view, caller, query, filter, datacenter)?),
-        Query::Mesh(query) => Answer::Document(mesh::evaluate(view, caller, query, filter, datacenter)?),
+        Query::Ui(query) => {
+            Answer::Document(ui::evaluate(view, caller, query, filter, datacenter)?)
+        }
+        Query::Mesh(query) => {
+            Answer::Document(mesh::evaluate(view, caller, query, filter, datacenter)?)
+        }
         Query::Acl(query) => Answer::Acl(acl::query::evaluate(view, caller, query)?),
         Query::Coordinates { segment } => coordinate::all(view, segment.as_deref()),
-        Query::NodeCoordinates { node, segment } => coordinate::of_node(view, node, segment.as_deref()),
+        Query::NodeCoordinates { node, segment } => {
+            coordinate::of_node(view, node, segment.as_deref())
+        }
         Query::PreparedQueries => prepared_query::list(view, caller),
         Query::PreparedQuery { id } => prepared_query::get(view, caller, id)?,
         Query::ExplainQuery { id_or_name } => prepared_query::explain(view, caller, id_or_name)?,
         Query::ExecuteQuery(wanted) => prepared_query::execute(view, caller, wanted, datacenter)?,
         Query::ServeQuery(wanted) => prepared_query::serve(view, caller, wanted, datacenter),
-        Query::Changes(asked) => Answer::SourceChanges(replication::answer(view, caller, asked, datacenter)?),
+        Query::Changes(asked) => {
+            Answer::SourceChanges(replication::answer(view, caller, asked, datacenter)?)
+        }
         Query::Peering(query) => Answer::Document(peering::evaluate(view, query)),
         Query::Imported { peer, query } => imported::rows(view, peer, query, filter)?,
     })
@@ -307,20 +358,28 @@ pub(crate) fn render(
     {
         acl::table::check_query(caller, query)?;
         let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter };
-        let instances = sorted(view, visibility::origin(view, caller, near), view.instances_of(service));
+        let instances =
+            sorted(view, visibility::origin(view, caller, near), view.instances_of(service));
         let (json, is_filtered) = health::render(instances, caller, &wanted);
         return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
     }
     let (response, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
-    Ok(QueryResult { fencing_token: fencing_token(view, query, &response), is_filtered, ..encode(&response, query)? })
+    Ok(QueryResult {
+        fencing_token: fencing_token(view, query, &response),
+        is_filtered,
+        ..encode(&response, query)?
+    })
 }
 
-/// Returns the fencing token of a result with a single entry, evaluated on this view; 0 if the entry is not locked.
+/// Returns the fencing token of a result with a single entry, evaluated on this view; 0 if the
+/// entry is not locked.
 pub(crate) fn fencing_token(view: &View, query: &Query, response: &Answer) -> u64 {
     match response {
         // A past state has no current lock holder.
         _ if matches!(query, Query::KvAt { .. }) => 0,
-        Answer::Kv(entries) => entries.first().filter(|_| entries.len() == 1).map_or(0, |it| view.fencing_token(it)),
+        Answer::Kv(entries) => {
+            entries.first().filter(|_| entries.len() == 1).map_or(0, |it| view.fencing_token(it))
+        }
         _ => 0,
     }
 }
@@ -339,7 +398,9 @@ fn encode(response: &Answer, query: &Query) -> Result<QueryResult, RequestError>
         Answer::Sessions(rows) => (true, to_json(rows)),
         Answer::NodeDump(dump) => (true, to_json(dump)),
         Answer::KvSince(changes) => (true, to_json(changes)),
-        Answer::KvHistory(key, versions) => (!versions.is_empty(), to_json(&kv_history::to_api(key, versions))),
+        Answer::KvHistory(key, versions) => {
+            (!versions.is_empty(), to_json(&kv_history::to_api(key, versions)))
+        }
         Answer::Txn(response) => (true, to_json(response)),
         Answer::Acl(response) => response.encode(),
         Answer::Document(document) => (document.is_some(), to_json(document)),
@@ -406,13 +467,19 @@ pub fn prepare_write(
     let datacenter = leading.datacenter;
     let command = match write {
         Write::Autopilot(change) => autopilot::prepare(change),
-        Write::Register(registration) => Command::Register(catalog::prepare_register(registration, datacenter)?),
-        Write::Deregister(deregistration) => Command::Deregister(catalog::prepare_deregister(deregistration)?),
+        Write::Register(registration) => {
+            Command::Register(catalog::prepare_register(registration, datacenter)?)
+        }
+        Write::Deregister(deregistration) => {
+            Command::Deregister(catalog::prepare_deregister(deregistration)?)
+        }
         Write::Kv(change) => match kv::prepare(view, change, leading)? {
             Some(change) => Command::KvChange(change),
             None => return Ok(Prepared::Answer(Response::Written(false))),
         },
-        Write::SessionCreate(given) => Command::SessionCreate(session::prepare_create(given, leading.session_ttl_min)?),
+        Write::SessionCreate(given) => {
+            Command::SessionCreate(session::prepare_create(given, leading.session_ttl_min)?)
+        }
         Write::SessionDestroy(id) => {
             check_session_id(id)?;
             Command::SessionDestroy { id: id.clone() }
@@ -421,7 +488,9 @@ pub fn prepare_write(
             let prepare = |registration| catalog::prepare_register(registration, datacenter);
             Command::RegisterAll(registrations.iter().map(prepare).collect::<Result<_, _>>()?)
         }
-        Write::KvCopy(copy) => Command::KvCopy(KvCopy { time: leading.time.whole_milliseconds(), ..copy.clone() }),
+        Write::KvCopy(copy) => {
+            Command::KvCopy(KvCopy { time: leading.time.whole_milliseconds(), ..copy.clone() })
+        }
         Write::Mesh(write) => mesh::prepare(view, write, leading.time)?,
         Write::Txn(operations) => match txn::prepare(view, caller, operations, leading) {
             Ok(operations) => Command::Txn(operations),
@@ -453,7 +522,9 @@ pub fn finish_write(outcome: Outcome) -> Result<Response, RequestError> {
         Outcome::Locked { token } => Ok(Response::Locked { fencing_token: token }),
         Outcome::Txn(response) => Ok(Response::Txn(response)),
         Outcome::Skipped => Ok(Response::Written(true)),
-        Outcome::Outdated => Err(failed("a concurrent write changed the permissions for this one; try again")),
+        Outcome::Outdated => {
+            Err(failed("a concurrent write changed the permissions for this one; try again"))
+        }
         Outcome::Error(text) => Err(failed(text)),
         Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Denied, text)),
     }

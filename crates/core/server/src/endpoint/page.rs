@@ -1,7 +1,7 @@
 //! Pagination of lists with `limit` and `after`, and the depth of key lists.
 //!
-//! A cursor is the name of the last received row and not an offset, so rows that are added or removed between two
-//! requests do not shift the page. Paginated rows are sorted by name.
+//! A cursor is the name of the last received row and not an offset, so rows that are added or
+//! removed between two requests do not shift the page. Paginated rows are sorted by name.
 
 use std::sync::Arc;
 
@@ -13,8 +13,9 @@ const SEPARATOR: u8 = b'/';
 
 /// Returns a page of a result. Results that are not lists are returned unchanged.
 pub(super) fn cut(response: Answer, query: &Query, page: &Page) -> Answer {
-    let instance =
-        |node: &str, service: &NodeService| format!("{}/{node}/{}", service.service, service.id).into_bytes();
+    let instance = |node: &str, service: &NodeService| {
+        format!("{}/{node}/{}", service.service, service.id).into_bytes()
+    };
     let of_check = |check: &HealthCheck| format!("{}/{}", check.node, check.check_id).into_bytes();
     match response {
         Answer::Kv(mut entries) => {
@@ -25,23 +26,30 @@ pub(super) fn cut(response: Answer, query: &Query, page: &Page) -> Answer {
         }
         Answer::Keys(mut keys) => {
             if let (Some(depth), Query::KvKeys { prefix, .. }) = (page.depth, query) {
-                let dir = |key: &Key| cut_at(key, prefix.len(), depth).map_or_else(|| key.clone(), Key::new);
+                let dir = |key: &Key| {
+                    cut_at(key, prefix.len(), depth).map_or_else(|| key.clone(), Key::new)
+                };
                 keys = keys.iter().map(dir).collect();
                 keys.dedup();
             }
             Answer::Keys(rows(keys, page, |key| key.to_vec()))
         }
-        Answer::Nodes(nodes) => Answer::Nodes(rows(nodes, page, |node| node.node.as_bytes().to_vec())),
+        Answer::Nodes(nodes) => {
+            Answer::Nodes(rows(nodes, page, |node| node.node.as_bytes().to_vec()))
+        }
         Answer::Services(services) => {
-            let pairs = rows(services.into_iter().collect(), page, |(name, _)| name.as_bytes().to_vec());
+            let pairs =
+                rows(services.into_iter().collect(), page, |(name, _)| name.as_bytes().to_vec());
             Answer::Services(pairs.into_iter().collect())
         }
-        Answer::ServiceNodes(instances) => {
-            Answer::ServiceNodes(rows(instances, page, |row| instance(&row.node.node, &row.service)))
-        }
+        Answer::ServiceNodes(instances) => Answer::ServiceNodes(rows(instances, page, |row| {
+            instance(&row.node.node, &row.service)
+        })),
         Answer::Health(instances) => {
             let instances = Arc::unwrap_or_clone(instances);
-            Answer::Health(Arc::new(rows(instances, page, |row| instance(&row.node.node, &row.service))))
+            Answer::Health(Arc::new(rows(instances, page, |row| {
+                instance(&row.node.node, &row.service)
+            })))
         }
         Answer::Checks(checks) => Answer::Checks(rows(checks, page, |check| of_check(check))),
         other => other,
@@ -59,7 +67,8 @@ fn rows<T>(rows: Vec<T>, page: &Page, name: impl Fn(&T) -> Vec<u8>) -> Vec<T> {
     named.into_iter().take(limit).map(|(_, row)| row).collect()
 }
 
-/// Truncates a key after the `depth`th separator below the prefix. Returns `None` if the key is not deeper.
+/// Truncates a key after the `depth`th separator below the prefix. Returns `None` if the key is not
+/// deeper.
 fn cut_at(key: &[u8], prefix: usize, depth: u32) -> Option<&[u8]> {
     let below = key.get(prefix..)?;
     let mut separators = below.iter().enumerate().filter(|(_, byte)| **byte == SEPARATOR);
@@ -81,7 +90,12 @@ mod tests {
 
     #[test]
     fn pages_are_stable_while_rows_are_added_and_removed() {
-        let page = |after: &str| Page { limit: Some(2), after: after.to_owned(), depth: None, merges_config: false };
+        let page = |after: &str| Page {
+            limit: Some(2),
+            after: after.to_owned(),
+            depth: None,
+            merges_config: false,
+        };
         let query = under("");
         assert_eq!(cut(keys(&["a", "b", "c", "d"]), &query, &page("")), keys(&["a", "b"]));
         assert_eq!(cut(keys(&["a", "c", "d", "e"]), &query, &page("b")), keys(&["c", "d"]));
@@ -90,10 +104,18 @@ mod tests {
 
     #[test]
     fn depth_counts_dirs_below_the_prefix() {
-        let page = |depth| Page { limit: None, after: String::new(), depth: Some(depth), merges_config: false };
+        let page = |depth| Page {
+            limit: None,
+            after: String::new(),
+            depth: Some(depth),
+            merges_config: false,
+        };
         let all = || keys(&["p/a", "p/b/", "p/b/c", "p/b/c/d", "p/e/f"]);
         assert_eq!(cut(all(), &under("p/"), &page(1)), keys(&["p/a", "p/b/", "p/e/"]));
-        assert_eq!(cut(all(), &under("p/"), &page(2)), keys(&["p/a", "p/b/", "p/b/c", "p/b/c/", "p/e/f"]));
+        assert_eq!(
+            cut(all(), &under("p/"), &page(2)),
+            keys(&["p/a", "p/b/", "p/b/c", "p/b/c/", "p/e/f"])
+        );
         assert_eq!(cut(all(), &under("p/"), &page(0)), all());
     }
 }

@@ -29,7 +29,8 @@ pub(super) fn on_node(view: &View, node: &NodeName) -> Answer {
 /// # Errors
 /// Returns an error if the ID is invalid.
 pub fn check_id(id: &str) -> Result<(), RequestError> {
-    let wrong = |reason: String| Err(failed(format!("failed session lookup: index error: {reason}")));
+    let wrong =
+        |reason: String| Err(failed(format!("failed session lookup: index error: {reason}")));
     if id.len() != ID_LENGTH {
         return wrong("UUID must be 36 characters".to_owned());
     }
@@ -38,7 +39,10 @@ pub fn check_id(id: &str) -> Result<(), RequestError> {
         return wrong(format!("UUID should have maximum of 4 \"-\"; got {hyphens}"));
     }
     match id.chars().find(|it| *it != '-' && !it.is_ascii_hexdigit()) {
-        Some(it) => wrong(format!("Invalid UUID: encoding/hex: invalid byte: U+{:04X} {it:?}", u32::from(it))),
+        Some(it) => wrong(format!(
+            "Invalid UUID: encoding/hex: invalid byte: U+{:04X} {it:?}",
+            u32::from(it)
+        )),
         None => Ok(()),
     }
 }
@@ -51,9 +55,10 @@ pub(super) fn prepare_create(given: &Session, ttl_min: Duration) -> Result<Sessi
     if given.ttl.is_empty() {
         return Ok(given.clone());
     }
-    let ttl =
-        parse_nanos(&given.ttl).map_err(|error| failed(format!("Session TTL '{}' invalid: {error}", given.ttl)))?;
-    let limits = i128::try_from(ttl_min.as_nanos()).unwrap_or(i128::MAX)..=SESSION_TTL_MAX.as_nanos() as i128;
+    let ttl = parse_nanos(&given.ttl)
+        .map_err(|error| failed(format!("Session TTL '{}' invalid: {error}", given.ttl)))?;
+    let limits = i128::try_from(ttl_min.as_nanos()).unwrap_or(i128::MAX)
+        ..=SESSION_TTL_MAX.as_nanos() as i128;
     if ttl != 0 && !limits.contains(&i128::from(ttl)) {
         return Err(failed(format!(
             "Invalid Session TTL '{ttl}', must be between [{}={}]",

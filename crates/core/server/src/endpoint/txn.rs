@@ -15,18 +15,26 @@ pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> 
         }
     }
     if response.errors.is_empty() && operations.len() > 1 {
-        response.errors.extend(repetition(view, caller, operations.iter().cloned().map(TxnOp::Read)));
+        response.errors.extend(repetition(
+            view,
+            caller,
+            operations.iter().cloned().map(TxnOp::Read),
+        ));
     }
     Answer::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
 }
 
 /// Returns the error of a transaction with several reads if its results would repeat too much.
-fn repetition(view: &View, caller: &Caller, operations: impl Iterator<Item = TxnOp>) -> Option<TxnError> {
+fn repetition(
+    view: &View,
+    caller: &Caller,
+    operations: impl Iterator<Item = TxnOp>,
+) -> Option<TxnError> {
     view.check_repetition(operations, |result| rows::can_read_result(caller, result)).err()
 }
 
-/// Authorizes and validates the operations and sets derived fields. Returns the response instead if there is nothing to
-/// propose, with the errors of all refused operations.
+/// Authorizes and validates the operations and sets derived fields. Returns the response instead if
+/// there is nothing to propose, with the errors of all refused operations.
 pub(super) fn prepare(
     view: &View,
     caller: &Caller,
@@ -36,7 +44,9 @@ pub(super) fn prepare(
     let (mut prepared, mut positions) = (Vec::with_capacity(operations.len()), Vec::new());
     let mut refused = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
-        match check::txn_keys(caller, operation).and_then(|()| prepare_operation(view, operation.clone(), leading)) {
+        match check::txn_keys(caller, operation)
+            .and_then(|()| prepare_operation(view, operation.clone(), leading))
+        {
             Ok(operation) => {
                 prepared.push(operation);
                 positions.push(op_index);
@@ -51,7 +61,8 @@ pub(super) fn prepare(
         }
         refused.errors.sort_by_key(|error| error.op_index);
     }
-    if refused.errors.is_empty() && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1
+    if refused.errors.is_empty()
+        && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1
     {
         refused.errors.extend(repetition(view, caller, prepared.iter().cloned()));
     }
@@ -59,14 +70,22 @@ pub(super) fn prepare(
         return Err(refused);
     }
     // Reads need no permission, so they must not fill the log.
-    let read = |operation: &TxnOp| if let TxnOp::Read(read) = operation { Some(read.clone()) } else { None };
-    let Some(reads) = prepared.iter().map(read).collect::<Option<Vec<_>>>() else { return Ok(prepared) };
+    let read = |operation: &TxnOp| {
+        if let TxnOp::Read(read) = operation { Some(read.clone()) } else { None }
+    };
+    let Some(reads) = prepared.iter().map(read).collect::<Option<Vec<_>>>() else {
+        return Ok(prepared);
+    };
     let mut response = view.read_txn(&reads);
     rows::retain_visible_results(caller, &mut response);
     Err(response)
 }
 
-fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -> Result<TxnOp, RequestError> {
+fn prepare_operation(
+    view: &View,
+    mut operation: TxnOp,
+    leading: &Leading<'_>,
+) -> Result<TxnOp, RequestError> {
     match &mut operation {
         TxnOp::Read(read) => check_read(read)?,
         TxnOp::Kv(change) if change.verb == KvVerb::DeleteTree => {}
@@ -76,7 +95,9 @@ fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -
             if change.verb == KvVerb::Lock {
                 if kv::is_delayed(view, &change.key, leading) {
                     let key = model::quoted(change.key.as_bytes());
-                    return Err(super::failed(format!("failed to lock key {key} due to lock delay")));
+                    return Err(super::failed(format!(
+                        "failed to lock key {key} due to lock delay"
+                    )));
                 }
                 change.index = view.index();
             }
@@ -91,7 +112,9 @@ fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -
             }
         }
         TxnOp::Service { service, .. } => catalog::prepare_instance(service)?,
-        TxnOp::Check { verb: ObjectVerb::Set | ObjectVerb::Cas, check } => catalog::name_check(check),
+        TxnOp::Check { verb: ObjectVerb::Set | ObjectVerb::Cas, check } => {
+            catalog::name_check(check)
+        }
         TxnOp::Check { verb: ObjectVerb::Delete | ObjectVerb::DeleteCas, .. } => {}
     }
     Ok(operation)
@@ -105,7 +128,10 @@ fn check_read(read: &TxnRead) -> Result<(), RequestError> {
         | TxnRead::KvIndex { key, .. }
         | TxnRead::KvSession { key, .. }
         | TxnRead::KvAbsent { key } => check_key(key),
-        TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. } | TxnRead::Refused { .. } => Ok(()),
+        TxnRead::Node { .. }
+        | TxnRead::Service { .. }
+        | TxnRead::Check { .. }
+        | TxnRead::Refused { .. } => Ok(()),
     }
 }
 

@@ -1,5 +1,5 @@
-//! Catalog overview for the web UI (`/v1/internal/ui`). Objects that the caller cannot read are neither returned nor
-//! counted.
+//! Catalog overview for the web UI (`/v1/internal/ui`). Objects that the caller cannot read are
+//! neither returned nor counted.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ use crate::request::{RequestError, UiQuery};
 /// Metadata key with the name of the tool that synchronized a service from an external source.
 const EXTERNAL_SOURCE: &str = "external-source";
 
-/// Returns the result of a query; `None` if the requested node does not exist. `datacenter` is that of the servers.
+/// Returns the result of a query; `None` if the requested node does not exist. `datacenter` is that
+/// of the servers.
 pub(super) fn evaluate(
     view: &View,
     caller: &Caller,
@@ -35,7 +36,12 @@ pub(super) fn evaluate(
         }
         UiQuery::GatewayServices { gateway, domain } => {
             let links = view.gateway_links(gateway);
-            serde_json::to_value(gateway_services(view, caller, &links, &format!("ingress.{datacenter}.{domain}.")))
+            serde_json::to_value(gateway_services(
+                view,
+                caller,
+                &links,
+                &format!("ingress.{datacenter}.{domain}."),
+            ))
         }
     };
     encoded.map(Some).map_err(unencodable)
@@ -86,9 +92,14 @@ fn services<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec
     by_name.into_values().map(Summary::sorted).collect()
 }
 
-/// Returns the services behind a gateway, including those without instances. `zone` is the suffix of the names of
-/// services that have no configured host.
-fn gateway_services<'a>(view: &'a View, caller: &Caller, links: &'a [GatewayLink], zone: &str) -> Vec<Summary<'a>> {
+/// Returns the services behind a gateway, including those without instances. `zone` is the suffix
+/// of the names of services that have no configured host.
+fn gateway_services<'a>(
+    view: &'a View,
+    caller: &Caller,
+    links: &'a [GatewayLink],
+    zone: &str,
+) -> Vec<Summary<'a>> {
     let mut by_name: BTreeMap<&str, Summary<'a>> = BTreeMap::new();
     for link in links.iter().filter(|link| can_read_service(caller, &link.service.name)) {
         let name: &str = &link.service.name;
@@ -161,8 +172,8 @@ struct Dump<'a> {
     checks: Vec<Row<'a, HealthCheck>>,
 }
 
-/// Stored row with the name of its tag list. These endpoints return an empty tag list as `null` and all other empty
-/// lists as `[]`, as in Consul.
+/// Stored row with the name of its tag list. These endpoints return an empty tag list as `null` and
+/// all other empty lists as `[]`, as in Consul.
 #[derive(Debug)]
 struct Row<'a, T> {
     row: &'a T,
@@ -172,7 +183,9 @@ struct Row<'a, T> {
 impl<T: Serialize> Serialize for Row<'_, T> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut value = serde_json::to_value(self.row).map_err(serde::ser::Error::custom)?;
-        if let Some(tags) = value.get_mut(self.tags).filter(|tags| tags.as_array().is_some_and(Vec::is_empty)) {
+        if let Some(tags) =
+            value.get_mut(self.tags).filter(|tags| tags.as_array().is_some_and(Vec::is_empty))
+        {
             *tags = Json::Null;
         }
         value.serialize(serializer)
@@ -180,7 +193,8 @@ impl<T: Serialize> Serialize for Row<'_, T> {
 }
 
 fn nodes<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Dump<'a>> {
-    let wanted = |node: &&std::sync::Arc<Node>| filter.is_none_or(|filter| filter.matches(&NodeRow(node)));
+    let wanted =
+        |node: &&std::sync::Arc<Node>| filter.is_none_or(|filter| filter.matches(&NodeRow(node)));
     view.nodes()
         .filter(|node| can_read(caller, &node.node, ""))
         .filter(wanted)
@@ -192,8 +206,12 @@ fn dump<'a>(view: &'a View, caller: &Caller, node: &'a Node) -> Option<Dump<'a>>
     if !can_read(caller, &node.node, "") {
         return None;
     }
-    let services = view.instances_on(&node.node).filter(|it| can_read(caller, &node.node, &it.service.service));
-    let checks = view.checks_on(&node.node).filter(|check| can_read(caller, &node.node, &check.service_name));
+    let services = view
+        .instances_on(&node.node)
+        .filter(|it| can_read(caller, &node.node, &it.service.service));
+    let checks = view
+        .checks_on(&node.node)
+        .filter(|check| can_read(caller, &node.node, &check.service_name));
     Some(Dump {
         id: &node.id,
         node: &node.node,

@@ -1,5 +1,5 @@
-//! Batching of coordinate updates. Agents send them often and single updates are not important, so the leader collects
-//! them and writes them every few seconds with few commands.
+//! Batching of coordinate updates. Agents send them often and single updates are not important, so
+//! the leader collects them and writes them every few seconds with few commands.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +31,8 @@ impl CoordinateBatch {
             view.node(&coordinate.node).is_some() && !known.any(|known| **known == *coordinate)
         };
         let news: Vec<NodeCoordinate> = waiting.filter(is_changed).collect();
-        news.chunks(COORDINATES_PER_COMMAND_MAX).map(|part| Command::Coordinates(part.to_vec())).collect()
+        news.chunks(COORDINATES_PER_COMMAND_MAX)
+            .map(|part| Command::Coordinates(part.to_vec()))
+            .collect()
     }
 }

@@ -1,7 +1,8 @@
 //! Expiration of keys with a TTL.
 //!
-//! The expiration time of an entry is based on the clock of the leader that wrote it, and the current leader deletes
-//! the entry. If their clocks differ, the entry is deleted earlier or later by the difference.
+//! The expiration time of an entry is based on the clock of the leader that wrote it, and the
+//! current leader deletes the entry. If their clocks differ, the entry is deleted earlier or later
+//! by the difference.
 
 use std::time::Duration;
 
@@ -26,7 +27,9 @@ pub enum Step {
 pub fn step(view: &View, now: Timestamp) -> Step {
     match view.next_expiry() {
         None => Step::Rest,
-        Some(next) if next <= now => Step::Delete(Box::new(Command::KvExpire { until: now, max: EXPIRED_KEYS_MAX })),
+        Some(next) if next <= now => {
+            Step::Delete(Box::new(Command::KvExpire { until: now, max: EXPIRED_KEYS_MAX }))
+        }
         Some(next) => Step::Wait(Duration::from_nanos(next.0 - now.0).min(EXPIRY_WAIT_MAX)),
     }
 }

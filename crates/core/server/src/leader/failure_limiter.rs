@@ -1,9 +1,11 @@
-//! Limit on mass failures: at most a given percentage of the live nodes becomes critical per minute.
+//! Limit on mass failures: at most a given percentage of the live nodes becomes critical per
+//! minute.
 //!
-//! If gossip reports many failures at once, the network may have failed instead of the nodes. This limiter holds back
-//! some of the writes of [`reconcile`](super::reconcile::reconcile): the affected nodes keep their status and become
-//! critical later if they are still failed. Other writes, in particular for nodes that recover, are never delayed. The
-//! state belongs to the leader; a new leader starts a new minute.
+//! If gossip reports many failures at once, the network may have failed instead of the nodes. This
+//! limiter holds back some of the writes of [`reconcile`](super::reconcile::reconcile): the
+//! affected nodes keep their status and become critical later if they are still failed. Other
+//! writes, in particular for nodes that recover, are never delayed. The state belongs to the
+//! leader; a new leader starts a new minute.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -42,15 +44,15 @@ pub struct Plan {
 }
 
 impl FailureLimiter {
-    /// Creates a limiter that allows at most `percent` of the live nodes, but at least one, to become critical per
-    /// minute; 0 disables the limit.
+    /// Creates a limiter that allows at most `percent` of the live nodes, but at least one, to
+    /// become critical per minute; 0 disables the limit.
     #[must_use]
     pub fn new(percent: u8) -> Self {
         Self { percent, turned: VecDeque::new(), waiting: Vec::new() }
     }
 
-    /// Splits `writes`, which synchronize the catalog of `view` with the `members` of `datacenter`. `now` is a
-    /// monotonic time. Without a limit, all writes are free and keep their order.
+    /// Splits `writes`, which synchronize the catalog of `view` with the `members` of `datacenter`.
+    /// `now` is a monotonic time. Without a limit, all writes are free and keep their order.
     pub fn plan(
         &mut self,
         writes: Vec<Write>,
@@ -69,23 +71,28 @@ impl FailureLimiter {
         let (mut turns, mut free) = (Vec::new(), Vec::new());
         for write in writes {
             match turning(view, &write) {
-                Some(node) => turns.push((positions.get(&node).copied().unwrap_or(usize::MAX), node, write)),
+                Some(node) => {
+                    turns.push((positions.get(&node).copied().unwrap_or(usize::MAX), node, write))
+                }
                 None => free.push(write),
             }
         }
-        // Nodes that have waited longest come first, so a node that fails repeatedly cannot overtake them.
+        // Nodes that have waited longest come first, so a node that fails repeatedly cannot
+        // overtake them.
         turns.sort_by_key(|(position, ..)| *position);
         let left = self.budget(members, datacenter).saturating_sub(self.turned.len());
         let held = turns.split_off(left.min(turns.len()));
         let newly_waiting = held.iter().filter(|(position, ..)| *position == usize::MAX).count();
         self.waiting = held.into_iter().map(|(_, node, _)| node).collect();
-        let again_at = (!self.waiting.is_empty()).then(|| self.turned.front().map_or(now, |at| *at) + FAILURE_WINDOW);
+        let again_at = (!self.waiting.is_empty())
+            .then(|| self.turned.front().map_or(now, |at| *at) + FAILURE_WINDOW);
         let turns = turns.into_iter().map(|(.., write)| write).collect();
         Plan { free, turns, waiting: self.waiting.len(), newly_waiting, again_at }
     }
 
-    /// Records that a node became critical, or may have because the write was attempted. `now` is the time after the
-    /// write, so that the actual interval between two writes is never shorter than the recorded one.
+    /// Records that a node became critical, or may have because the write was attempted. `now` is
+    /// the time after the write, so that the actual interval between two writes is never shorter
+    /// than the recorded one.
     pub fn turned(&mut self, now: Duration) {
         if self.percent > 0 {
             self.turned.push_back(now);
@@ -95,18 +102,20 @@ impl FailureLimiter {
     /// Returns the number of nodes that can become critical per minute.
     fn budget(&self, members: &[AgentMember], datacenter: &str) -> usize {
         let is_alive = |member: &&AgentMember| {
-            is_ours(member, datacenter) && MemberStatus::from_number(member.status) == Some(MemberStatus::Alive)
+            is_ours(member, datacenter)
+                && MemberStatus::from_number(member.status) == Some(MemberStatus::Alive)
         };
         let alive = members.iter().filter(is_alive).count();
         (alive * usize::from(self.percent) / 100).max(1)
     }
 }
 
-/// Returns the node that a write marks critical. A write that only changes the output of a critical check does not
-/// count.
+/// Returns the node that a write marks critical. A write that only changes the output of a critical
+/// check does not count.
 fn turning(view: &View, write: &Write) -> Option<NodeName> {
     let Write::Register(registration) = write else { return None };
     let is_failure = registration.check.as_ref()?.is_critical();
-    let is_known = view.check(&registration.node, SERF_CHECK_ID).is_some_and(|check| check.is_critical());
+    let is_known =
+        view.check(&registration.node, SERF_CHECK_ID).is_some_and(|check| check.is_critical());
     (is_failure && !is_known).then(|| registration.node.clone())
 }

@@ -1,7 +1,8 @@
 //! Expiration of lock-delays.
 //!
-//! The state contains the index at which a delay started, and each server records when it first saw this index. A
-//! server that started later saw it later, so a delay may last longer than requested but never shorter.
+//! The state contains the index at which a delay started, and each server records when it first saw
+//! this index. A server that started later saw it later, so a delay may last longer than requested
+//! but never shorter.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -39,14 +40,22 @@ impl LockClock {
         let newest = view.index_of(Source::Tables(&[Table::LockDelays]));
         let mut seen = self.seen();
         // Entries of this age are longer than the maximum delay.
-        while seen.front().is_some_and(|first| first.at + LOCK_DELAY_RETENTION < now) && seen.len() > 1 {
+        while seen.front().is_some_and(|first| first.at + LOCK_DELAY_RETENTION < now)
+            && seen.len() > 1
+        {
             seen.pop_front();
         }
-        let before = seen.len().checked_sub(2).and_then(|at| seen.get(at)).map_or(Duration::ZERO, |seen| seen.at);
+        let before = seen
+            .len()
+            .checked_sub(2)
+            .and_then(|at| seen.get(at))
+            .map_or(Duration::ZERO, |seen| seen.at);
         match seen.back_mut() {
             Some(last) if last.index >= newest => {}
             // The later time replaces the earlier one, which slightly extends the delays before it.
-            Some(last) if now < before + LOCK_DELAY_GRANULARITY => *last = DelayStart { index: newest, at: now },
+            Some(last) if now < before + LOCK_DELAY_GRANULARITY => {
+                *last = DelayStart { index: newest, at: now }
+            }
             _ => seen.push_back(DelayStart { index: newest, at: now }),
         }
     }
@@ -64,7 +73,8 @@ impl LockClock {
     pub fn reap(&self, now: Duration, view: &View) -> Option<Command> {
         let oldest = view.lock_delays().map(|delay| delay.index).min()?;
         let seen = self.seen();
-        let long_ago = seen.iter().take_while(|seen| seen.at + LOCK_DELAY_RETENTION <= now).last()?;
+        let long_ago =
+            seen.iter().take_while(|seen| seen.at + LOCK_DELAY_RETENTION <= now).last()?;
         (long_ago.index >= oldest).then_some(Command::ReapLockDelays { index: long_ago.index })
     }
 }

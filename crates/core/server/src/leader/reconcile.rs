@@ -1,14 +1,16 @@
 //! Synchronization of the catalog's nodes with the members of the gossip pool.
 //!
-//! A live member is registered with a passing `serfHealth` check, a failed one is marked critical, and one that has
-//! left or is unknown is deregistered. Nodes without `serfHealth` were registered externally and are ignored. Only
-//! differences are written. Run this at the start of a leadership, after member events and every minute.
+//! A live member is registered with a passing `serfHealth` check, a failed one is marked critical,
+//! and one that has left or is unknown is deregistered. Nodes without `serfHealth` were registered
+//! externally and are ignored. Only differences are written. Run this at the start of a leadership,
+//! after member events and every minute.
 
 use std::collections::HashSet;
 
 use model::{
-    AgentMember, CheckId, Deregistration, HealthCheck, MemberStatus, Node, NodeId, NodeName, NodeService, ObjectVerb,
-    Registration, SERF_CHECK_ID, SERF_CHECK_NAME, ServiceId, ServiceName, Status, TextMap, TxnOp,
+    AgentMember, CheckId, Deregistration, HealthCheck, MemberStatus, Node, NodeId, NodeName,
+    NodeService, ObjectVerb, Registration, SERF_CHECK_ID, SERF_CHECK_NAME, ServiceId, ServiceName,
+    Status, TextMap, TxnOp,
 };
 pub use state::CONSUL_SERVICE;
 use state::View;
@@ -18,10 +20,15 @@ use crate::request::Write;
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";
 
-/// Returns the writes that synchronize the catalog with the `members` of `datacenter`. `own` is the leader's name. The
-/// leader is never deregistered, even if it is leaving.
+/// Returns the writes that synchronize the catalog with the `members` of `datacenter`. `own` is the
+/// leader's name. The leader is never deregistered, even if it is leaving.
 #[must_use]
-pub fn reconcile(view: &View, members: &[AgentMember], own: &NodeName, datacenter: &str) -> Vec<Write> {
+pub fn reconcile(
+    view: &View,
+    members: &[AgentMember],
+    own: &NodeName,
+    datacenter: &str,
+) -> Vec<Write> {
     let ours = || members.iter().filter(|member| is_ours(member, datacenter));
     let all = |member| {
         [
@@ -30,12 +37,17 @@ pub fn reconcile(view: &View, members: &[AgentMember], own: &NodeName, datacente
             reconcile_member(view, member, own, datacenter),
         ]
     };
-    let mut writes: Vec<Write> =
-        ours().filter(|member| !claims_external_node(view, member)).flat_map(all).flatten().collect();
+    let mut writes: Vec<Write> = ours()
+        .filter(|member| !claims_external_node(view, member))
+        .flat_map(all)
+        .flatten()
+        .collect();
     let known: HashSet<String> = ours().map(|member| member.name.to_lowercase()).collect();
     let reaped = view.nodes().filter(|node| {
         let name = node.node.to_lowercase();
-        !known.contains(&name) && name != own.to_lowercase() && view.check(&node.node, SERF_CHECK_ID).is_some()
+        !known.contains(&name)
+            && name != own.to_lowercase()
+            && view.check(&node.node, SERF_CHECK_ID).is_some()
     });
     writes.extend(reaped.map(|node| deregister(node, datacenter)));
     writes
@@ -43,7 +55,12 @@ pub fn reconcile(view: &View, members: &[AgentMember], own: &NodeName, datacente
 
 /// Returns the write that a single member requires, if any. Used for member events.
 #[must_use]
-pub fn reconcile_member(view: &View, member: &AgentMember, own: &NodeName, datacenter: &str) -> Option<Write> {
+pub fn reconcile_member(
+    view: &View,
+    member: &AgentMember,
+    own: &NodeName,
+    datacenter: &str,
+) -> Option<Write> {
     if !is_ours(member, datacenter) || claims_external_node(view, member) {
         return None;
     }
@@ -63,21 +80,27 @@ pub(super) fn is_ours(member: &AgentMember, datacenter: &str) -> bool {
     is_agent && member.tags.get("dc").is_some_and(|dc| dc == datacenter)
 }
 
-/// Returns whether a member has the name or the ID of a node that was registered externally. Gossip needs no token, so it
-/// must not change such a node. The exception is a node that the member's agent has registered itself, with its token.
+/// Returns whether a member has the name or the ID of a node that was registered externally. Gossip
+/// needs no token, so it must not change such a node. The exception is a node that the member's
+/// agent has registered itself, with its token.
 fn claims_external_node(view: &View, member: &AgentMember) -> bool {
-    let by_id = member.tags.get("id").filter(|id| !id.is_empty()).and_then(|id| view.node_by_id(&NodeId::new(id)));
+    let by_id = member
+        .tags
+        .get("id")
+        .filter(|id| !id.is_empty())
+        .and_then(|id| view.node_by_id(&NodeId::new(id)));
     let is_own = |node: &Node| {
-        let is_agent = node.meta.as_ref().is_some_and(|meta| meta.contains_key(Node::AGENT_META_KEY));
+        let is_agent =
+            node.meta.as_ref().is_some_and(|meta| meta.contains_key(Node::AGENT_META_KEY));
         is_agent && node.node.eq_ignore_ascii_case(&member.name) && node.address == member.addr
     };
     let mut claimed = view.node(&member.name).into_iter().chain(by_id);
     claimed.any(|node| view.check(&node.node, SERF_CHECK_ID).is_none() && !is_own(node))
 }
 
-/// Marks a node critical if a new node has taken its name. The catalog reserves the names of healthy nodes, and the
-/// failure of this one was not detected: if all servers lose their data at the same time, there is no leader to detect
-/// it.
+/// Marks a node critical if a new node has taken its name. The catalog reserves the names of
+/// healthy nodes, and the failure of this one was not detected: if all servers lose their data at
+/// the same time, there is no leader to detect it.
 fn mark_replaced(view: &View, member: &AgentMember, datacenter: &str) -> Option<Write> {
     let node = view.node(&member.name)?;
     let id = member.tags.get("id")?;
@@ -86,11 +109,13 @@ fn mark_replaced(view: &View, member: &AgentMember, datacenter: &str) -> Option<
     if is_replaced { mark_failed(view, node, datacenter) } else { None }
 }
 
-/// Updates the address of a node to the current one of its agent. The agent writes the same and more when it
-/// synchronizes. The compare-and-set keeps the agent's record if it was written first, because an incorrect record
-/// would remain for one or two minutes.
+/// Updates the address of a node to the current one of its agent. The agent writes the same and
+/// more when it synchronizes. The compare-and-set keeps the agent's record if it was written first,
+/// because an incorrect record would remain for one or two minutes.
 fn move_node(view: &View, member: &AgentMember) -> Option<Write> {
-    let node = view.node(&member.name).filter(|node| is_same_agent(node, member) && node.address != member.addr)?;
+    let node = view
+        .node(&member.name)
+        .filter(|node| is_same_agent(node, member) && node.address != member.addr)?;
     let is_alive = member.status == MemberStatus::Alive.number();
     let moved = || Node {
         address: member.addr.clone(),
@@ -104,11 +129,14 @@ fn is_same_agent(node: &Node, member: &AgentMember) -> bool {
     member.tags.get("id").is_some_and(|id| !id.is_empty() && node.id.eq_ignore_ascii_case(id))
 }
 
-/// Returns the tagged addresses of a node whose address has changed. Values that equal the old address are replaced
-/// with the new one.
+/// Returns the tagged addresses of a node whose address has changed. Values that equal the old
+/// address are replaced with the new one.
 fn tagged_addresses(node: &Node, address: &str) -> Option<TextMap> {
     let mut tagged = node.tagged_addresses.clone()?;
-    tagged.values_mut().filter(|tagged| **tagged == node.address).for_each(|tagged| address.clone_into(tagged));
+    tagged
+        .values_mut()
+        .filter(|tagged| **tagged == node.address)
+        .for_each(|tagged| address.clone_into(tagged));
     Some(tagged)
 }
 
@@ -117,16 +145,19 @@ fn register_alive(view: &View, member: &AgentMember, datacenter: &str) -> Option
     let node = view.node(&member.name);
     let service = consul_service(member);
     // The address is updated by a separate write.
-    let is_node_right =
-        node.is_some_and(|node| is_same_agent(node, member) || (node.id == id && node.address == member.addr));
-    let is_service_right = service.as_ref().is_none_or(|service| {
-        view.instance(&member.name, &service.id).is_some_and(|instance| instance.service.is_same_definition(service))
+    let is_node_right = node.is_some_and(|node| {
+        is_same_agent(node, member) || (node.id == id && node.address == member.addr)
     });
-    let name =
-        node.filter(|_| is_node_right).map_or_else(|| NodeName::from(member.name.as_str()), |node| node.node.clone());
-    let is_alive = view
-        .check(&member.name, SERF_CHECK_ID)
-        .is_some_and(|check| check.status.as_str() == Status::Passing.as_str() && check.output == ALIVE);
+    let is_service_right = service.as_ref().is_none_or(|service| {
+        view.instance(&member.name, &service.id)
+            .is_some_and(|instance| instance.service.is_same_definition(service))
+    });
+    let name = node
+        .filter(|_| is_node_right)
+        .map_or_else(|| NodeName::from(member.name.as_str()), |node| node.node.clone());
+    let is_alive = view.check(&member.name, SERF_CHECK_ID).is_some_and(|check| {
+        check.status.as_str() == Status::Passing.as_str() && check.output == ALIVE
+    });
     if is_node_right && is_service_right && is_alive {
         return None;
     }
@@ -141,7 +172,8 @@ fn register_alive(view: &View, member: &AgentMember, datacenter: &str) -> Option
         service,
         check: Some(serf_check(&name, Status::Passing, ALIVE)),
         checks: Vec::new(),
-        // The agent may have registered its new node after this view was taken. Its record must not be overwritten.
+        // The agent may have registered its new node after this view was taken. Its record must not
+        // be overwritten.
         skip_node_update: is_node_right || node.is_none(),
         node: name,
     };

@@ -1,9 +1,9 @@
 //! Expiration of sessions, one second after the TTL since the last renewal.
 //!
-//! Consul guarantees an expiration between one and two TTLs. An early expiration releases the locks of a failed client
-//! sooner. A new leader restarts the TTL of all sessions, because it does not know when they were renewed. A session
-//! whose expiration has started cannot be renewed, because its client would rely on a session that is about to be
-//! destroyed.
+//! Consul guarantees an expiration between one and two TTLs. An early expiration releases the locks
+//! of a failed client sooner. A new leader restarts the TTL of all sessions, because it does not
+//! know when they were renewed. A session whose expiration has started cannot be renewed, because
+//! its client would rely on a session that is about to be destroyed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -46,7 +46,8 @@ impl SessionTimers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the leadership of a term, unless it has already started. The TTL of all sessions restarts.
+    /// Starts the leadership of a term, unless it has already started. The TTL of all sessions
+    /// restarts.
     pub fn begin(&self, term: u64, now: Duration, view: &View) {
         let mut timers = self.timers();
         if timers.term != term {
@@ -57,25 +58,29 @@ impl SessionTimers {
         }
     }
 
-    /// Synchronizes the timers with the existing sessions, including those that other servers created or destroyed.
+    /// Synchronizes the timers with the existing sessions, including those that other servers
+    /// created or destroyed.
     pub fn compare(&self, now: Duration, view: &View) {
         let mut timers = self.timers();
         for session in view.sessions() {
-            if !timers.deadlines.contains_key(&session.id) && !timers.expired.contains(&session.id) {
+            if !timers.deadlines.contains_key(&session.id) && !timers.expired.contains(&session.id)
+            {
                 timers.set(now, session);
             }
         }
         timers.expired.retain(|id| view.session(id).is_some());
-        let gone: Vec<SessionId> = timers.deadlines.keys().filter(|id| view.session(id).is_none()).cloned().collect();
+        let gone: Vec<SessionId> =
+            timers.deadlines.keys().filter(|id| view.session(id).is_none()).cloned().collect();
         for id in gone {
             timers.forget(&id);
         }
     }
 
-    /// Renews a session for its full TTL. Returns `false` if the session has expired and is about to be destroyed.
+    /// Renews a session for its full TTL. Returns `false` if the session has expired and is about
+    /// to be destroyed.
     ///
-    /// Before [`Self::begin`] of the term, this has no effect: no session expires until then, and all of them start
-    /// with their full TTL.
+    /// Before [`Self::begin`] of the term, this has no effect: no session expires until then, and
+    /// all of them start with their full TTL.
     pub fn renew(&self, term: u64, now: Duration, session: &Session) -> bool {
         let mut timers = self.timers();
         if timers.term == term {
@@ -87,7 +92,8 @@ impl SessionTimers {
         true
     }
 
-    /// Returns the guaranteed remaining lifetime of a session; `None` if it does not expire or this is unknown.
+    /// Returns the guaranteed remaining lifetime of a session; `None` if it does not expire or this
+    /// is unknown.
     #[must_use]
     pub fn remaining(&self, term: u64, now: Duration, id: &str) -> Option<Duration> {
         let timers = self.timers();

@@ -1,7 +1,7 @@
 //! Removal of tombstones 15 minutes after the deletion, in batches of 30 seconds.
 //!
-//! The leader records when it first saw the index of a tombstone. A new leader starts from zero, so tombstones may be
-//! kept longer but never shorter.
+//! The leader records when it first saw the index of a tombstone. A new leader starts from zero, so
+//! tombstones may be kept longer but never shorter.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,8 +24,9 @@ impl TombstoneReaper {
         Self::default()
     }
 
-    /// Records new tombstones and returns the command that removes the expired ones, if any. Call this every few
-    /// seconds. `now` is a monotonic time. If the proposal fails, the next call returns the command again.
+    /// Records new tombstones and returns the command that removes the expired ones, if any. Call
+    /// this every few seconds. `now` is a monotonic time. If the proposal fails, the next call
+    /// returns the command again.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
         let newest = view.tombstones_index();
         if newest == 0 {
@@ -38,7 +39,8 @@ impl TombstoneReaper {
             Some((_, index)) if *index >= newest => {}
             _ => self.groups.push_back((due, newest)),
         }
-        // The last expired group covers all earlier ones. It is kept until its tombstones are removed.
+        // The last expired group covers all earlier ones. It is kept until its tombstones are
+        // removed.
         while self.groups.get(1).is_some_and(|(when, _)| *when <= now) {
             self.groups.pop_front();
         }

@@ -1,12 +1,12 @@
-//! Compiler for discovery chains: from the router of a service through splitters to resolvers and their targets. It is
-//! a pure function from config entries to a graph or an error.
+//! Compiler for discovery chains: from the router of a service through splitters to resolvers and
+//! their targets. It is a pure function from config entries to a graph or an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
-    Failover, FailoverPolicy, FailoverTarget, HttpMatch, LoadBalancer, LocalityPreference, ProxyDefaults, Redirect,
-    Route, RouteDestination, RouteMatch, SamenessGroup, ServiceDefaults, ServiceResolver, ServiceRouter,
-    ServiceSplitter, Split, Subset, TrafficChanges, is_http,
+    Failover, FailoverPolicy, FailoverTarget, HttpMatch, LoadBalancer, LocalityPreference,
+    ProxyDefaults, Redirect, Route, RouteDestination, RouteMatch, SamenessGroup, ServiceDefaults,
+    ServiceResolver, ServiceRouter, ServiceSplitter, Split, Subset, TrafficChanges, is_http,
 };
 use model::{DEFAULT_NAMESPACE, ServiceName, TextMap, WILDCARD};
 
@@ -88,8 +88,8 @@ impl Target {
     }
 }
 
-/// Compiles the chain of a service as seen from a datacenter. Targets in the local datacenter are reached without
-/// gateways.
+/// Compiles the chain of a service as seen from a datacenter. Targets in the local datacenter are
+/// reached without gateways.
 pub(super) fn compile(
     entries: &Entries<'_>,
     service: &ServiceName,
@@ -114,7 +114,11 @@ pub(super) fn compile(
     compiler.reject_cycles(&start, &mut Vec::new(), &mut BTreeSet::new())?;
     compiler.flatten_splitters()?;
     compiler.drop_unused(&start);
-    let natural = if compiler.protocol.is_empty() { "tcp".to_owned() } else { std::mem::take(&mut compiler.protocol) };
+    let natural = if compiler.protocol.is_empty() {
+        "tcp".to_owned()
+    } else {
+        std::mem::take(&mut compiler.protocol)
+    };
     let mut protocol = natural.clone();
     if !overrides.protocol.is_empty() && overrides.protocol != natural {
         compiler.customized.protocol.clone_from(&overrides.protocol);
@@ -139,8 +143,8 @@ pub(super) fn compile(
     })
 }
 
-/// Multiplies two weights, both in hundredths of a percent, and rounds the result. Single weights are not limited, only
-/// their sum is validated.
+/// Multiplies two weights, both in hundredths of a percent, and rounds the result. Single weights
+/// are not limited, only their sum is validated.
 fn share(weight: i64, part: i64) -> i64 {
     let exact = (i128::from(weight) * i128::from(part) + 5_000).div_euclid(10_000);
     i64::try_from(exact).unwrap_or(if exact < 0 { i64::MIN } else { i64::MAX })
@@ -168,7 +172,8 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    /// Returns whether routing and splitting are possible. An override with a protocol other than HTTP disables them.
+    /// Returns whether routing and splitting are possible. An override with a protocol other than
+    /// HTTP disables them.
     fn may_route(&self) -> bool {
         self.overrides.protocol.is_empty() || is_http(&self.overrides.protocol)
     }
@@ -183,10 +188,18 @@ impl Compiler<'_> {
         }
     }
 
-    /// Returns the target of a redirect or failover rule. Omitted fields are taken from the original target.
+    /// Returns the target of a redirect or failover rule. Omitted fields are taken from the
+    /// original target.
     fn rewritten(&mut self, target: &Target, rule: &Redirect) -> Target {
         // `protection::support` lists the sameness group of a redirect.
-        let Redirect { service, service_subset: subset, namespace, datacenter, peer, sameness_group: _ } = rule;
+        let Redirect {
+            service,
+            service_subset: subset,
+            namespace,
+            datacenter,
+            peer,
+            sameness_group: _,
+        } = rule;
         let mut target = Target {
             service: target.service.clone(),
             subset: target.subset.clone(),
@@ -217,9 +230,13 @@ impl Compiler<'_> {
         target
     }
 
-    /// Returns a service name as first spelled in this chain, because the lookup of config entries ignores case.
+    /// Returns a service name as first spelled in this chain, because the lookup of config entries
+    /// ignores case.
     fn spelled(&mut self, service: &str) -> String {
-        self.spellings.entry(service.to_ascii_lowercase()).or_insert_with(|| service.to_owned()).clone()
+        self.spellings
+            .entry(service.to_ascii_lowercase())
+            .or_insert_with(|| service.to_owned())
+            .clone()
     }
 
     fn assemble(&mut self) -> Result<String, RequestError> {
@@ -230,8 +247,10 @@ impl Compiler<'_> {
         self.record_protocol(&own)?;
         let mut routes = Vec::new();
         for route in &router.routes {
-            let (service, subset) =
-                route.destination.as_ref().map_or(("", ""), |it| (it.service.as_str(), it.service_subset.as_str()));
+            let (service, subset) = route
+                .destination
+                .as_ref()
+                .map_or(("", ""), |it| (it.service.as_str(), it.service_subset.as_str()));
             let service = if service.is_empty() { own.clone() } else { self.spelled(service) };
             let next = if subset.is_empty() {
                 self.splitter_or_resolver(&service)?
@@ -263,8 +282,8 @@ impl Compiler<'_> {
         self.resolver(target, false)
     }
 
-    /// Returns the splitter of a service, if it has one. `depth` is the number of consecutive splitters, including this
-    /// one.
+    /// Returns the splitter of a service, if it has one. `depth` is the number of consecutive
+    /// splitters, including this one.
     fn splitter(&mut self, service: &str, depth: usize) -> Result<Option<String>, RequestError> {
         let key = format!("splitter:{service}.{DEFAULT_NAMESPACE}.{DEFAULT_PARTITION}");
         if self.nodes.contains_key(&key) {
@@ -273,10 +292,13 @@ impl Compiler<'_> {
         let entry = self.entries.fields::<ServiceSplitter>(service).filter(|_| self.may_route());
         let Some(entry) = entry else { return Ok(None) };
         if depth > CHAIN_DEPTH_MAX {
-            return Err(self.too_large(&format!("has more than {CHAIN_DEPTH_MAX} splitters one behind the other")));
+            return Err(self.too_large(&format!(
+                "has more than {CHAIN_DEPTH_MAX} splitters one behind the other"
+            )));
         }
         self.is_advanced = true;
-        // Inserted before its splits are compiled, so that a cycle ends here. Cycles are rejected later.
+        // Inserted before its splits are compiled, so that a cycle ends here. Cycles are rejected
+        // later.
         self.nodes.insert(key.clone(), Node::Splitter(Vec::new()));
         let mut splits = Vec::new();
         for split in &entry.splits {
@@ -292,7 +314,11 @@ impl Compiler<'_> {
             let other = if other.is_empty() { service.to_owned() } else { self.spelled(other) };
 
             // A split with a subset does not use the splitter of the other service.
-            let nested = if other == service || !subset.is_empty() { None } else { self.splitter(&other, depth + 1)? };
+            let nested = if other == service || !subset.is_empty() {
+                None
+            } else {
+                self.splitter(&other, depth + 1)?
+            };
             let next = match nested {
                 Some(next) => next,
                 None => {
@@ -300,7 +326,11 @@ impl Compiler<'_> {
                     self.resolver(target, false)?
                 }
             };
-            splits.push((weight, next, TrafficChanges::new(request_headers.as_ref(), response_headers.as_ref())));
+            splits.push((
+                weight,
+                next,
+                TrafficChanges::new(request_headers.as_ref(), response_headers.as_ref()),
+            ));
         }
         self.nodes.insert(key.clone(), Node::Splitter(splits));
         Ok(Some(key))
@@ -351,7 +381,10 @@ impl Compiler<'_> {
                     history.push(target.id());
                     if history.contains(&next.id()) {
                         history.push(next.id());
-                        return Err(failure!("detected circular resolver redirect: [{}]", history.join(" -> ")));
+                        return Err(failure!(
+                            "detected circular resolver redirect: [{}]",
+                            history.join(" -> ")
+                        ));
                     }
                     if history.len() > CHAIN_REDIRECTS_MAX {
                         let reason = format!("is redirected more than {CHAIN_REDIRECTS_MAX} times");
@@ -369,7 +402,9 @@ impl Compiler<'_> {
             let definition = entry.subsets.get(&target.subset);
             if !target.subset.is_empty() && definition.is_none() {
                 let (service, subset) = (&target.service, &target.subset);
-                return Err(failure!("service \"{service}\" does not have a subset named \"{subset}\""));
+                return Err(failure!(
+                    "service \"{service}\" does not have a subset named \"{subset}\""
+                ));
             }
             target.subset_definition = definition.cloned().unwrap_or_default();
             return self.insert_resolver(entry, target, is_failover);
@@ -391,10 +426,15 @@ impl Compiler<'_> {
         }
         target.connect_timeout = connect_timeout;
         self.add_defaults(&mut target);
-        let global = self.entries.fields::<ProxyDefaults>("global").and_then(|it| it.prioritize_by_locality.as_ref());
-        target.locality = entry.prioritize_by_locality.iter().chain(global).find(|it| it.mode.is_some()).cloned();
+        let global = self
+            .entries
+            .fields::<ProxyDefaults>("global")
+            .and_then(|it| it.prioritize_by_locality.as_ref());
+        target.locality =
+            entry.prioritize_by_locality.iter().chain(global).find(|it| it.mode.is_some()).cloned();
         let key = format!("resolver:{}", target.id());
-        let is_plain = *entry == ServiceResolver { meta: entry.meta.clone(), ..ServiceResolver::default() };
+        let is_plain =
+            *entry == ServiceResolver { meta: entry.meta.clone(), ..ServiceResolver::default() };
         let mut resolver = Resolver {
             is_default: is_plain && target.peer.is_empty(),
             connect_timeout,
@@ -416,12 +456,25 @@ impl Compiler<'_> {
 
     /// Returns the targets of a failover rule.
     fn failover_targets(&self, rule: &Failover) -> Vec<Redirect> {
-        let Failover { service, service_subset, namespace, datacenters, targets, policy: _, sameness_group } =
-            rule.clone();
-        if let Some(group) =
-            self.entries.fields::<SamenessGroup>(&sameness_group).filter(|_| !sameness_group.is_empty())
+        let Failover {
+            service,
+            service_subset,
+            namespace,
+            datacenters,
+            targets,
+            policy: _,
+            sameness_group,
+        } = rule.clone();
+        if let Some(group) = self
+            .entries
+            .fields::<SamenessGroup>(&sameness_group)
+            .filter(|_| !sameness_group.is_empty())
         {
-            let peers = group.members.iter().map(|member| member.peer.clone()).filter(|peer| !peer.is_empty());
+            let peers = group
+                .members
+                .iter()
+                .map(|member| member.peer.clone())
+                .filter(|peer| !peer.is_empty());
             return peers.map(|peer| Redirect { peer, ..Redirect::default() }).collect();
         }
         if !targets.is_empty() {
@@ -466,7 +519,8 @@ impl Compiler<'_> {
             // Local targets are reached without a gateway.
             return;
         }
-        let global = self.entries.fields::<ProxyDefaults>("global").map(|global| &global.mesh_gateway.mode);
+        let global =
+            self.entries.fields::<ProxyDefaults>("global").map(|global| &global.mesh_gateway.mode);
         let mut modes = own.map(|own| &own.mesh_gateway.mode).into_iter().chain(global);
         target.mesh_gateway = modes.find(|mode| !mode.is_empty()).cloned().unwrap_or_default();
         let wanted = &self.overrides.mesh_gateway;
@@ -476,8 +530,14 @@ impl Compiler<'_> {
         }
     }
 
-    /// Returns an error if the graph has a cycle. `done` contains the visited nodes that do not lead to one.
-    fn reject_cycles(&self, at: &str, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Result<(), RequestError> {
+    /// Returns an error if the graph has a cycle. `done` contains the visited nodes that do not
+    /// lead to one.
+    fn reject_cycles(
+        &self,
+        at: &str,
+        path: &mut Vec<String>,
+        done: &mut BTreeSet<String>,
+    ) -> Result<(), RequestError> {
         if done.contains(at) {
             return Ok(());
         }
@@ -496,12 +556,15 @@ impl Compiler<'_> {
     fn nexts(&self, key: &str) -> Vec<String> {
         match self.nodes.get(key) {
             Some(Node::Router(routes)) => routes.iter().map(|(_, next)| next.clone()).collect(),
-            Some(Node::Splitter(splits)) => splits.iter().map(|(_, next, _)| next.clone()).collect(),
+            Some(Node::Splitter(splits)) => {
+                splits.iter().map(|(_, next, _)| next.clone()).collect()
+            }
             Some(Node::Resolver(_)) | None => Vec::new(),
         }
     }
 
-    /// Replaces splits that lead to another splitter with the splits of that splitter, multiplying the weights.
+    /// Replaces splits that lead to another splitter with the splits of that splitter, multiplying
+    /// the weights.
     fn flatten_splitters(&mut self) -> Result<(), RequestError> {
         let keys: Vec<String> = self.nodes.keys().cloned().collect();
         for key in keys {
@@ -511,16 +574,16 @@ impl Compiler<'_> {
                 for (weight, next, headers) in splits {
                     if let Some(Node::Splitter(inner)) = self.nodes.get(next) {
                         is_nested = true;
-                        flat.extend(
-                            inner.iter().map(|(part, next, own)| {
-                                (share(*weight, *part), next.clone(), headers.clone().then(own))
-                            }),
-                        );
+                        flat.extend(inner.iter().map(|(part, next, own)| {
+                            (share(*weight, *part), next.clone(), headers.clone().then(own))
+                        }));
                     } else {
                         flat.push((*weight, next.clone(), headers.clone()));
                     }
                     if flat.len() > CHAIN_SPLITS_MAX {
-                        return Err(self.too_large(&format!("splits more than {CHAIN_SPLITS_MAX} ways")));
+                        return Err(
+                            self.too_large(&format!("splits more than {CHAIN_SPLITS_MAX} ways"))
+                        );
                     }
                 }
                 if !is_nested {

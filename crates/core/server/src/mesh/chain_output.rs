@@ -1,8 +1,8 @@
 //! Conversion of a compiled chain to the format of `/v1/discovery-chain`.
 
 use model::{
-    ChainFailover, ChainNode, ChainResolver, ChainRoute, ChainSplit, ChainTarget, DEFAULT_NAMESPACE, Decimal,
-    DiscoveryChain, MeshGatewayConfig, Nanos,
+    ChainFailover, ChainNode, ChainResolver, ChainRoute, ChainSplit, ChainTarget,
+    DEFAULT_NAMESPACE, Decimal, DiscoveryChain, MeshGatewayConfig, Nanos,
 };
 
 use super::chain::{Chain, Node, Resolver, Target};
@@ -16,7 +16,11 @@ pub(super) fn document(chain: Chain, trust_domain: &str) -> DiscoveryChain {
         service_name: service,
         namespace: DEFAULT_NAMESPACE.to_owned(),
         datacenter,
-        customization_hash: if is_customized { customization_hash(&customized) } else { String::new() },
+        customization_hash: if is_customized {
+            customization_hash(&customized)
+        } else {
+            String::new()
+        },
         default: matches!(nodes.get(&start), Some(Node::Resolver(resolver)) if resolver.is_default),
         protocol,
         service_meta: meta,
@@ -28,7 +32,8 @@ pub(super) fn document(chain: Chain, trust_domain: &str) -> DiscoveryChain {
 
 fn node(key: &str, node: Node) -> ChainNode {
     let (kind, name) = key.split_once(':').unwrap_or_default();
-    let mut found = ChainNode { kind: kind.to_owned(), name: name.to_owned(), ..ChainNode::default() };
+    let mut found =
+        ChainNode { kind: kind.to_owned(), name: name.to_owned(), ..ChainNode::default() };
     match node {
         Node::Router(routes) => {
             let route = |(definition, next_node)| ChainRoute { definition, next_node };
@@ -52,11 +57,16 @@ fn node(key: &str, node: Node) -> ChainNode {
                 failover_policy,
                 load_balancer,
             } = *resolver;
-            let failover =
-                (!failover.is_empty()).then_some(ChainFailover { targets: Some(failover), policy: failover_policy });
+            let failover = (!failover.is_empty())
+                .then_some(ChainFailover { targets: Some(failover), policy: failover_policy });
             let connect_timeout = Nanos(connect_timeout).to_string();
-            found.resolver =
-                Some(ChainResolver { connect_timeout, request_timeout, default: is_default, target, failover });
+            found.resolver = Some(ChainResolver {
+                connect_timeout,
+                request_timeout,
+                default: is_default,
+                target,
+                failover,
+            });
             found.load_balancer = load_balancer;
         }
     }
@@ -68,7 +78,9 @@ fn certificate_name(target: &Target, trust_domain: &str) -> String {
     let Target { service, subset, namespace, datacenter, peer, .. } = target;
     match (peer.as_str(), subset.as_str()) {
         ("", "") => format!("{service}.{namespace}.{datacenter}.internal.{trust_domain}"),
-        ("", subset) => format!("{subset}.{service}.{namespace}.{datacenter}.internal.{trust_domain}"),
+        ("", subset) => {
+            format!("{subset}.{service}.{namespace}.{datacenter}.internal.{trust_domain}")
+        }
         _ => String::new(),
     }
 }
@@ -104,8 +116,8 @@ fn target(target: Target, trust_domain: &str) -> ChainTarget {
     }
 }
 
-/// Returns the first eight digits of Consul's hash of the overrides (a structural hash based on 64-bit FNV-1), so that
-/// proxies see the same names with both implementations.
+/// Returns the first eight digits of Consul's hash of the overrides (a structural hash based on
+/// 64-bit FNV-1), so that proxies see the same names with both implementations.
 fn customization_hash(overrides: &Overrides) -> String {
     let field = |name: &str, value: u64| ordered(text(name), value);
     let gateway = text("MeshGatewayConfig") ^ field("Mode", text(&overrides.mesh_gateway));

@@ -1,11 +1,12 @@
-//! Validation of a single config entry. Error messages match Consul's, and the first error is returned.
+//! Validation of a single config entry. Error messages match Consul's, and the first error is
+//! returned.
 
 use std::collections::BTreeSet;
 
 use filter::Filter;
 use model::entry::{
-    EntryBody, EntryStatus, Failover, HttpMatch, IngressGateway, IngressService, Redirect, ServiceResolver,
-    ServiceRouter, ServiceSplitter, TerminatingGateway,
+    EntryBody, EntryStatus, Failover, HttpMatch, IngressGateway, IngressService, Redirect,
+    ServiceResolver, ServiceRouter, ServiceSplitter, TerminatingGateway,
 };
 use model::{ConfigEntry, WILDCARD, is_default};
 
@@ -61,7 +62,8 @@ fn fill_in(entry: &mut ConfigEntry) {
         name.clone_into(&mut entry.name);
     }
     if let EntryBody::IngressGateway(gateway) = &mut entry.body {
-        for listener in gateway.listeners.iter_mut().filter(|listener| listener.protocol.is_empty()) {
+        for listener in gateway.listeners.iter_mut().filter(|listener| listener.protocol.is_empty())
+        {
             "tcp".clone_into(&mut listener.protocol);
         }
     }
@@ -75,7 +77,9 @@ fn check_resolver(own_name: &str, resolver: &ServiceResolver) -> Result<(), Requ
     let subsets = &resolver.subsets;
     for (name, subset) in subsets.iter().filter(|(_, subset)| !subset.filter.is_empty()) {
         if let Err(error) = Filter::parse(&subset.filter, &filter::HEALTH) {
-            return Err(failure!("Filter for subset \"{name}\" is not a valid expression: {error}"));
+            return Err(failure!(
+                "Filter for subset \"{name}\" is not a valid expression: {error}"
+            ));
         }
     }
     for name in subsets.keys() {
@@ -129,7 +133,15 @@ fn check_resolver(own_name: &str, resolver: &ServiceResolver) -> Result<(), Requ
 }
 
 fn check_failover_targets(subset: &str, failover: &Failover) -> Result<(), RequestError> {
-    let Failover { service, service_subset, namespace, datacenters, targets, policy: _, sameness_group } = failover;
+    let Failover {
+        service,
+        service_subset,
+        namespace,
+        datacenters,
+        targets,
+        policy: _,
+        sameness_group,
+    } = failover;
     let others = [
         ("Service", service.is_empty()),
         ("ServiceSubset", service_subset.is_empty()),
@@ -137,12 +149,16 @@ fn check_failover_targets(subset: &str, failover: &Failover) -> Result<(), Reque
         ("Datacenters", datacenters.is_empty()),
         ("SamenessGroup", sameness_group.is_empty()),
     ];
-    if let Some((other, _)) = others.into_iter().find(|(_, is_empty)| !targets.is_empty() && !is_empty) {
+    if let Some((other, _)) =
+        others.into_iter().find(|(_, is_empty)| !targets.is_empty() && !is_empty)
+    {
         return Err(failure!("Bad Failover[\"{subset}\"]: Targets cannot be set with {other}"));
     }
     for (at, target) in targets.iter().enumerate() {
         if is_default(target) {
-            return Err(failure!("Bad Failover[\"{subset}\"].Targets[{at}]: it must set at least one field"));
+            return Err(failure!(
+                "Bad Failover[\"{subset}\"].Targets[{at}]: it must set at least one field"
+            ));
         }
         check_peer(&target.peer, &target.service_subset, &target.datacenter)
             .map_err(|error| failure!("Bad Failover[\"{subset}\"].Targets[{at}]: {error}"))?;
@@ -152,7 +168,9 @@ fn check_failover_targets(subset: &str, failover: &Failover) -> Result<(), Reque
 
 /// Returns an error for options that only the other cluster can define.
 fn check_peer(peer: &str, subset: &str, datacenter: &str) -> Result<(), RequestError> {
-    let other = [("ServiceSubset", subset), ("Datacenter", datacenter)].into_iter().find(|(_, it)| !it.is_empty());
+    let other = [("ServiceSubset", subset), ("Datacenter", datacenter)]
+        .into_iter()
+        .find(|(_, it)| !it.is_empty());
     match other.filter(|_| !peer.is_empty()) {
         Some((other, _)) => Err(failure!("Peer cannot be set with {other}")),
         None => Ok(()),
@@ -169,7 +187,9 @@ fn check_redirect(redirect: &Redirect, has_failover: bool) -> Result<(), Request
     check_peer(&redirect.peer, &redirect.service_subset, &redirect.datacenter)
         .map_err(|error| failure!("Bad Redirect: {error}"))?;
     if redirect.service.is_empty() {
-        for (field, value) in [("ServiceSubset", &redirect.service_subset), ("Namespace", &redirect.namespace)] {
+        for (field, value) in
+            [("ServiceSubset", &redirect.service_subset), ("Namespace", &redirect.namespace)]
+        {
             if !value.is_empty() {
                 return Err(failure!("Redirect.{field} defined without Redirect.Service"));
             }
@@ -221,7 +241,9 @@ fn check_router(router: &ServiceRouter) -> Result<(), RequestError> {
             eligible_for_rewrite = !http.path_exact.is_empty() || !http.path_prefix.is_empty();
         }
         let Some(destination) = &route.destination else { continue };
-        if let Some(unknown) = destination.retry_on.iter().find(|it| !RETRY_CONDITIONS.contains(&it.as_str())) {
+        if let Some(unknown) =
+            destination.retry_on.iter().find(|it| !RETRY_CONDITIONS.contains(&it.as_str()))
+        {
             return Err(failure!(
                 "Route[{at}] contains an invalid retry condition: \"{unknown}\"; use one of {}",
                 RETRY_CONDITIONS.join(", ")
@@ -238,7 +260,9 @@ fn check_router(router: &ServiceRouter) -> Result<(), RequestError> {
 
 fn check_http_match(at: usize, http: &HttpMatch) -> Result<(), RequestError> {
     if count_set(false, &[&http.path_exact, &http.path_prefix, &http.path_regex]) > 1 {
-        return Err(failure!("Route[{at}] should only contain at most one of PathExact, PathPrefix, or PathRegex"));
+        return Err(failure!(
+            "Route[{at}] should only contain at most one of PathExact, PathPrefix, or PathRegex"
+        ));
     }
     for (field, path) in [("PathExact", &http.path_exact), ("PathPrefix", &http.path_prefix)] {
         if !path.is_empty() && !path.starts_with('/') {
@@ -249,7 +273,11 @@ fn check_http_match(at: usize, http: &HttpMatch) -> Result<(), RequestError> {
         if header.name.is_empty() {
             return Err(failure!("Route[{at}] Header[{number}] missing required Name field"));
         }
-        if count_set(header.present, &[&header.exact, &header.prefix, &header.suffix, &header.regex]) != 1 {
+        if count_set(
+            header.present,
+            &[&header.exact, &header.prefix, &header.suffix, &header.regex],
+        ) != 1
+        {
             return Err(failure!(
                 "Route[{at}] Header[{number}] should only contain one of Present, Exact, Prefix, Suffix, or Regex"
             ));
@@ -306,7 +334,9 @@ fn check_ingress(gateway: &IngressGateway) -> Result<(), RequestError> {
             check_ingress_service(service, port, protocol, is_http)?;
             for host in &service.hosts {
                 if !hosts.insert(host) {
-                    return Err(failure!("Hosts must be unique within a specific listener (listener on port {port})"));
+                    return Err(failure!(
+                        "Hosts must be unique within a specific listener (listener on port {port})"
+                    ));
                 }
                 check_host(host, gateway.tls.enabled)?;
             }
@@ -326,7 +356,9 @@ fn check_ingress_service(
         return Err(failure!("Service name cannot be blank (listener on port {port})"));
     }
     if !is_http && is_wild {
-        return Err(failure!("Wildcard service name is only valid for protocol = 'http' (listener on port {port})"));
+        return Err(failure!(
+            "Wildcard service name is only valid for protocol = 'http' (listener on port {port})"
+        ));
     }
     if !is_http && has_hosts {
         return Err(failure!(
@@ -334,7 +366,9 @@ fn check_ingress_service(
         ));
     }
     if is_wild && has_hosts {
-        return Err(failure!("Associating hosts to a wildcard service is not supported (listener on port {port})"));
+        return Err(failure!(
+            "Associating hosts to a wildcard service is not supported (listener on port {port})"
+        ));
     }
     Ok(())
 }
@@ -361,7 +395,11 @@ fn check_host(host: &str, has_tls: bool) -> Result<(), RequestError> {
             && label.len() <= LABEL_MAX
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
-    if bare.split('.').all(is_label) { Ok(()) } else { Err(failure!("Host \"{host}\" must be a valid DNS hostname")) }
+    if bare.split('.').all(is_label) {
+        Ok(())
+    } else {
+        Err(failure!("Host \"{host}\" must be a valid DNS hostname"))
+    }
 }
 
 fn check_terminating(gateway: &TerminatingGateway) -> Result<(), RequestError> {
@@ -373,13 +411,17 @@ fn check_terminating(gateway: &TerminatingGateway) -> Result<(), RequestError> {
         }
         // TLS requires either all files, only a CA file, or none.
         let (ca, cert, key) = (&service.ca_file, &service.cert_file, &service.key_file);
-        if (!cert.is_empty() || !key.is_empty()) && (ca.is_empty() || cert.is_empty() || key.is_empty()) {
+        if (!cert.is_empty() || !key.is_empty())
+            && (ca.is_empty() || cert.is_empty() || key.is_empty())
+        {
             return Err(failure!(
                 "Service \"{name}\" must have a CertFile, CAFile, and KeyFile specified for TLS origination"
             ));
         }
         if !seen.insert(service.name.clone()) {
-            return Err(failure!("Service \"{name}\" was specified more than once within a namespace"));
+            return Err(failure!(
+                "Service \"{name}\" was specified more than once within a namespace"
+            ));
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Services that are exported to other clusters, from the `exported-services` config entry, and services that other
-//! clusters export to this one.
+//! Services that are exported to other clusters, from the `exported-services` config entry, and
+//! services that other clusters export to this one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,13 +41,14 @@ impl Row for ExportedService {
     }
 }
 
-/// Returns the exported services by name. A wildcard includes all services in the catalog except proxies, gateways and
-/// the servers.
+/// Returns the exported services by name. A wildcard includes all services in the catalog except
+/// proxies, gateways and the servers.
 #[must_use]
 pub fn exported_services(view: &View) -> Vec<ExportedService> {
     let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for service in exports(view) {
-        let peers: BTreeSet<String> = service.consumers.iter().flat_map(|it| peers_of(view, it)).collect();
+        let peers: BTreeSet<String> =
+            service.consumers.iter().flat_map(|it| peers_of(view, it)).collect();
         let names = match service.name.as_str() {
             WILDCARD => view.ordinary_services(),
             name => vec![name.to_owned()],
@@ -63,18 +64,30 @@ pub fn exported_services(view: &View) -> Vec<ExportedService> {
     found.into_iter().map(row).collect()
 }
 
-/// Returns the peers as the proxy of a service needs them, or as a mesh gateway does if the name is empty.
-pub(super) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> bool) -> Vec<MeshPeer> {
+/// Returns the peers as the proxy of a service needs them, or as a mesh gateway does if the name is
+/// empty.
+pub(super) fn mesh_peers(
+    view: &View,
+    service: &str,
+    may_read: impl Fn(&str) -> bool,
+) -> Vec<MeshPeer> {
     let peer = |peering: &Arc<Peering>| {
         let name = peering.name.clone();
         let mut peer = MeshPeer { name, ..MeshPeer::default() };
         // Envoy would reject all certificates that it gets together with an invalid one.
-        peer.roots.extend(peering.peer_ca_pems.iter().filter_map(|pem| connect_ca::first_certificate(pem)));
+        peer.roots.extend(
+            peering.peer_ca_pems.iter().filter_map(|pem| connect_ca::first_certificate(pem)),
+        );
         if service.is_empty() {
-            let exported = exported_services(view).into_iter().filter(|it| it.consumers.peers.contains(&peering.name));
-            let exported = exported.map(|it| it.service).filter(|name| view.instances_of(name).next().is_some());
+            let exported = exported_services(view)
+                .into_iter()
+                .filter(|it| it.consumers.peers.contains(&peering.name));
+            let exported = exported
+                .map(|it| it.service)
+                .filter(|name| view.instances_of(name).next().is_some());
             peer.exported.extend(exported.take(EXPORTED_SERVICES_MAX));
-            let imported = view.imported_services(&peer.name).filter(|it| !it.mesh_instances.is_empty());
+            let imported =
+                view.imported_services(&peer.name).filter(|it| !it.mesh_instances.is_empty());
             peer.imported.extend(imported.map(|it| it.service.service.to_string()));
         } else if is_exported(view, service, &peer.name) {
             peer.exported.push(service.to_owned());
@@ -82,14 +95,20 @@ pub(super) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> 
         peer.exported.retain(|name| may_read(name));
         peer
     };
-    view.peerings().filter(|it| !it.state.is_over()).map(peer).filter(|peer| !peer.roots.is_empty()).collect()
+    view.peerings()
+        .filter(|it| !it.state.is_over())
+        .map(peer)
+        .filter(|peer| !peer.roots.is_empty())
+        .collect()
 }
 
 /// Returns whether [`exported_services`] has a service for a peer, without listing all services.
 fn is_exported(view: &View, service: &str, peer: &str) -> bool {
-    let covers =
-        |name: &str| if name == WILDCARD { view.is_ordinary(service) } else { model::same_name(name, service) };
-    let mut consumers = exports(view).iter().filter(|row| covers(&row.name)).flat_map(|row| &row.consumers);
+    let covers = |name: &str| {
+        if name == WILDCARD { view.is_ordinary(service) } else { model::same_name(name, service) }
+    };
+    let mut consumers =
+        exports(view).iter().filter(|row| covers(&row.name)).flat_map(|row| &row.consumers);
     consumers.any(|consumer| peers_of(view, consumer).iter().any(|name| name == peer))
 }
 
@@ -140,7 +159,8 @@ pub(super) fn imported(view: &View, filter: Option<&Filter>) -> Vec<ImportedServ
         source_peer: imported.service.peer.clone(),
     };
     let rows = view.peerings().flat_map(|peering| view.imported_services(&peering.name)).map(row);
-    let mut rows: Vec<_> = rows.filter(|row| filter.is_none_or(|filter| filter.matches(row))).collect();
+    let mut rows: Vec<_> =
+        rows.filter(|row| filter.is_none_or(|filter| filter.matches(row))).collect();
     rows.sort_unstable();
     rows
 }

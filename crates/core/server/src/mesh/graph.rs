@@ -1,9 +1,11 @@
-//! Validation of config entries in combination: all affected discovery chains must compile, and gateways must support
-//! the protocols of the services.
+//! Validation of config entries in combination: all affected discovery chains must compile, and
+//! gateways must support the protocols of the services.
 
 use std::collections::BTreeSet;
 
-use model::entry::{EntryBody, EntryFields, IngressGateway, JwtRequirement, Mesh, MutualTlsMode, is_http};
+use model::entry::{
+    EntryBody, EntryFields, IngressGateway, JwtRequirement, Mesh, MutualTlsMode, is_http,
+};
 use model::{ConfigEntry, EntryKind, ServiceName, WILDCARD};
 use state::View;
 
@@ -34,7 +36,9 @@ impl<'a> Entries<'a> {
     fn all(&self, kind: EntryKind) -> Vec<&ConfigEntry> {
         let changed = self.change.filter(|(changed, ..)| *changed == kind);
         let stored = self.view.config_entries_of(kind).map(AsRef::as_ref);
-        let stored = stored.filter(|entry| changed.is_none_or(|(_, name, _)| !name.eq_ignore_ascii_case(&entry.name)));
+        let stored = stored.filter(|entry| {
+            changed.is_none_or(|(_, name, _)| !name.eq_ignore_ascii_case(&entry.name))
+        });
         stored.chain(changed.and_then(|(_, _, entry)| entry)).collect()
     }
 
@@ -64,8 +68,12 @@ pub(super) fn check_put(view: &View, entry: &ConfigEntry) -> Result<(), RequestE
         ));
     }
     let is_permissive = |entry: &ConfigEntry| match &entry.body {
-        EntryBody::ServiceDefaults(defaults) => defaults.mutual_tls_mode == Some(MutualTlsMode::Permissive),
-        EntryBody::ProxyDefaults(defaults) => defaults.mutual_tls_mode == Some(MutualTlsMode::Permissive),
+        EntryBody::ServiceDefaults(defaults) => {
+            defaults.mutual_tls_mode == Some(MutualTlsMode::Permissive)
+        }
+        EntryBody::ProxyDefaults(defaults) => {
+            defaults.mutual_tls_mode == Some(MutualTlsMode::Permissive)
+        }
         _ => false,
     };
     if is_permissive(entry)
@@ -83,14 +91,21 @@ pub(super) fn check_delete(view: &View, kind: EntryKind, name: &str) -> Result<(
     if view.config_entry(kind, name).is_none() { Ok(()) } else { check(view, kind, name, None) }
 }
 
-fn check(view: &View, kind: EntryKind, name: &str, entry: Option<&ConfigEntry>) -> Result<(), RequestError> {
+fn check(
+    view: &View,
+    kind: EntryKind,
+    name: &str,
+    entry: Option<&ConfigEntry>,
+) -> Result<(), RequestError> {
     let entries = Entries { view, change: Some((kind, name, entry)) };
     match kind {
         EntryKind::TerminatingGateway => return Ok(()),
         EntryKind::IngressGateway => return check_ingress(&entries),
         EntryKind::ProxyDefaults if name != "global" => return Ok(()),
         EntryKind::JwtProvider if entry.is_none() => return check_provider_is_unused(view, name),
-        EntryKind::ProxyDefaults | EntryKind::ServiceDefaults => check_permissions_keep_requests(&entries)?,
+        EntryKind::ProxyDefaults | EntryKind::ServiceDefaults => {
+            check_permissions_keep_requests(&entries)?
+        }
         EntryKind::ServiceResolver | EntryKind::ServiceRouter | EntryKind::ServiceSplitter => {}
         // Other kinds do not affect discovery chains.
         _ => return Ok(()),
@@ -113,7 +128,9 @@ fn check(view: &View, kind: EntryKind, name: &str, entry: Option<&ConfigEntry>) 
 /// Checks that each listener of an ingress gateway uses the protocol of its services.
 fn check_ingress(entries: &Entries<'_>) -> Result<(), RequestError> {
     for gateway in entries.all(EntryKind::IngressGateway) {
-        for listener in gateway.get::<IngressGateway>().into_iter().flat_map(|gateway| &gateway.listeners) {
+        for listener in
+            gateway.get::<IngressGateway>().into_iter().flat_map(|gateway| &gateway.listeners)
+        {
             for service in listener.services.iter().filter(|service| service.name != WILDCARD) {
                 let name = ServiceName::from(service.name.as_str());
                 let chain = compile(entries, &name, "dc1", "dc1", &Overrides::default())?;
@@ -134,7 +151,8 @@ fn check_ingress(entries: &Entries<'_>) -> Result<(), RequestError> {
 fn check_permissions_keep_requests(entries: &Entries<'_>) -> Result<(), RequestError> {
     for intentions in entries.view.config_entries_of(EntryKind::ServiceIntentions) {
         let (name, protocol) = (&intentions.name, entries.protocol(&intentions.name));
-        let has_permissions = intentions.sources().iter().any(|source| !source.permissions.is_empty());
+        let has_permissions =
+            intentions.sources().iter().any(|source| !source.permissions.is_empty());
         if has_permissions && !is_http(&protocol) && is_http(&entries.view.protocol_of(name)) {
             return Err(failure!(
                 "service \"{name}\" has protocol \"{protocol}\", which is incompatible with L7 intentions permissions; \
@@ -148,14 +166,23 @@ fn check_permissions_keep_requests(entries: &Entries<'_>) -> Result<(), RequestE
 /// Returns the names of the providers that an entry requires.
 fn providers(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
     let requirements = entry.body.jwt_requirements().into_iter();
-    requirements.flat_map(|JwtRequirement { providers }| providers).map(|provider| provider.name.as_str())
+    requirements
+        .flat_map(|JwtRequirement { providers }| providers)
+        .map(|provider| provider.name.as_str())
 }
 
 /// Checks that the providers in intentions exist. Proxies compare their names with case.
-pub(super) fn check_providers_exist(view: &View, intentions: &ConfigEntry) -> Result<(), RequestError> {
-    let exists = |name: &&str| view.config_entry(EntryKind::JwtProvider, name).is_some_and(|it| it.name == *name);
+pub(super) fn check_providers_exist(
+    view: &View,
+    intentions: &ConfigEntry,
+) -> Result<(), RequestError> {
+    let exists = |name: &&str| {
+        view.config_entry(EntryKind::JwtProvider, name).is_some_and(|it| it.name == *name)
+    };
     match providers(intentions).find(|name| !exists(name)) {
-        Some(name) => Err(failure!("Referenced JWT Provider does not exist. Provider Name: {name}")),
+        Some(name) => {
+            Err(failure!("Referenced JWT Provider does not exist. Provider Name: {name}"))
+        }
         None => Ok(()),
     }
 }

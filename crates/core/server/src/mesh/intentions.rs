@@ -5,7 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use filter::Filter;
 use md5::{Digest as _, Md5};
 use model::entry::{Permission, is_http};
-use model::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json, Open, WILDCARD};
+use model::{
+    ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json, Open, WILDCARD,
+};
 
 use state::View;
 
@@ -47,7 +49,9 @@ pub(super) fn document(intention: &Intention) -> Json {
 
 /// Returns all intentions, sorted by precedence.
 pub(super) fn sorted(view: &View, filter: Option<&Filter>) -> Vec<Intention> {
-    let wanted = |intention: &Intention| filter.is_none_or(|filter| filter.matches(&IntentionRow(intention)));
+    let wanted = |intention: &Intention| {
+        filter.is_none_or(|filter| filter.matches(&IntentionRow(intention)))
+    };
     in_order(view.intentions().filter(wanted).collect())
 }
 
@@ -57,7 +61,12 @@ fn in_order(mut intentions: Vec<Intention>) -> Vec<Intention> {
 }
 
 /// Returns the intentions that match a service as source or destination, sorted by precedence.
-pub(super) fn matching(view: &View, side: IntentionSide, namespace: &str, name: &str) -> Vec<Intention> {
+pub(super) fn matching(
+    view: &View,
+    side: IntentionSide,
+    namespace: &str,
+    name: &str,
+) -> Vec<Intention> {
     let mut found = match side {
         IntentionSide::Destination => in_order(view.intentions_to(name)),
         IntentionSide::Source => sorted(view, None),
@@ -71,16 +80,25 @@ pub(super) fn check(view: &View, caller: &Caller, check: &IntentionCheck) -> Int
     let (source, destination) = (&check.source, &check.destination);
     let mut candidates = matching(view, IntentionSide::Destination, &destination.0, &destination.1);
     candidates.retain(|intention| !intention.dry_run);
-    match Intention::effective(candidates).iter().find(|it| it.covers(IntentionSide::Source, &source.0, &source.1)) {
+    match Intention::effective(candidates)
+        .iter()
+        .find(|it| it.covers(IntentionSide::Source, &source.0, &source.1))
+    {
         // An intention with permissions has no action, because its decision depends on the request.
-        Some(decisive) => IntentionVerdict { allowed: decisive.allows(), decisive: Some(decisive.summary()) },
+        Some(decisive) => {
+            IntentionVerdict { allowed: decisive.allows(), decisive: Some(decisive.summary()) }
+        }
         // The default policy of ACLs decides. The permissions of the one who asks do not matter.
         None => IntentionVerdict { allowed: caller.allows_by_default(), decisive: None },
     }
 }
 
 /// Returns the validated intention with derived fields.
-pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intention>) -> Result<Intention, RequestError> {
+pub(super) fn checked(
+    view: &View,
+    given: &Intention,
+    existing: Option<&Intention>,
+) -> Result<Intention, RequestError> {
     let mut intention = given.clone();
     for namespace in [&mut intention.source_ns, &mut intention.destination_ns] {
         if namespace.is_empty() {
@@ -93,13 +111,19 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     if let Some(existing) = existing {
         intention.created_at.clone_from(&existing.created_at);
         if !existing.destination_name.eq_ignore_ascii_case(&intention.destination_name) {
-            return Err(failure!("Cannot modify Destination name for an intention once it exists."));
+            return Err(failure!(
+                "Cannot modify Destination name for an intention once it exists."
+            ));
         }
     }
     let problems = problems(&intention);
     if !problems.is_empty() {
         let noun = if problems.len() == 1 { "error" } else { "errors" };
-        return Err(failure!("{} {noun} occurred:\n\t* {}\n\n", problems.len(), problems.join("\n\t* ")));
+        return Err(failure!(
+            "{} {noun} occurred:\n\t* {}\n\n",
+            problems.len(),
+            problems.join("\n\t* ")
+        ));
     }
     if !intention.is_in_default_namespace() {
         return Err(failure!(
@@ -110,7 +134,10 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     let same = view.intentions_to(&intention.destination_name).into_iter().find(same_ends);
     let replaced = same.as_ref().or(existing).filter(|other| intention.dry_run && !other.dry_run);
     if let Some(other) = replaced {
-        return Err(failure!("a dry run would replace an enforced intention; delete it first: {}", other.summary()));
+        return Err(failure!(
+            "a dry run would replace an enforced intention; delete it first: {}",
+            other.summary()
+        ));
     }
     match same {
         Some(other) if !intention.id.is_empty() => {
@@ -120,7 +147,9 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
             && !intention.meta.is_empty()
             && same.as_ref().is_none_or(|same| same.meta != intention.meta) =>
         {
-            return Err(failure!("Meta must not be specified: it belongs to the service-intentions config entry"));
+            return Err(failure!(
+                "Meta must not be specified: it belongs to the service-intentions config entry"
+            ));
         }
         _ => {}
     }
@@ -129,16 +158,21 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     let mut entry = intention.new_entry();
     entry.set_sources(vec![intention.source()]);
     if intention.jwt.as_ref().is_some_and(|jwt| !jwt.providers.is_empty()) {
-        return Err(failure!("JWT must not be specified: it belongs to the service-intentions config entry"));
+        return Err(failure!(
+            "JWT must not be specified: it belongs to the service-intentions config entry"
+        ));
     }
     check_providers_exist(view, &entry)?;
-    model::protection::entry_refusal(&entry).map_or(Ok(intention), |refusal| Err(failure!("{refusal}")))
+    model::protection::entry_refusal(&entry)
+        .map_or(Ok(intention), |refusal| Err(failure!("{refusal}")))
 }
 
 fn problems(intention: &Intention) -> Vec<String> {
     let mut problems = Vec::new();
-    let ends =
-        [("Source", intention.end(IntentionSide::Source)), ("Destination", intention.end(IntentionSide::Destination))];
+    let ends = [
+        ("Source", intention.end(IntentionSide::Source)),
+        ("Destination", intention.end(IntentionSide::Destination)),
+    ];
     for (end, (_, name)) in ends {
         if name.is_empty() {
             problems.push(format!("{end}Name must be set"));
@@ -148,7 +182,9 @@ fn problems(intention: &Intention) -> Vec<String> {
         let is_partial = |text: &str| text != WILDCARD && text.contains(WILDCARD);
         for (field, text) in [("NS", namespace), ("Name", name)] {
             if is_partial(text) {
-                problems.push(format!("{end}{field}: wildcard character '*' cannot be used with partial values"));
+                problems.push(format!(
+                    "{end}{field}: wildcard character '*' cannot be used with partial values"
+                ));
             }
         }
         if namespace == WILDCARD && name != WILDCARD && !name.is_empty() {
@@ -168,8 +204,8 @@ fn problems(intention: &Intention) -> Vec<String> {
     problems
 }
 
-/// Validates a `service-intentions` entry and sets computed fields. The legacy fields of an intention with an ID are
-/// taken from the stored entry.
+/// Validates a `service-intentions` entry and sets computed fields. The legacy fields of an
+/// intention with an ID are taken from the stored entry.
 pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEntry, RequestError> {
     let mut entry = given.clone();
     let mut sources = entry.sources().to_vec();
@@ -179,7 +215,8 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
     if sources.is_empty() {
         return Err(failure!("At least one source is required"));
     }
-    let stored = view.config_entry(EntryKind::ServiceIntentions, &entry.name).map(|entry| entry.sources());
+    let stored =
+        view.config_entry(EntryKind::ServiceIntentions, &entry.name).map(|entry| entry.sources());
     let stored = stored.unwrap_or_default();
     for at in 0..sources.len() {
         let (before, rest) = sources.split_at_mut(at);
@@ -188,7 +225,9 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
             return Err(failure!("Sources[{at}].Name is required"));
         }
         if source.name != WILDCARD && source.name.contains(WILDCARD) {
-            return Err(failure!("Sources[{at}].Name: wildcard character '*' cannot be used with partial values"));
+            return Err(failure!(
+                "Sources[{at}].Name: wildcard character '*' cannot be used with partial values"
+            ));
         }
         if before.iter().any(|other| other.is_same_service(source)) {
             return Err(failure!("Sources[{at}] defines \"{}\" more than once", source.name));
@@ -199,11 +238,20 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
         "consul".clone_into(&mut source.kind);
         match (!source.permissions.is_empty(), &source.action) {
             (true, Open::Unset) | (false, Open::Known(_)) => {}
-            (true, _) => return Err(failure!("Sources[{at}].Action must be omitted if Permissions are specified")),
-            (false, _) => return Err(failure!("Sources[{at}].Action must be set to 'allow' or 'deny'")),
+            (true, _) => {
+                return Err(failure!(
+                    "Sources[{at}].Action must be omitted if Permissions are specified"
+                ));
+            }
+            (false, _) => {
+                return Err(failure!("Sources[{at}].Action must be set to 'allow' or 'deny'"));
+            }
         }
-        check_permissions(view, &entry.name, &source.permissions).map_err(|error| failure!("Sources[{at}].{error}"))?;
-        let same_id = |old: &&model::IntentionSource| !old.legacy_id.is_empty() && old.legacy_id == source.legacy_id;
+        check_permissions(view, &entry.name, &source.permissions)
+            .map_err(|error| failure!("Sources[{at}].{error}"))?;
+        let same_id = |old: &&model::IntentionSource| {
+            !old.legacy_id.is_empty() && old.legacy_id == source.legacy_id
+        };
         let old = stored.iter().find(same_id).cloned().unwrap_or_default();
         source.legacy_id = old.legacy_id;
         source.legacy_meta = old.legacy_meta;
@@ -216,12 +264,18 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
 }
 
 /// Validates permissions for single requests to a service.
-fn check_permissions(view: &View, destination: &str, permissions: &[Permission]) -> Result<(), RequestError> {
+fn check_permissions(
+    view: &View,
+    destination: &str,
+    permissions: &[Permission],
+) -> Result<(), RequestError> {
     if permissions.is_empty() {
         return Ok(());
     }
     if destination == WILDCARD {
-        return Err(failure!("Permissions cannot be specified on intentions with wildcarded destinations"));
+        return Err(failure!(
+            "Permissions cannot be specified on intentions with wildcarded destinations"
+        ));
     }
     let protocol = view.protocol_of(destination);
     if !is_http(&protocol) {
@@ -243,7 +297,9 @@ fn check_permission(permission: &Permission) -> Result<(), RequestError> {
     let Some(http) = &permission.http else { return Ok(()) };
     let paths = [&http.path_exact, &http.path_prefix, &http.path_regex];
     if count_set(false, &paths) > 1 {
-        return Err(failure!("HTTP should only contain at most one of PathExact, PathPrefix, or PathRegex"));
+        return Err(failure!(
+            "HTTP should only contain at most one of PathExact, PathPrefix, or PathRegex"
+        ));
     }
     if let Some(path) = paths[..2].iter().find(|path| !path.is_empty() && !path.starts_with('/')) {
         return Err(failure!("HTTP path doesn't start with '/': \"{path}\""));
@@ -252,8 +308,10 @@ fn check_permission(permission: &Permission) -> Result<(), RequestError> {
         if header.name.is_empty() {
             return Err(failure!("HTTP.Header[{at}] missing required Name field"));
         }
-        if count_set(header.present, &[&header.exact, &header.prefix, &header.suffix, &header.contains, &header.regex])
-            != 1
+        if count_set(
+            header.present,
+            &[&header.exact, &header.prefix, &header.suffix, &header.contains, &header.regex],
+        ) != 1
         {
             return Err(failure!(
                 "HTTP.Header[{at}] should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex"

@@ -1,8 +1,9 @@
-//! Service mesh: config entries, discovery chains, intentions, and the public data of the Connect CA.
+//! Service mesh: config entries, discovery chains, intentions, and the public data of the Connect
+//! CA.
 //!
-//! `entry_rules` and `newer_rules` validate single config entries, and `graph` validates them in combination. `chain`
-//! compiles discovery chains, `intentions` decides which services can connect, and `merge` adds config entries to
-//! proxies.
+//! `entry_rules` and `newer_rules` validate single config entries, and `graph` validates them in
+//! combination. `chain` compiles discovery chains, `intentions` decides which services can connect,
+//! and `merge` adds config entries to proxies.
 
 mod chain;
 mod chain_output;
@@ -17,7 +18,9 @@ pub(crate) mod sameness;
 use std::time::{Duration, UNIX_EPOCH};
 
 use filter::Filter;
-use model::{CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Timestamp};
+use model::{
+    CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Timestamp,
+};
 use serde_json::Value;
 use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source, Table, View};
 
@@ -30,25 +33,37 @@ use crate::request::{ErrorKind, RequestError};
 /// Returns the data that a query depends on.
 pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
     match query {
-        MeshQuery::ConfigEntry { .. } | MeshQuery::ConfigEntries { .. } => Source::Tables(&[Table::ConfigEntries]),
+        MeshQuery::ConfigEntry { .. } | MeshQuery::ConfigEntries { .. } => {
+            Source::Tables(&[Table::ConfigEntries])
+        }
         MeshQuery::Intentions | MeshQuery::Intention { .. } | MeshQuery::ExactIntention { .. } => {
             Source::Tables(&[Table::Intentions])
         }
-        MeshQuery::IntentionMatch { .. } | MeshQuery::IntentionCheck(_) => Source::Tables(&[Table::Intentions]),
+        MeshQuery::IntentionMatch { .. } | MeshQuery::IntentionCheck(_) => {
+            Source::Tables(&[Table::Intentions])
+        }
         MeshQuery::GatewayServices { gateway } => Source::Gateway(gateway),
         MeshQuery::ExportedServices => Source::Tables(&[Table::ConfigEntries, Table::ServiceNames]),
         MeshQuery::ImportedServices => Source::Tables(&[Table::Peerings, Table::ImportedServices]),
-        MeshQuery::VirtualIpChange { .. } => Source::Tables(&[Table::VirtualIps, Table::ConfigEntries]),
-        MeshQuery::CaRoots | MeshQuery::CaConfiguration => Source::Tables(&[Table::MeshCa]),
-        MeshQuery::Peers { service } if service.is_empty() => {
-            Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames, Table::ImportedServices])
+        MeshQuery::VirtualIpChange { .. } => {
+            Source::Tables(&[Table::VirtualIps, Table::ConfigEntries])
         }
-        MeshQuery::Peers { .. } => Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames]),
+        MeshQuery::CaRoots | MeshQuery::CaConfiguration => Source::Tables(&[Table::MeshCa]),
+        MeshQuery::Peers { service } if service.is_empty() => Source::Tables(&[
+            Table::Peerings,
+            Table::ConfigEntries,
+            Table::ServiceNames,
+            Table::ImportedServices,
+        ]),
+        MeshQuery::Peers { .. } => {
+            Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames])
+        }
         MeshQuery::Chain { .. } => Source::Tables(&[Table::ConfigEntries, Table::MeshCa]),
     }
 }
 
-/// Returns the result of a query; `None` if the object does not exist. `own_datacenter` is that of the servers.
+/// Returns the result of a query; `None` if the object does not exist. `own_datacenter` is that of
+/// the servers.
 pub(crate) fn evaluate(
     view: &View,
     caller: &Caller,
@@ -60,8 +75,12 @@ pub(crate) fn evaluate(
         MeshQuery::ConfigEntry { kind, name } => {
             view.config_entry(*kind, name).map(|it| with_status(view, it)).transpose()
         }
-        MeshQuery::ConfigEntries { kind: Some(kind) } => entries(view, view.config_entries_of(*kind), caller, filter),
-        MeshQuery::ConfigEntries { kind: None } => entries(view, view.config_entries(), caller, filter),
+        MeshQuery::ConfigEntries { kind: Some(kind) } => {
+            entries(view, view.config_entries_of(*kind), caller, filter)
+        }
+        MeshQuery::ConfigEntries { kind: None } => {
+            entries(view, view.config_entries(), caller, filter)
+        }
         MeshQuery::Intentions => {
             let all = intentions::sorted(view, filter);
             let seen = all.iter().filter(|it| permissions::can_read_intention(caller, it));
@@ -78,7 +97,9 @@ pub(crate) fn evaluate(
             visible_intention(caller, view.intentions_to(destination).into_iter().find(is_it))
         }
         MeshQuery::IntentionMatch { side, names } => intention_match(view, *side, names).map(Some),
-        MeshQuery::IntentionCheck(check) => document(intentions::check(view, caller, check)).map(Some),
+        MeshQuery::IntentionCheck(check) => {
+            document(intentions::check(view, caller, check)).map(Some)
+        }
         MeshQuery::GatewayServices { gateway } => {
             let mut links = view.gateway_links(gateway);
             links.retain(|link| permissions::can_read_service(caller, &link.service.name));
@@ -90,18 +111,22 @@ pub(crate) fn evaluate(
             let is_known = view.virtual_ips_of(service).is_some()
                 || view.config_entry(EntryKind::ServiceResolver, service).is_some();
             let holders = view.virtual_ip_holders(service, addresses);
-            Ok(is_known.then(|| holders.iter().map(|holder| Json::from(holder.to_string())).collect()))
+            Ok(is_known
+                .then(|| holders.iter().map(|holder| Json::from(holder.to_string())).collect()))
         }
-        MeshQuery::Peers { service } => {
-            document(exports::mesh_peers(view, service, |it| permissions::can_read_service(caller, it))).map(Some)
-        }
+        MeshQuery::Peers { service } => document(exports::mesh_peers(view, service, |it| {
+            permissions::can_read_service(caller, it)
+        }))
+        .map(Some),
         MeshQuery::CaRoots => roots(view).map(Some),
         MeshQuery::CaConfiguration => ca_configuration(view).map(Some),
         MeshQuery::Chain { service, datacenter, overrides } => {
             let trust_domain = view.mesh_ca().map(|ca| ca.trust_domain()).unwrap_or_default();
             let entries = graph::Entries::of(view);
-            let compiled = chain::compile(&entries, service, datacenter, own_datacenter, overrides)?;
-            document(ChainResponse { chain: chain_output::document(compiled, &trust_domain) }).map(Some)
+            let compiled =
+                chain::compile(&entries, service, datacenter, own_datacenter, overrides)?;
+            document(ChainResponse { chain: chain_output::document(compiled, &trust_domain) })
+                .map(Some)
         }
     }
 }
@@ -111,7 +136,10 @@ pub(crate) fn protocol(view: &View, service: &str) -> String {
     graph::Entries::of(view).protocol(service)
 }
 
-fn visible_intention(caller: &Caller, found: Option<Intention>) -> Result<Option<Json>, RequestError> {
+fn visible_intention(
+    caller: &Caller,
+    found: Option<Intention>,
+) -> Result<Option<Json>, RequestError> {
     match found {
         Some(found) if !permissions::can_read_intention(caller, &found) => Err(denied()),
         found => Ok(found.as_ref().map(intentions::document)),
@@ -119,7 +147,8 @@ fn visible_intention(caller: &Caller, found: Option<Intention>) -> Result<Option
 }
 
 fn document(value: impl serde::Serialize) -> Result<Json, RequestError> {
-    serde_json::to_value(value).map_err(|error| failed(format!("failed to encode the response: {error}")))
+    serde_json::to_value(value)
+        .map_err(|error| failed(format!("failed to encode the response: {error}")))
 }
 
 fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Json, RequestError> {
@@ -145,18 +174,28 @@ fn entries<'a>(
     let readable = all.filter(|it| permissions::can_read_entry(caller, it.kind(), &it.name));
     let mut found = readable.map(|it| with_status(view, it)).collect::<Result<Json, _>>()?;
     if let (Some(filter), Some(found)) = (filter, found.as_array_mut()) {
-        found.retain(|value| filter.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }));
+        found.retain(|value| {
+            filter.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY })
+        });
     }
     Ok(Some(found))
 }
 
-fn intention_match(view: &View, side: IntentionSide, names: &[String]) -> Result<Json, RequestError> {
+fn intention_match(
+    view: &View,
+    side: IntentionSide,
+    names: &[String],
+) -> Result<Json, RequestError> {
     let mut response = serde_json::Map::new();
     for name in names {
-        let (namespace, bare) = model::split_name(name).map_err(|error| failed(error.to_string()))?;
+        let (namespace, bare) =
+            model::split_name(name).map_err(|error| failed(error.to_string()))?;
         let matching = intentions::matching(view, side, namespace, bare);
         let rendered: Vec<Json> = matching.iter().map(intentions::document).collect();
-        response.insert(name.clone(), if rendered.is_empty() { Value::Null } else { Value::Array(rendered) });
+        response.insert(
+            name.clone(),
+            if rendered.is_empty() { Value::Null } else { Value::Array(rendered) },
+        );
     }
     response.sort_keys();
     Ok(Value::Object(response))
@@ -167,11 +206,17 @@ fn roots(view: &View) -> Result<Json, RequestError> {
         return document(CaRoots::default());
     };
     let active = ca.active_root().map(|root| root.id.as_str()).unwrap_or_default();
-    document(CaRoots { active_root_id: active.to_owned(), trust_domain: ca.trust_domain(), roots: ca.roots.clone() })
+    document(CaRoots {
+        active_root_id: active.to_owned(),
+        trust_domain: ca.trust_domain(),
+        roots: ca.roots.clone(),
+    })
 }
 
 fn ca_configuration(view: &View) -> Result<Json, RequestError> {
-    let ca = view.mesh_ca().ok_or_else(|| failed("the mesh has no certificate authority yet; try again"))?;
+    let ca = view
+        .mesh_ca()
+        .ok_or_else(|| failed("the mesh has no certificate authority yet; try again"))?;
     let mut config = ca.config.clone();
     config.sort_all_objects();
     document(CaConfiguration {
@@ -185,7 +230,11 @@ fn ca_configuration(view: &View) -> Result<Json, RequestError> {
 }
 
 /// Validates a write and returns its command.
-pub(crate) fn prepare(view: &View, write: &MeshWrite, now: Timestamp) -> Result<Command, RequestError> {
+pub(crate) fn prepare(
+    view: &View,
+    write: &MeshWrite,
+    now: Timestamp,
+) -> Result<Command, RequestError> {
     Ok(match write {
         MeshWrite::PutEntry { entry, cas } => {
             let mut entry = entry_rules::checked(entry)?;
@@ -197,32 +246,53 @@ pub(crate) fn prepare(view: &View, write: &MeshWrite, now: Timestamp) -> Result<
         }
         MeshWrite::DeleteEntry { kind, name, cas } => {
             graph::check_delete(view, *kind, name)?;
-            Command::DeleteConfigEntry(DeleteConfigEntry { kind: *kind, name: name.clone(), cas: *cas })
+            Command::DeleteConfigEntry(DeleteConfigEntry {
+                kind: *kind,
+                name: name.clone(),
+                cas: *cas,
+            })
         }
         MeshWrite::CreateIntention(intention) if view.intention(&intention.id).is_some() => {
-            return Err(failed(format!("an intention with the ID '{}' already exists", intention.id)));
+            return Err(failed(format!(
+                "an intention with the ID '{}' already exists",
+                intention.id
+            )));
         }
-        MeshWrite::CreateIntention(intention) => Command::PutIntention(intentions::checked(view, intention, None)?),
+        MeshWrite::CreateIntention(intention) => {
+            Command::PutIntention(intentions::checked(view, intention, None)?)
+        }
         MeshWrite::UpdateIntention(intention) => {
             let Some(existing) = view.intention(&intention.id) else {
-                return Err(failed(format!("Cannot modify non-existent intention: '{}'", intention.id)));
+                return Err(failed(format!(
+                    "Cannot modify non-existent intention: '{}'",
+                    intention.id
+                )));
             };
             Command::PutIntention(intentions::checked(view, intention, Some(&existing))?)
         }
-        MeshWrite::PutIntention(intention) => Command::PutIntention(intentions::checked(view, intention, None)?),
+        MeshWrite::PutIntention(intention) => {
+            Command::PutIntention(intentions::checked(view, intention, None)?)
+        }
         MeshWrite::DeleteIntention { id } => {
             if view.intention(id).is_none() {
                 return Err(failed(format!("Cannot delete non-existent intention: '{id}'")));
             }
-            Command::DeleteIntention(DeleteIntention { id: id.clone(), ..DeleteIntention::default() })
+            Command::DeleteIntention(DeleteIntention {
+                id: id.clone(),
+                ..DeleteIntention::default()
+            })
         }
-        MeshWrite::DeleteExactIntention { source, destination } => Command::DeleteIntention(DeleteIntention {
-            id: String::new(),
-            source_name: source.clone(),
-            destination_name: destination.clone(),
-        }),
+        MeshWrite::DeleteExactIntention { source, destination } => {
+            Command::DeleteIntention(DeleteIntention {
+                id: String::new(),
+                source_name: source.clone(),
+                destination_name: destination.clone(),
+            })
+        }
         MeshWrite::AssignVirtualIps(change) => Command::AssignVirtualIps(change.clone()),
-        MeshWrite::SetCa(change) => connect_ca::change(view, change, UNIX_EPOCH + Duration::from_nanos(now.0))?,
+        MeshWrite::SetCa(change) => {
+            connect_ca::change(view, change, UNIX_EPOCH + Duration::from_nanos(now.0))?
+        }
     })
 }
 

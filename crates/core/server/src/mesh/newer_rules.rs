@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use connect_ca::check_pair;
 use model::entry::{
-    ApiGateway, BalancerPolicy, EntryBody, ExportedServices, GroupMember, HashField, HashPolicy, JwtProvider, KeySet,
-    LimitMode, ListenerProtocol, LoadBalancer, Mesh, ServiceDefaults, TlsVersion, TokenLocation,
+    ApiGateway, BalancerPolicy, EntryBody, ExportedServices, GroupMember, HashField, HashPolicy,
+    JwtProvider, KeySet, LimitMode, ListenerProtocol, LoadBalancer, Mesh, ServiceDefaults,
+    TlsVersion, TokenLocation,
 };
 use model::{AccessLogs, ConfigEntry, Open, WILDCARD};
 
@@ -31,7 +32,9 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
         EntryBody::FileSystemCertificate(files) => {
             let paths = [("Certificate", &files.certificate), ("PrivateKey", &files.private_key)];
             match paths.into_iter().find(|(_, path)| path.is_empty()) {
-                Some((field, _)) => Err(failure!("{field} is required: the path of a file on the gateway's host")),
+                Some((field, _)) => {
+                    Err(failure!("{field} is required: the path of a file on the gateway's host"))
+                }
                 None => Ok(()),
             }
         }
@@ -46,14 +49,18 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
 /// Validates the access logs in `proxy-defaults`.
 pub(super) fn check_access_logs(logs: &AccessLogs) -> Result<(), RequestError> {
     match &logs.kind {
-        Open::Other(kind) => Err(failure!("AccessLogs.Type must be one of 'file', 'stderr', 'stdout', not '{kind}'")),
+        Open::Other(kind) => {
+            Err(failure!("AccessLogs.Type must be one of 'file', 'stderr', 'stdout', not '{kind}'"))
+        }
         Open::Unset | Open::Known(_) => Ok(()),
     }
 }
 
 fn check_service_defaults(name: &str, defaults: &ServiceDefaults) -> Result<(), RequestError> {
     if name == WILDCARD {
-        return Err(failure!("service-defaults name must be the name of a service, and not a wildcard"));
+        return Err(failure!(
+            "service-defaults name must be the name of a service, and not a wildcard"
+        ));
     }
     let upstreams = defaults.upstream_config.clone().unwrap_or_default();
     if upstreams.defaults.is_some_and(|defaults| !defaults.name.is_empty()) {
@@ -81,7 +88,9 @@ fn check_mesh(mesh: &Mesh) -> Result<(), RequestError> {
             && highest != TlsVersion::Auto
             && highest < lowest
         {
-            return Err(failure!("TLS.{direction}: TLSMaxVersion {highest} is less than TLSMinVersion {lowest}"));
+            return Err(failure!(
+                "TLS.{direction}: TLSMaxVersion {highest} is less than TLSMinVersion {lowest}"
+            ));
         }
     }
     Ok(())
@@ -119,7 +128,13 @@ fn check_members(members: &[GroupMember]) -> Result<(), RequestError> {
     }
     match members.iter().position(|member| member.partition.is_empty() == member.peer.is_empty()) {
         Some(at) => Err(failure!("Members[{at}]: must define exactly one of Partition or Peer")),
-        None if members.iter().map(|it| (&it.partition, &it.peer)).collect::<BTreeSet<_>>().len() < members.len() => {
+        None if members
+            .iter()
+            .map(|it| (&it.partition, &it.peer))
+            .collect::<BTreeSet<_>>()
+            .len()
+            < members.len() =>
+        {
             Err(failure!("sameness groups cannot contain duplicate members"))
         }
         None => Ok(()),
@@ -134,7 +149,8 @@ fn check_api_gateway(gateway: &ApiGateway) -> Result<(), RequestError> {
     let mut names = BTreeSet::new();
     for listener in listeners {
         let name = listener.name.as_str();
-        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        {
             return Err(failure!(
                 "listener name \"{name}\" is invalid, must be at least 1 character and contain only letters, numbers, or dashes"
             ));
@@ -157,7 +173,9 @@ fn check_jwt_provider(provider: &JwtProvider) -> Result<(), RequestError> {
     let KeySet { local, remote } = provider.json_web_key_set.clone().unwrap_or_default();
     match (local, remote) {
         (Some(local), None) if local.jwks.is_empty() == local.filename.is_empty() => {
-            return Err(failure!("must specify exactly one of String or filename for local keyset"));
+            return Err(failure!(
+                "must specify exactly one of String or filename for local keyset"
+            ));
         }
         (None, Some(remote)) if remote.uri.is_empty() => {
             return Err(failure!("Remote JWKS URI is required"));
@@ -166,17 +184,28 @@ fn check_jwt_provider(provider: &JwtProvider) -> Result<(), RequestError> {
         _ => return Err(failure!("must specify exactly one of Local or Remote JSON Web key set")),
     }
     let is_single = |TokenLocation { header, query_param, cookie }: &TokenLocation| {
-        [header.is_some(), query_param.is_some(), cookie.is_some()].into_iter().filter(|is_set| *is_set).count() == 1
+        [header.is_some(), query_param.is_some(), cookie.is_some()]
+            .into_iter()
+            .filter(|is_set| *is_set)
+            .count()
+            == 1
     };
     match provider.locations.iter().position(|location| !is_single(location)) {
-        Some(at) => Err(failure!("Locations[{at}]: must set exactly one of: JWT header, query param or cookie")),
+        Some(at) => Err(failure!(
+            "Locations[{at}]: must set exactly one of: JWT header, query param or cookie"
+        )),
         None => Ok(()),
     }
 }
 
 /// Validates the load balancing policy of a resolver.
 pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), RequestError> {
-    let LoadBalancer { policy: chosen, ring_hash_config, least_request_config, hash_policies: hashes } = balancer;
+    let LoadBalancer {
+        policy: chosen,
+        ring_hash_config,
+        least_request_config,
+        hash_policies: hashes,
+    } = balancer;
     let policy = chosen.map_or("", BalancerPolicy::as_str);
     for (field, is_given, its_policy) in [
         ("RingHashConfig", ring_hash_config.is_some(), BalancerPolicy::RingHash),
@@ -189,13 +218,16 @@ pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), Request
         }
     }
 
-    if !hashes.is_empty() && !matches!(chosen, Some(BalancerPolicy::RingHash | BalancerPolicy::Maglev)) {
+    if !hashes.is_empty()
+        && !matches!(chosen, Some(BalancerPolicy::RingHash | BalancerPolicy::Maglev))
+    {
         return Err(failure!(
             "Bad LoadBalancer configuration: HashPolicies specified for non-hash-based Policy: \"{policy}\""
         ));
     }
     for (at, hash) in hashes.iter().enumerate() {
-        check_hash_policy(hash).map_err(|error| failure!("Bad LoadBalancer HashPolicy[{at}]: {error}"))?;
+        check_hash_policy(hash)
+            .map_err(|error| failure!("Bad LoadBalancer HashPolicy[{at}]: {error}"))?;
     }
     Ok(())
 }
@@ -203,13 +235,17 @@ pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), Request
 fn check_hash_policy(hash: &HashPolicy) -> Result<(), RequestError> {
     let (field, value) = (hash.field.map_or("", HashField::as_str), &hash.field_value);
     if hash.source_ip && !field.is_empty() {
-        return Err(failure!("a single hash policy cannot hash both a source address and a \"{field}\""));
+        return Err(failure!(
+            "a single hash policy cannot hash both a source address and a \"{field}\""
+        ));
     }
     if field.is_empty() != value.is_empty() {
         return Err(failure!("Field and FieldValue must be set together"));
     }
     match &hash.cookie_config {
-        Some(_) if hash.field != Some(HashField::Cookie) => Err(failure!("cookie_config provided for \"{field}\"")),
+        Some(_) if hash.field != Some(HashField::Cookie) => {
+            Err(failure!("cookie_config provided for \"{field}\""))
+        }
         Some(cookie) if cookie.session && cookie.ttl.0 != 0 => {
             Err(failure!("a session cookie cannot have an associated TTL"))
         }
@@ -234,24 +270,48 @@ mod tests {
     fn invalid_entries_are_rejected_with_the_cause() {
         let listener = |name: &str| json!({"Name": name, "Port": 80, "Protocol": "http"});
         let cases = [
-            (EntryKind::ServiceDefaults, json!({"Destination": {"Addresses": ["*.x"]}}), "without wildcards"),
-            (EntryKind::ServiceDefaults, json!({"UpstreamConfig": {"Overrides": [{}]}}), "Name is required"),
+            (
+                EntryKind::ServiceDefaults,
+                json!({"Destination": {"Addresses": ["*.x"]}}),
+                "without wildcards",
+            ),
+            (
+                EntryKind::ServiceDefaults,
+                json!({"UpstreamConfig": {"Overrides": [{}]}}),
+                "Name is required",
+            ),
             (
                 EntryKind::Mesh,
                 json!({"TLS": {"Incoming": {"TLSMinVersion": "TLSv1_3", "TLSMaxVersion": "TLSv1_1"}}}),
                 "TLSMaxVersion TLSv1_1 is less",
             ),
-            (EntryKind::ExportedServices, json!({"Services": [{"Name": "a"}]}), "at least one consumer"),
+            (
+                EntryKind::ExportedServices,
+                json!({"Services": [{"Name": "a"}]}),
+                "at least one consumer",
+            ),
             (
                 EntryKind::ExportedServices,
                 json!({"Services": [{"Name": "a", "Consumers": [{}]}]}),
                 "exactly one of Peer",
             ),
-            (EntryKind::ApiGateway, json!({"Listeners": [listener("a"), listener("a")]}), "multiple listeners"),
+            (
+                EntryKind::ApiGateway,
+                json!({"Listeners": [listener("a"), listener("a")]}),
+                "multiple listeners",
+            ),
             (EntryKind::ApiGateway, json!({"Listeners": [listener("a b")]}), "is invalid"),
-            (EntryKind::TcpRoute, json!({"Services": [{"Name": "a"}, {"Name": "b"}]}), "one service"),
+            (
+                EntryKind::TcpRoute,
+                json!({"Services": [{"Name": "a"}, {"Name": "b"}]}),
+                "one service",
+            ),
             (EntryKind::JwtProvider, json!({}), "exactly one of Local or Remote"),
-            (EntryKind::InlineCertificate, json!({"Certificate": "x", "PrivateKey": "y"}), "Certificate"),
+            (
+                EntryKind::InlineCertificate,
+                json!({"Certificate": "x", "PrivateKey": "y"}),
+                "Certificate",
+            ),
             (EntryKind::ControlPlaneRequestLimit, json!({"Mode": ""}), "Mode is required"),
         ];
         for (kind, fields, part) in cases {

@@ -3,10 +3,12 @@
 use model::entry::SamenessGroup;
 use state::View;
 
-/// Returns the peers of a group in order. An empty name stands for the local cluster. An unknown group has no members.
+/// Returns the peers of a group in order. An empty name stands for the local cluster. An unknown
+/// group has no members.
 pub(crate) fn members(view: &View, group: &str) -> Vec<String> {
     let Some(group) = view.entry::<SamenessGroup>(group) else { return Vec::new() };
-    let (members, includes_local) = (group.members.iter().map(|member| member.peer.clone()), group.include_local);
+    let (members, includes_local) =
+        (group.members.iter().map(|member| member.peer.clone()), group.include_local);
     let local = includes_local.then(String::new);
     local.into_iter().chain(members.filter(|peer| !includes_local || !peer.is_empty())).collect()
 }

@@ -8,28 +8,41 @@ use super::exports::exported_services;
 
 /// Returns the data that a query depends on.
 pub(crate) fn source(_: &PeeringQuery) -> Source<'static> {
-    Source::Tables(&[Table::Peerings, Table::ImportedServices, Table::ConfigEntries, Table::ServiceNames])
+    Source::Tables(&[
+        Table::Peerings,
+        Table::ImportedServices,
+        Table::ConfigEntries,
+        Table::ServiceNames,
+    ])
 }
 
 /// Returns the result of a query; `None` if the peering does not exist.
 pub(crate) fn evaluate(view: &View, query: &PeeringQuery) -> Option<Json> {
     match query {
         PeeringQuery::Peering { name } => view.peering(name).map(|peering| document(view, peering)),
-        PeeringQuery::Peerings => Some(view.peerings().map(|peering| document(view, peering)).collect()),
+        PeeringQuery::Peerings => {
+            Some(view.peerings().map(|peering| document(view, peering)).collect())
+        }
     }
 }
 
 fn document(view: &View, peering: &Peering) -> Json {
-    let imported: Vec<_> =
-        view.imported_services(&peering.name).map(|imported| imported.service.service.to_string()).collect();
-    let exported = if peering.state.is_over() { Vec::new() } else { exported_services(view, &peering.name) };
+    let imported: Vec<_> = view
+        .imported_services(&peering.name)
+        .map(|imported| imported.service.service.to_string())
+        .collect();
+    let exported =
+        if peering.state.is_over() { Vec::new() } else { exported_services(view, &peering.name) };
     let exported = exported.iter().map(ToString::to_string).collect();
     let document = PeeringDocument {
         id: peering.id.clone(),
         name: peering.name.clone(),
         state: peering.state.as_str().to_owned(),
         stream_status: PeeringStreams { imported_services: imported, exported_services: exported },
-        remote: PeeringRemote { partition: String::new(), datacenter: peering.peer_datacenter.clone() },
+        remote: PeeringRemote {
+            partition: String::new(),
+            datacenter: peering.peer_datacenter.clone(),
+        },
         create_index: peering.create_index,
         modify_index: peering.modify_index,
         meta: peering.meta.clone(),
@@ -65,7 +78,9 @@ mod tests {
         let view = store.reader().view();
         let rendered = evaluate(&view, &PeeringQuery::Peerings).expect("a list").to_string();
         assert!(
-            rendered.contains("\"west\"") && rendered.contains("\"ACTIVE\"") && !rendered.contains("hidden"),
+            rendered.contains("\"west\"")
+                && rendered.contains("\"ACTIVE\"")
+                && !rendered.contains("hidden"),
             "{rendered}"
         );
         assert_eq!(evaluate(&view, &PeeringQuery::Peering { name: "east".to_owned() }), None);

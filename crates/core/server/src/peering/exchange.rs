@@ -1,5 +1,6 @@
-//! Protocol between peered clusters. One side dials and sends all requests, and the other side responds. Each request
-//! contains the secret of the peering, so that any server of the other cluster can forward it to its leader.
+//! Protocol between peered clusters. One side dials and sends all requests, and the other side
+//! responds. Each request contains the secret of the peering, so that any server of the other
+//! cluster can forward it to its leader.
 
 use std::sync::Arc;
 
@@ -19,8 +20,9 @@ pub enum Admission {
     Refused,
 }
 
-/// Authenticates a message by its secrets. The first message contains the one-time secret and the permanent secret,
-/// which then replaces it. Repeating the first message is allowed, because its response may have been lost.
+/// Authenticates a message by its secrets. The first message contains the one-time secret and the
+/// permanent secret, which then replaces it. Repeating the first message is allowed, because its
+/// response may have been lost.
 #[must_use]
 pub fn admit(peering: &Peering, call: &PeerCall) -> Admission {
     let is_known = matches(&peering.secret, &call.secret);
@@ -33,15 +35,18 @@ pub fn admit(peering: &Peering, call: &PeerCall) -> Admission {
     if is_known && peering.state == PeeringState::Active {
         return Admission::Admitted;
     }
-    let establishment_secret = if is_known { peering.establishment_secret.clone() } else { Token::default() };
+    let establishment_secret =
+        if is_known { peering.establishment_secret.clone() } else { Token::default() };
     let state = PeeringState::Active;
-    let changed = Peering { state, establishment_secret, secret: call.secret.clone(), ..peering.clone() };
+    let changed =
+        Peering { state, establishment_secret, secret: call.secret.clone(), ..peering.clone() };
     Admission::Changed(Box::new(changed))
 }
 
 /// Compares secrets in constant time. An empty secret never matches.
 fn matches(known: &Token, given: &Token) -> bool {
-    let digest = |token: &Token| ring::digest::digest(&ring::digest::SHA256, token.secret().as_bytes());
+    let digest =
+        |token: &Token| ring::digest::digest(&ring::digest::SHA256, token.secret().as_bytes());
     let (known_digest, given_digest) = (digest(known), digest(given));
     let pairs = known_digest.as_ref().iter().zip(given_digest.as_ref());
     let difference = pairs.fold(0, |difference, (one, other)| difference | (one ^ other));
@@ -62,8 +67,16 @@ pub fn import(peering: &Peering, exports: Exports) -> Option<Command> {
         return None;
     }
     let of_peer = |service: ImportedService| ImportedService {
-        instances: service.instances.into_iter().map(|row| with_peer_name(row, &peering.name)).collect(),
-        mesh_instances: service.mesh_instances.into_iter().map(|row| with_peer_name(row, &peering.name)).collect(),
+        instances: service
+            .instances
+            .into_iter()
+            .map(|row| with_peer_name(row, &peering.name))
+            .collect(),
+        mesh_instances: service
+            .mesh_instances
+            .into_iter()
+            .map(|row| with_peer_name(row, &peering.name))
+            .collect(),
         ..service
     };
     Some(Command::ImportServices(ImportServices {
@@ -104,10 +117,19 @@ mod tests {
         assert_eq!(admit(&pending, &call("guess", "a")), Admission::Refused);
         assert_eq!(admit(&pending, &call("", "")), Admission::Refused);
         assert_eq!(admit(&pending, &call("once", "")), Admission::Refused);
-        let Admission::Changed(active) = admit(&pending, &call("once", "a")) else { panic!("not admitted") };
-        assert_eq!((active.state, active.establishment_secret.secret()), (PeeringState::Active, ""));
+        let Admission::Changed(active) = admit(&pending, &call("once", "a")) else {
+            panic!("not admitted")
+        };
+        assert_eq!(
+            (active.state, active.establishment_secret.secret()),
+            (PeeringState::Active, "")
+        );
         assert_eq!(admit(&active, &call("once", "a")), Admission::Admitted, "the answer was lost");
-        assert_eq!(admit(&active, &call("once", "b")), Admission::Refused, "somebody else has the token");
+        assert_eq!(
+            admit(&active, &call("once", "b")),
+            Admission::Refused,
+            "somebody else has the token"
+        );
         assert_eq!(admit(&active, &call("", "")), Admission::Refused);
     }
 
@@ -119,9 +141,16 @@ mod tests {
             secret: Token::new("a"),
             ..Peering::default()
         };
-        let Admission::Changed(revived) = admit(&active, &call("", "a")) else { panic!("not admitted") };
-        assert_eq!((revived.state, revived.establishment_secret.secret()), (PeeringState::Active, "second"));
-        let Admission::Changed(renewed) = admit(&revived, &call("second", "b")) else { panic!("not admitted") };
+        let Admission::Changed(revived) = admit(&active, &call("", "a")) else {
+            panic!("not admitted")
+        };
+        assert_eq!(
+            (revived.state, revived.establishment_secret.secret()),
+            (PeeringState::Active, "second")
+        );
+        let Admission::Changed(renewed) = admit(&revived, &call("second", "b")) else {
+            panic!("not admitted")
+        };
         assert_eq!(admit(&renewed, &call("", "a")), Admission::Refused);
     }
 }

@@ -1,4 +1,5 @@
-//! Services exported to a peer: those in the `exported-services` config entry, with their instances.
+//! Services exported to a peer: those in the `exported-services` config entry, with their
+//! instances.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,8 @@ impl Exports {
 
     /// Updates the versions that the peer has after it has received these changes.
     pub fn add_to(&self, known: &mut ImportedVersions) {
-        known.extend(self.services.iter().map(|service| (service.service.clone(), service.version)));
+        known
+            .extend(self.services.iter().map(|service| (service.service.clone(), service.version)));
         known.retain(|name, _| !self.removed.contains(name));
     }
 }
@@ -28,10 +30,14 @@ impl Exports {
 #[must_use]
 pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
     let exported = mesh::exports::exported_services(view).into_iter();
-    let exported = exported.filter(|exported| exported.consumers.peers.iter().any(|name| name == peer));
+    let exported =
+        exported.filter(|exported| exported.consumers.peers.iter().any(|name| name == peer));
     // The spelling in the catalog is used, which removes duplicates.
-    let named = |name: &str| view.instances_of(name).next().map(|instance| instance.service.service.clone());
-    let names: BTreeSet<ServiceName> = exported.filter_map(|exported| named(&exported.service)).collect();
+    let named = |name: &str| {
+        view.instances_of(name).next().map(|instance| instance.service.service.clone())
+    };
+    let names: BTreeSet<ServiceName> =
+        exported.filter_map(|exported| named(&exported.service)).collect();
     names.into_iter().take(EXPORTED_SERVICES_MAX).collect()
 }
 
@@ -39,8 +45,10 @@ pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
 #[must_use]
 pub fn changes(view: &View, datacenter: &str, peer: &str, known: &ImportedVersions) -> Exports {
     let exported = exported_services(view, peer);
-    let removed = known.keys().filter(|name| exported.binary_search(name).is_err()).cloned().collect();
-    let roots = view.mesh_ca().map(|ca| ca.roots.iter().map(|root| root.root_cert.clone()).collect());
+    let removed =
+        known.keys().filter(|name| exported.binary_search(name).is_err()).cloned().collect();
+    let roots =
+        view.mesh_ca().map(|ca| ca.roots.iter().map(|root| root.root_cert.clone()).collect());
     let mut exports = Exports { removed, roots: roots.unwrap_or_default(), ..Exports::default() };
     if exported.is_empty() {
         return exports;
@@ -65,8 +73,12 @@ pub fn changes(view: &View, datacenter: &str, peer: &str, known: &ImportedVersio
 /// Returns watches that fire when the result of [`changes`] may differ.
 #[must_use]
 pub fn watches(view: &View, peer: &str) -> Watches {
-    let mut watches =
-        view.watches(Source::Tables(&[Table::ConfigEntries, Table::ServiceNames, Table::MeshCa, Table::Peerings]));
+    let mut watches = view.watches(Source::Tables(&[
+        Table::ConfigEntries,
+        Table::ServiceNames,
+        Table::MeshCa,
+        Table::Peerings,
+    ]));
     for service in exported_services(view, peer) {
         watches.extend(view.watches(Source::Service(&service)));
         watches.extend(view.watches(Source::Mesh(&service)));

@@ -1,7 +1,8 @@
 //! Cluster peering: connections to other clusters for exporting and importing services.
 //!
-//! `token` defines the peering token, `rules` validates changes and returns their commands, `documents` creates API
-//! responses, and `exchange` and `exports` define the messages between the clusters.
+//! `token` defines the peering token, `rules` validates changes and returns their commands,
+//! `documents` creates API responses, and `exchange` and `exports` define the messages between the
+//! clusters.
 
 mod documents;
 mod exchange;

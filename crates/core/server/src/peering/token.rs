@@ -41,19 +41,23 @@ impl PeeringToken {
     /// Encodes the token.
     #[must_use]
     pub fn encode(&self) -> String {
-        encode_base64(&serde_json::to_vec(self).expect("texts serialize into memory without failing"))
+        encode_base64(
+            &serde_json::to_vec(self).expect("texts serialize into memory without failing"),
+        )
     }
 
     /// Decodes a token.
     ///
     /// # Errors
-    /// Returns an error if the token is malformed or incomplete. The message does not contain the token.
+    /// Returns an error if the token is malformed or incomplete. The message does not contain the
+    /// token.
     pub fn decode(text: &str) -> Result<Self, &'static str> {
         if text.len() > PEERING_TOKEN_BYTES_MAX {
             return Err("it is too long");
         }
         let json = decode_base64(text.trim()).map_err(|_| "it is not base64")?;
-        let token: Self = serde_json::from_slice(&json).map_err(|_| "it does not hold the JSON of a token")?;
+        let token: Self =
+            serde_json::from_slice(&json).map_err(|_| "it does not hold the JSON of a token")?;
         match &token {
             _ if token.addresses().is_empty() => Err("it has no server addresses"),
             _ if token.ca.is_empty() => Err("it has no CA certificate"),
@@ -67,7 +71,11 @@ impl PeeringToken {
     /// Returns the addresses to connect to.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
-        if self.manual_server_addresses.is_empty() { &self.server_addresses } else { &self.manual_server_addresses }
+        if self.manual_server_addresses.is_empty() {
+            &self.server_addresses
+        } else {
+            &self.manual_server_addresses
+        }
     }
 }
 
@@ -91,10 +99,16 @@ mod tests {
         assert_eq!(manual.addresses(), ["lb:1"]);
         let cases = [
             (PeeringToken { ca: Vec::new(), ..token.clone() }, "it has no CA certificate"),
-            (PeeringToken { server_addresses: Vec::new(), ..token.clone() }, "it has no server addresses"),
+            (
+                PeeringToken { server_addresses: Vec::new(), ..token.clone() },
+                "it has no server addresses",
+            ),
             (PeeringToken { server_name: String::new(), ..token.clone() }, "it has no server name"),
             (PeeringToken { peer_id: String::new(), ..token.clone() }, "it has no peering ID"),
-            (PeeringToken { establishment_secret: String::new(), ..token }, "it has no establishment secret"),
+            (
+                PeeringToken { establishment_secret: String::new(), ..token },
+                "it has no establishment secret",
+            ),
         ];
         for (token, expected) in cases {
             assert_eq!(PeeringToken::decode(&token.encode()), Err(expected));
@@ -102,6 +116,9 @@ mod tests {
         assert_eq!(PeeringToken::decode("?"), Err("it is not base64"));
         assert_eq!(PeeringToken::decode("e30="), Err("it has no server addresses"));
         assert_eq!(PeeringToken::decode("bm8="), Err("it does not hold the JSON of a token"));
-        assert_eq!(PeeringToken::decode(&"a".repeat(PEERING_TOKEN_BYTES_MAX + 1)), Err("it is too long"));
+        assert_eq!(
+            PeeringToken::decode(&"a".repeat(PEERING_TOKEN_BYTES_MAX + 1)),
+            Err("it is too long")
+        );
     }
 }

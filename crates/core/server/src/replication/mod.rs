@@ -1,9 +1,10 @@
-//! Replication from other datacenters: ACLs, config entries and intentions from the primary one, and keys as
-//! configured. This module does no I/O.
+//! Replication from other datacenters: ACLs, config entries and intentions from the primary one,
+//! and keys as configured. This module does no I/O.
 //!
-//! The source returns the changes since an index, starting with the oldest, up to a size limit. The next request
-//! continues where the previous response ended, so an interrupted replication resumes at the same position. The replica
-//! only creates commands for differences, so comparing equal data writes nothing.
+//! The source returns the changes since an index, starting with the oldest, up to a size limit. The
+//! next request continues where the previous response ended, so an interrupted replication resumes
+//! at the same position. The replica only creates commands for differences, so comparing equal data
+//! writes nothing.
 
 mod original;
 mod ownership;
@@ -59,18 +60,28 @@ impl ReplicatedKind {
         match self {
             Self::Keys(prefix) => {
                 let entries = view.kv_since(prefix, after).entries;
-                entries.into_iter().filter(|entry| !entry.key.starts_with(MARKS)).map(ReplicatedObject::Entry).collect()
+                entries
+                    .into_iter()
+                    .filter(|entry| !entry.key.starts_with(MARKS))
+                    .map(ReplicatedObject::Entry)
+                    .collect()
             }
             _ => original::under(view, self, &Key::default()).into_iter().filter(is_new).collect(),
         }
     }
 
-    /// Returns the objects deleted after an index, as the names of those that remain. The caller must be able to read
-    /// all of them.
-    fn gone(&self, view: &View, caller: &Caller, after: u64) -> Result<Vec<DeletedNames>, RequestError> {
+    /// Returns the objects deleted after an index, as the names of those that remain. The caller
+    /// must be able to read all of them.
+    fn gone(
+        &self,
+        view: &View,
+        caller: &Caller,
+        after: u64,
+    ) -> Result<Vec<DeletedNames>, RequestError> {
         let left = |under: Key| {
             let left = original::under(view, self, &under);
-            let is_hidden_key = matches!(self, Self::Keys(_)) && !caller.allows(Resource::Key, &under, Level::Read);
+            let is_hidden_key =
+                matches!(self, Self::Keys(_)) && !caller.allows(Resource::Key, &under, Level::Read);
             if is_hidden_key || !left.iter().all(|row| row.is_seen_by(caller)) {
                 return Err(acl::denied());
             }
@@ -92,7 +103,8 @@ impl ReplicatedKind {
 /// Returns the changes since the given progress.
 ///
 /// # Errors
-/// Returns an error if the caller cannot read all objects. Otherwise, the replica would delete those that are missing.
+/// Returns an error if the caller cannot read all objects. Otherwise, the replica would delete
+/// those that are missing.
 pub(crate) fn answer(
     view: &View,
     caller: &Caller,
@@ -100,7 +112,12 @@ pub(crate) fn answer(
     datacenter: &str,
 ) -> Result<SourceChanges, RequestError> {
     let index = view.index();
-    let start = Progress { written: 0, deleted: 0, data: view.data_id(datacenter), restored: view.restore_index() };
+    let start = Progress {
+        written: 0,
+        deleted: 0,
+        data: view.data_id(datacenter),
+        restored: view.restore_index(),
+    };
     let is_same_history = (asked.after.data, asked.after.restored) == (start.data, start.restored)
         && asked.after.written.max(asked.after.deleted) <= index;
     let after = if is_same_history { asked.after } else { start };
@@ -112,8 +129,8 @@ pub(crate) fn answer(
     let fitting = fitting(&written, asked.bytes_max);
     let is_all = fitting == written.len();
     written.truncate(fitting);
-    // The list of remaining keys can be large, so it is only sent with the last part. For other kinds it is always
-    // sent, because a new object may reuse the name of a deleted one.
+    // The list of remaining keys can be large, so it is only sent with the last part. For other
+    // kinds it is always sent, because a new object may reuse the name of a deleted one.
     let gone = if is_all || !matches!(asked.of, ReplicatedKind::Keys(_)) {
         asked.of.gone(view, caller, after.deleted)?
     } else {
@@ -126,8 +143,8 @@ pub(crate) fn answer(
     Ok(SourceChanges { written, gone, progress, is_all })
 }
 
-/// Returns the number of rows that fit into a message. Rows with the same index stay together, because progress is an
-/// index.
+/// Returns the number of rows that fit into a message. Rows with the same index stay together,
+/// because progress is an index.
 fn fitting(rows: &[ReplicatedObject], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let is_last = |number: &usize| {

@@ -1,4 +1,5 @@
-//! Routing of requests to the primary datacenter, which is the only one that can change global data.
+//! Routing of requests to the primary datacenter, which is the only one that can change global
+//! data.
 
 use std::sync::Arc;
 
@@ -41,7 +42,8 @@ fn failed(text: &str) -> RequestError {
     RequestError::new(ErrorKind::Failed, text)
 }
 
-/// Returns an error if logins are impossible: they create local tokens, which this datacenter must be able to store.
+/// Returns an error if logins are impossible: they create local tokens, which this datacenter must
+/// be able to store.
 fn check_logins(primary: &Primary) -> Result<bool, RequestError> {
     let refused = || failed("Token replication is required for auth methods to function");
     if primary.copies_tokens { Ok(false) } else { Err(refused()) }
@@ -75,18 +77,35 @@ fn read_belongs_there(primary: &Primary, query: &AclQuery) -> Result<bool, Reque
     }
 }
 
-fn write_belongs_there(view: &View, primary: &Primary, token: &Token, write: &AclWrite) -> Result<bool, RequestError> {
+fn write_belongs_there(
+    view: &View,
+    primary: &Primary,
+    token: &Token,
+    write: &AclWrite,
+) -> Result<bool, RequestError> {
     let is_local = |token: Option<&Arc<AclToken>>| token.is_some_and(|token| token.local);
     match write {
-        AclWrite::CreateToken { token, .. } | AclWrite::UpdateToken { token, .. } if token.local => {
-            if primary.copies_tokens { Ok(false) } else { Err(failed("Local tokens are disabled")) }
+        AclWrite::CreateToken { token, .. } | AclWrite::UpdateToken { token, .. }
+            if token.local =>
+        {
+            if primary.copies_tokens {
+                Ok(false)
+            } else {
+                Err(failed("Local tokens are disabled"))
+            }
         }
         AclWrite::CloneToken { accessor, .. } | AclWrite::DeleteToken { accessor } => {
             Ok(!is_local(view.acl_token(accessor)))
         }
-        AclWrite::Logout => Ok(!check_logins(primary)? && !is_local(view.acl_token_by_secret(token))),
-        AclWrite::AuthMethod(method) if primary.copies_tokens && method.token_locality == "global" => {
-            Err(failed("Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter"))
+        AclWrite::Logout => {
+            Ok(!check_logins(primary)? && !is_local(view.acl_token_by_secret(token)))
+        }
+        AclWrite::AuthMethod(method)
+            if primary.copies_tokens && method.token_locality == "global" =>
+        {
+            Err(failed(
+                "Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter",
+            ))
         }
         AclWrite::BindingRule(_)
         | AclWrite::DeleteBindingRule { .. }

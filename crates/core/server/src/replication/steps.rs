@@ -7,7 +7,8 @@ use state::{Command, View};
 
 use super::{Progress, ReplicatedKind, ReplicatedObject, SourceChanges, original};
 
-/// Prefix of the keys that store the replication progress. They are local to their datacenter and never replicated.
+/// Prefix of the keys that store the replication progress. They are local to their datacenter and
+/// never replicated.
 pub(super) const MARKS: &[u8] = b"_replication/";
 
 /// Approximate size of a batch of keys, in bytes.
@@ -25,8 +26,8 @@ pub fn progress_of(view: &View, source: &str, prefix: &Key) -> Progress {
     mark.and_then(|mark| serde_json::from_slice(&mark.value.0).ok()).unwrap_or_default()
 }
 
-/// Returns the next steps of the replication. Commands of a step can be proposed together, but the steps must run in
-/// order.
+/// Returns the next steps of the replication. Commands of a step can be proposed together, but the
+/// steps must run in order.
 #[must_use]
 pub fn steps(
     view: &View,
@@ -40,20 +41,24 @@ pub fn steps(
         rows.filter(|row| !gone.left.contains(&row.key()))
     });
     let gone: Vec<ReplicatedObject> = own.collect();
-    let differs = |row: &&ReplicatedObject| row.counterpart(view).is_none_or(|own| !own.has_same_content(row));
+    let differs = |row: &&ReplicatedObject| {
+        row.counterpart(view).is_none_or(|own| !own.has_same_content(row))
+    };
     let written: Vec<&ReplicatedObject> = source_changes.written.iter().filter(differs).collect();
     if let ReplicatedKind::Keys(prefix) = of {
         return key_steps(&gone, &written, &mark_of(source, prefix), source_changes.progress, time);
     }
     let conflicting = written.iter().filter_map(|row| row.conflicting(view));
-    let mut first: BTreeMap<Key, Option<Command>> = conflicting.map(|row| (row.key(), row.free_name())).collect();
+    let mut first: BTreeMap<Key, Option<Command>> =
+        conflicting.map(|row| (row.key(), row.free_name())).collect();
     first.extend(gone.into_iter().map(|row| (row.key(), row.delete())));
     let first: Vec<Command> = first.into_values().flatten().collect();
     let then: Vec<Command> = written.iter().filter_map(|row| row.put()).collect();
     [first, then].into_iter().filter(|step| !step.is_empty()).collect()
 }
 
-/// Returns transactions for the changed keys. The last one also stores the progress, so both are written atomically.
+/// Returns transactions for the changed keys. The last one also stores the progress, so both are
+/// written atomically.
 fn key_steps(
     gone: &[ReplicatedObject],
     written: &[&ReplicatedObject],
@@ -64,7 +69,11 @@ fn key_steps(
     if gone.is_empty() && written.is_empty() {
         return Vec::new();
     }
-    let deleted = gone.iter().map(|row| KvChange { verb: KvVerb::Delete, key: row.key(), ..KvChange::default() });
+    let deleted = gone.iter().map(|row| KvChange {
+        verb: KvVerb::Delete,
+        key: row.key(),
+        ..KvChange::default()
+    });
     let set = written.iter().filter_map(|row| match row {
         ReplicatedObject::Entry(entry) => {
             let (key, value, flags) = (entry.key.clone(), entry.value.clone(), entry.flags);

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Json, TemplatedPolicy, Timestamp, Token};
+use model::{
+    AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Json, TemplatedPolicy, Timestamp,
+    Token,
+};
 use serde::{Deserialize, Serialize};
 
 /// ACL query.
@@ -16,7 +19,8 @@ pub enum AclQuery {
     TokenExpanded { accessor: String },
     /// Caller's own token.
     TokenSelf,
-    /// All tokens, or those with a given policy, role (both by ID), auth method or service identity.
+    /// All tokens, or those with a given policy, role (both by ID), auth method or service
+    /// identity.
     Tokens {
         policy: String,
         role: String,
@@ -98,7 +102,8 @@ pub enum AclResponse {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum AclWrite {
-    /// Create a token with a TTL in nanoseconds. With 0, it only expires if it has an expiration time.
+    /// Create a token with a TTL in nanoseconds. With 0, it only expires if it has an expiration
+    /// time.
     CreateToken { token: AclToken, ttl: i64 },
     /// Update a token.
     UpdateToken { token: AclToken, ttl: i64 },
@@ -145,7 +150,12 @@ pub enum Login {
     /// Login with a bearer token. `meta` is added to the description of the new token.
     Bearer { auth_method: String, bearer: Token, meta: BTreeMap<String, String> },
     /// Request for the login URL of an OpenID Connect provider.
-    OidcUrl { auth_method: String, redirect_uri: String, client_nonce: String, meta: BTreeMap<String, String> },
+    OidcUrl {
+        auth_method: String,
+        redirect_uri: String,
+        client_nonce: String,
+        meta: BTreeMap<String, String>,
+    },
     /// Callback from an OpenID Connect provider.
     OidcCallback { auth_method: String, state: String, code: Token, client_nonce: String },
 }

@@ -49,8 +49,8 @@ pub struct IntentionCheck {
     pub source: (String, String),
     /// Namespace and name of the destination.
     pub destination: (String, String),
-    /// True if the destination is local and checks an incoming connection, which requires more permissions than a
-    /// query.
+    /// True if the destination is local and checks an incoming connection, which requires more
+    /// permissions than a query.
     pub is_for_admission: bool,
 }
 
@@ -58,8 +58,8 @@ pub struct IntentionCheck {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum MeshWrite {
-    /// Write a config entry. With `cas`, this only succeeds if the `ModifyIndex` matches; 0 requires that the entry
-    /// does not exist.
+    /// Write a config entry. With `cas`, this only succeeds if the `ModifyIndex` matches; 0
+    /// requires that the entry does not exist.
     PutEntry { entry: ConfigEntry, cas: Option<u64> },
     /// Delete a config entry. With `cas`, this only succeeds if the `ModifyIndex` matches.
     DeleteEntry {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use model::MigrationStatus;
 use serde::{Deserialize, Serialize};
 
-/// Families of HTTP endpoints whose data Consul owns until the switch. Only these are forwarded to it.
+/// Families of HTTP endpoints whose data Consul owns until the switch. Only these are forwarded to
+/// it.
 const FORWARDED: &[&str] = &[
     "acl",
     "catalog",
@@ -26,7 +27,9 @@ const FORWARDED: &[&str] = &[
 /// Returns whether requests for this path can be forwarded to Consul.
 #[must_use]
 pub fn is_forwarded(path: &str) -> bool {
-    path.strip_prefix("/v1/").and_then(|below| below.split('/').next()).is_some_and(|it| FORWARDED.contains(&it))
+    path.strip_prefix("/v1/")
+        .and_then(|below| below.split('/').next())
+        .is_some_and(|it| FORWARDED.contains(&it))
 }
 
 /// Request about a migration. The leader executes it.
@@ -98,7 +101,14 @@ mod tests {
     #[test]
     fn endpoints_that_control_an_agent_or_the_servers_are_not_forwarded() {
         assert!(["/v1/kv/a", "/v1/txn", "/v1/acl/token/self"].into_iter().all(super::is_forwarded));
-        for path in ["/v1/agent/leave", "/v1/operator/raft/peer", "/v1/snapshot", "/v1/kvx", "/debug/pprof", "kv"] {
+        for path in [
+            "/v1/agent/leave",
+            "/v1/operator/raft/peer",
+            "/v1/snapshot",
+            "/v1/kvx",
+            "/debug/pprof",
+            "kv",
+        ] {
             assert!(!super::is_forwarded(path), "{path}");
         }
     }

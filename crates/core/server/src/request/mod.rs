@@ -1,7 +1,7 @@
 //! Requests and responses of servers, shared by the HTTP API, DNS and RPC.
 //!
-//! All requests pass through `Backend::call` in the agent. RPC encodes them as MessagePack maps. Existing variants are
-//! never changed or removed.
+//! All requests pass through `Backend::call` in the agent. RPC encodes them as MessagePack maps.
+//! Existing variants are never changed or removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ pub use connect_ca::CaChange;
 
 use bytes::Bytes;
 use model::{
-    AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, CheckServiceNode, DatacenterCoordinates,
-    Deregistration, HealthCheck, Key, KvEntry, KvSince, KvVersion, Node, NodeCoordinate, NodeName, NodeServices,
-    PreparedQuery, QueryExecution, RaftConfiguration, Registration, Replication, ServerId, ServiceInstance,
-    ServiceName, ServiceQuery, ServiceUsage, Session, SessionId, TextMap, Token, TxnOp, TxnRead, TxnResponse,
+    AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, CheckServiceNode,
+    DatacenterCoordinates, Deregistration, HealthCheck, Key, KvEntry, KvSince, KvVersion, Node,
+    NodeCoordinate, NodeName, NodeServices, PreparedQuery, QueryExecution, RaftConfiguration,
+    Registration, Replication, ServerId, ServiceInstance, ServiceName, ServiceQuery, ServiceUsage,
+    Session, SessionId, TextMap, Token, TxnOp, TxnRead, TxnResponse,
 };
 pub use model::{KvChange, KvCopy, KvVerb};
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,8 @@ pub enum Form {
 pub struct ReadOptions {
     /// Consistency mode.
     pub consistency: Consistency,
-    /// `?max_stale`, in milliseconds. If the last contact with the leader is older, a stale read goes to the leader.
+    /// `?max_stale`, in milliseconds. If the last contact with the leader is older, a stale read
+    /// goes to the leader.
     pub max_stale_ms: Option<u64>,
     /// `?index`: waits until the index of the result is greater; 0 does not wait.
     pub min_index: u64,
@@ -132,14 +134,15 @@ pub enum Query {
         #[serde(default)]
         times: bool,
     },
-    /// KV entries whose keys start with the prefix, in key order. The JSON includes their `times` if requested.
+    /// KV entries whose keys start with the prefix, in key order. The JSON includes their `times`
+    /// if requested.
     KvList {
         prefix: Key,
         #[serde(default)]
         times: bool,
     },
-    /// Keys under a prefix, truncated after the first separator that follows it. An empty separator returns complete
-    /// keys.
+    /// Keys under a prefix, truncated after the first separator that follows it. An empty separator
+    /// returns complete keys.
     KvKeys { prefix: Key, separator: Vec<u8> },
     /// Nodes with the given metadata, sorted by name, or by distance from `near`.
     Nodes { near: NodeName, meta: TextMap },
@@ -149,9 +152,17 @@ pub enum Query {
     ServiceNodes { service: ServiceName, tags: Vec<String>, near: NodeName, meta: TextMap },
     /// Node with its instances (`/v1/catalog/node`).
     NodeServices { node: NodeName },
-    /// Instances of a service with their checks. `passing` excludes instances with a check that is not passing.
-    ServiceHealth { service: ServiceName, tags: Vec<String>, passing: bool, near: NodeName, meta: TextMap },
-    /// Mesh endpoints of a service: its proxies, and its own instances if they support the mesh natively.
+    /// Instances of a service with their checks. `passing` excludes instances with a check that is
+    /// not passing.
+    ServiceHealth {
+        service: ServiceName,
+        tags: Vec<String>,
+        passing: bool,
+        near: NodeName,
+        meta: TextMap,
+    },
+    /// Mesh endpoints of a service: its proxies, and its own instances if they support the mesh
+    /// natively.
     MeshNodes { service: ServiceName, near: NodeName, meta: TextMap },
     /// Like [`Self::MeshNodes`], with checks.
     MeshHealth { service: ServiceName, passing: bool, near: NodeName, meta: TextMap },
@@ -181,7 +192,8 @@ pub enum Query {
     KvSince { prefix: Key, since: u64 },
     /// All stored versions of a key, newest first.
     KvHistory { key: Key },
-    /// State of a key, or of everything under a prefix, at an index; optionally with `times`. Never blocks.
+    /// State of a key, or of everything under a prefix, at an index; optionally with `times`. Never
+    /// blocks.
     KvAt { key: Key, index: u64, is_recurse: bool, times: bool },
     /// ACL query. Results are never shared between callers.
     Acl(AclQuery),
@@ -267,8 +279,8 @@ pub struct ServeQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QuerySource {
-    /// Node from which distances are measured, instead of the one in the query. Supports `_agent` and `_ip`, like the
-    /// query.
+    /// Node from which distances are measured, instead of the one in the query. Supports `_agent`
+    /// and `_ip`, like the query.
     pub near: String,
     /// Node of the agent that received the request.
     pub agent: NodeName,
@@ -290,8 +302,8 @@ pub enum QueryChange {
     },
 }
 
-/// Changes of the replicated state. Large variants are boxed, because each pending request reserves memory for the
-/// largest one.
+/// Changes of the replicated state. Large variants are boxed, because each pending request reserves
+/// memory for the largest one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Write {
     /// Register a node, service and checks in the catalog.
@@ -316,7 +328,8 @@ pub enum Write {
     Autopilot(AutopilotChange),
     /// Change mesh data.
     Mesh(Box<MeshWrite>),
-    /// Network coordinate of a node. The response precedes the write, because the leader writes coordinates in batches.
+    /// Network coordinate of a node. The response precedes the write, because the leader writes
+    /// coordinates in batches.
     Coordinate(NodeCoordinate),
     /// Change a prepared query.
     PreparedQuery(Box<QueryChange>),
@@ -359,7 +372,8 @@ pub enum Cluster {
     RaftConfiguration { stale: bool },
     /// Remove a server by ID or address, exactly one of which is given. Executed by the leader.
     RemovePeer { id: ServerId, address: String },
-    /// Transfer leadership to a server, or to the most suitable one if the ID is empty. Executed by the leader.
+    /// Transfer leadership to a server, or to the most suitable one if the ID is empty. Executed by
+    /// the leader.
     TransferLeader { id: ServerId },
     /// Names of the known datacenters, sorted by distance.
     Datacenters,
@@ -384,7 +398,8 @@ pub enum Cluster {
     DatacenterCoordinates,
     /// Replication status, optionally only for ACLs, from the leader.
     Replication { is_of_acls: bool },
-    /// Continue to replicate from a datacenter that was rebuilt, which replaces the replicated data.
+    /// Continue to replicate from a datacenter that was rebuilt, which replaces the replicated
+    /// data.
     AcceptSource { source: String },
     /// Fire a user event in the datacenter. Any server can do so.
     FireEvent {
@@ -407,7 +422,8 @@ pub enum Cluster {
         /// Certificate signing request, in PEM format.
         request: String,
     },
-    /// Sign the certificate of another datacenter's Connect CA. Executed by the leader of the primary datacenter.
+    /// Sign the certificate of another datacenter's Connect CA. Executed by the leader of the
+    /// primary datacenter.
     SignIntermediate {
         /// Certificate signing request, in PEM format.
         request: String,
@@ -423,7 +439,8 @@ pub enum Cluster {
 pub enum Response {
     /// Response to [`Action::Read`].
     Read(ReadMeta, Body),
-    /// Response to [`Action::Write`]: `true`, or `false` if a compare-and-set operation did not match.
+    /// Response to [`Action::Write`]: `true`, or `false` if a compare-and-set operation did not
+    /// match.
     Written(bool),
     /// Response to [`Write::Txn`].
     Txn(TxnResponse),
@@ -437,7 +454,8 @@ pub enum Response {
     Done,
     /// Response to a key change that acquired or kept a lock.
     Locked {
-        /// Raft index at which the session acquired the lock. It increases each time the lock is acquired.
+        /// Raft index at which the session acquired the lock. It increases each time the lock is
+        /// acquired.
         fencing_token: u64,
     },
     /// Response to [`Cluster::RenewSession`]; `None` if the session does not exist.
@@ -450,7 +468,8 @@ pub enum Response {
     AutopilotState(AutopilotState),
     /// Response to [`Cluster::Usage`].
     Usage(ReadMeta, ServiceUsage),
-    /// Response to [`Cluster::SaveSnapshot`] and [`Cluster::RestoreSnapshot`], which identifies the transfer.
+    /// Response to [`Cluster::SaveSnapshot`] and [`Cluster::RestoreSnapshot`], which identifies the
+    /// transfer.
     Transfer {
         /// Server that sends or receives the chunks.
         server: ServerId,
@@ -459,8 +478,8 @@ pub enum Response {
         /// Metadata of the saved state.
         meta: ReadMeta,
     },
-    /// Minified JSON, in response to writes that return an object, [`Cluster::SignCertificate`], [`Cluster::SignIntermediate`], [`Cluster::Keys`] and
-    /// the generation of a peering token.
+    /// Minified JSON, in response to writes that return an object, [`Cluster::SignCertificate`],
+    /// [`Cluster::SignIntermediate`], [`Cluster::Keys`] and the generation of a peering token.
     Json(Bytes),
     /// Response to [`Cluster::DatacenterCoordinates`].
     DatacenterCoordinates(Vec<DatacenterCoordinates>),
@@ -483,11 +502,12 @@ pub struct ReadMeta {
     pub last_contact_ms: u64,
     /// Actual consistency mode.
     pub consistency: Consistency,
-    /// For [`Query::KvGet`]: Raft index at which the current holder acquired the lock; 0 if the key is not locked.
+    /// For [`Query::KvGet`]: Raft index at which the current holder acquired the lock; 0 if the key
+    /// is not locked.
     #[serde(default)]
     pub fencing_token: u64,
-    /// For [`Query::Session`], from the leader: minimum remaining lifetime of the session without a renewal, in
-    /// milliseconds.
+    /// For [`Query::Session`], from the leader: minimum remaining lifetime of the session without a
+    /// renewal, in milliseconds.
     #[serde(default)]
     pub session_ttl_ms: Option<u64>,
     /// True if ACLs removed at least one row of the result.
@@ -500,8 +520,8 @@ pub struct ReadMeta {
 pub enum Body {
     /// Result for [`Form::Rows`].
     Rows(Answer),
-    /// Result for [`Form::Json`]: minified JSON without a trailing line feed. If `found` is false, the HTTP status is
-    /// 404 (no such key, or no key under the prefix).
+    /// Result for [`Form::Json`]: minified JSON without a trailing line feed. If `found` is false,
+    /// the HTTP status is 404 (no such key, or no key under the prefix).
     Json {
         /// True if the object exists.
         found: bool,
@@ -564,12 +584,14 @@ pub struct RequestError {
     /// True if the service or check to deregister is not in the catalog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_not_registered: bool,
-    /// True if the request must be forwarded to Consul, which owns the data during a migration. Nothing was changed.
+    /// True if the request must be forwarded to Consul, which owns the data during a migration.
+    /// Nothing was changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_for_source: bool,
 }
 
-/// Kinds of failure. Older agents cannot decode a new kind, so further details are fields of [`RequestError`].
+/// Kinds of failure. Older agents cannot decode a new kind, so further details are fields of
+/// [`RequestError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorKind {
     /// Invalid request; HTTP 400.
@@ -584,8 +606,8 @@ pub enum ErrorKind {
     NotFound,
     /// No leader was available within the hold timeout. Nothing was changed; HTTP 500.
     NoLeader,
-    /// The response was lost, because a connection broke or the leader changed. A write may or may not have been
-    /// executed; HTTP 500.
+    /// The response was lost, because a connection broke or the leader changed. A write may or may
+    /// not have been executed; HTTP 500.
     Unknown,
     /// Too many requests; HTTP 429.
     Busy,
@@ -595,12 +617,17 @@ pub enum ErrorKind {
 
 impl From<CaError> for RequestError {
     fn from(error: CaError) -> Self {
-        let kind = if matches!(error, CaError::ReadOnly) { ErrorKind::BadRequest } else { ErrorKind::Failed };
+        let kind = if matches!(error, CaError::ReadOnly) {
+            ErrorKind::BadRequest
+        } else {
+            ErrorKind::Failed
+        };
         Self::new(kind, error.to_string())
     }
 }
 
-/// Formats a [`RequestError`] of the kind [`ErrorKind::Failed`], which Consul uses for invalid requests.
+/// Formats a [`RequestError`] of the kind [`ErrorKind::Failed`], which Consul uses for invalid
+/// requests.
 macro_rules! failure {
     ($($message:tt)+) => {
         $crate::request::RequestError::new($crate::request::ErrorKind::Failed, format!($($message)+))
@@ -618,7 +645,10 @@ impl RequestError {
     /// Returns Consul's error for deregistering a missing object; `object` is `service` or `check`.
     #[must_use]
     pub fn not_registered(object: &str, id: &str) -> Self {
-        Self { is_not_registered: true, ..Self::new(ErrorKind::Failed, format!("Unknown {object} '{id}'")) }
+        Self {
+            is_not_registered: true,
+            ..Self::new(ErrorKind::Failed, format!("Unknown {object} '{id}'"))
+        }
     }
 
     /// Returns Consul's `No cluster leader`.

@@ -65,7 +65,8 @@ pub struct PeerCall {
 pub enum PeerMessage {
     /// Request the versions of the sender's services that the receiver has imported.
     Versions,
-    /// Request changes of the services that the receiver exports. The response is delayed if there are none.
+    /// Request changes of the services that the receiver exports. The response is delayed if there
+    /// are none.
     Pull(ImportedVersions),
     /// Send changes of the services that the sender exports.
     Push(Exports),
@@ -84,7 +85,8 @@ pub enum PeerReply {
     Done,
     /// The receiving cluster has deleted the peering.
     Terminated,
-    /// The receiving cluster does not know the peering. It may have been restored from an older snapshot.
+    /// The receiving cluster does not know the peering. It may have been restored from an older
+    /// snapshot.
     Unknown,
     /// The request failed, with the error message.
     Failed(String),

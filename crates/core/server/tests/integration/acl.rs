@@ -7,15 +7,20 @@ use std::time::Duration;
 
 use acl::{Default as Policy, Level, Resource};
 use model::{
-    AclLink, AclPolicy, AclRole, AclToken, Blob, KvVerb, PreparedQuery, ServiceIdentity, ServiceQuery, Timestamp, Token,
+    AclLink, AclPolicy, AclRole, AclToken, Blob, KvVerb, PreparedQuery, ServiceIdentity,
+    ServiceQuery, Timestamp, Token,
 };
 use serde_json::json;
 use server::acl::write::{finish, initialize, prepare, reap};
-use server::acl::{AclQuery, AclSettings, AclWrite, Caller, Context, Guard, Subject, objects, table};
+use server::acl::{
+    AclQuery, AclSettings, AclWrite, Caller, Context, Guard, Subject, objects, table,
+};
 use server::blocking::{Requester, read};
 use server::endpoint::Prepared;
 use server::replication::{Changes, Progress, ReplicatedKind};
-use server::request::{Body, ErrorKind, ExecuteQuery, Form, Query, ReadOptions, RequestError, Write};
+use server::request::{
+    Body, ErrorKind, ExecuteQuery, Form, Query, ReadOptions, RequestError, Write,
+};
 use state::{Command, Outcome};
 
 use crate::common::{Fixture, at_once, block_on, get, health, kv, list, poll_once, waiting};
@@ -31,17 +36,23 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let settings =
-            AclSettings { enabled: true, default: Policy::Deny, datacenter: "dc1".to_owned(), ..AclSettings::off() };
-        let mut world = Self { fixture: Fixture::new(), guard: Guard::new(settings), ids: 1.into() };
+        let settings = AclSettings {
+            enabled: true,
+            default: Policy::Deny,
+            datacenter: "dc1".to_owned(),
+            ..AclSettings::off()
+        };
+        let mut world =
+            Self { fixture: Fixture::new(), guard: Guard::new(settings), ids: 1.into() };
         let register = |node: &str, service: &str| json!({"Node": node, "Address": "1.1.1.1", "Service": {"Service": service, "ID": service}});
         for (node, service) in [("n1", "web"), ("n2", "db")] {
             world.fixture.register(register(node, service)).expect("registered");
         }
         world.fixture.put("web/a", "1");
         world.fixture.put("secret", "2");
-        let commands =
-            world.with_context(|world, context| initialize(&world.fixture.reader.load(), &Token::new(ROOT), context));
+        let commands = world.with_context(|world, context| {
+            initialize(&world.fixture.reader.load(), &Token::new(ROOT), context)
+        });
         commands.into_iter().for_each(|command| world.apply(&Command::Acl(command)));
         world
     }
@@ -78,7 +89,8 @@ impl World {
     }
 
     fn token_with(&mut self, name: &str, rules: &str, ttl: i64) -> String {
-        let policy = AclPolicy { name: name.to_owned(), rules: rules.to_owned(), ..AclPolicy::default() };
+        let policy =
+            AclPolicy { name: name.to_owned(), rules: rules.to_owned(), ..AclPolicy::default() };
         self.change(ROOT, &AclWrite::Policy(policy)).expect("a policy");
         let link = AclLink { id: String::new(), name: name.to_owned() };
         let token = AclToken { policies: vec![link], ..AclToken::default() };
@@ -92,9 +104,19 @@ impl World {
         let token = Token::new(secret);
         let requester = Requester { guard: &self.guard, token: &token, now: || NOW };
         let options = ReadOptions { form: Form::Json, ..ReadOptions::default() };
-        let reading = read(&self.fixture.reader, &self.fixture.shared, requester, &options, query, 0, at_once);
+        let reading = read(
+            &self.fixture.reader,
+            &self.fixture.shared,
+            requester,
+            &options,
+            query,
+            0,
+            at_once,
+        );
         match block_on(reading)?.body {
-            Body::Json { found, json } => Ok((found, String::from_utf8(json.to_vec()).expect("UTF-8"))),
+            Body::Json { found, json } => {
+                Ok((found, String::from_utf8(json.to_vec()).expect("UTF-8")))
+            }
             Body::Rows(_) => panic!("JSON was asked for"),
         }
     }
@@ -112,17 +134,31 @@ fn cached_results_are_separated_by_permissions() {
         assert!(world.send_request(ROOT, list("")).expect("allowed").1.contains("secret"));
         assert!(!world.send_request(&web, list("")).expect("filtered").1.contains("secret"));
         assert_eq!(world.send_request("", list("")).expect("filtered").1, "[]");
-        assert!(world.send_request(ROOT, health("db", false)).expect("allowed").1.contains("\"n2\""));
+        assert!(
+            world.send_request(ROOT, health("db", false)).expect("allowed").1.contains("\"n2\"")
+        );
         assert_eq!(world.send_request(&web, health("db", false)).expect("filtered").1, "[]");
-        assert!(world.send_request(&web, health("web", false)).expect("allowed").1.contains("\"n1\""));
+        assert!(
+            world.send_request(&web, health("web", false)).expect("allowed").1.contains("\"n1\"")
+        );
         assert_eq!(world.send_request("", health("web", false)).expect("filtered").1, "[]");
     }
     let error = world.send_request(&web, get("secret")).expect_err("denied");
-    assert!(error.message.ends_with("' lacks permission 'key:read' on \"secret\""), "{}", error.message);
-    let error = world.send_request("99999999-0000-4000-8000-000000000001", get("web/a")).expect_err("unknown");
+    assert!(
+        error.message.ends_with("' lacks permission 'key:read' on \"secret\""),
+        "{}",
+        error.message
+    );
+    let error = world
+        .send_request("99999999-0000-4000-8000-000000000001", get("web/a"))
+        .expect_err("unknown");
     assert_eq!(error.message, "ACL not found");
-    let own = |secret: &str| world.send_request(secret, Query::Acl(AclQuery::TokenSelf)).map(|(_, json)| json);
-    assert!(own(&web).expect("its own").contains(&web) && own(ROOT).expect("its own").contains(ROOT));
+    let own = |secret: &str| {
+        world.send_request(secret, Query::Acl(AclQuery::TokenSelf)).map(|(_, json)| json)
+    };
+    assert!(
+        own(&web).expect("its own").contains(&web) && own(ROOT).expect("its own").contains(ROOT)
+    );
     assert_eq!(own("").expect_err("nobody").message, "ACL not found");
     let all = world.send_request(
         ROOT,
@@ -134,7 +170,10 @@ fn cached_results_are_separated_by_permissions() {
         }),
     );
     let all = all.expect("allowed").1;
-    assert!(all.contains(&web) && all.contains(ROOT), "lists have the secrets for callers that may write ACLs");
+    assert!(
+        all.contains(&web) && all.contains(ROOT),
+        "lists have the secrets for callers that may write ACLs"
+    );
 }
 
 #[test]
@@ -143,17 +182,26 @@ fn a_prepared_query_is_executed_with_its_own_token() {
     let rules = r#"service "web" { policy = "read" } node_prefix "" { policy = "read" }"#;
     let web = world.token_with("web", rules, 0);
     let service = ServiceQuery { service: "web".to_owned(), ..ServiceQuery::default() };
-    for (id, name, token) in
-        [("1", "plain", ""), ("2", "with", &*web), ("3", "gone", "99999999-0000-4000-8000-000000000001")]
-    {
+    for (id, name, token) in [
+        ("1", "plain", ""),
+        ("2", "with", &*web),
+        ("3", "gone", "99999999-0000-4000-8000-000000000001"),
+    ] {
         let (id, name) = (format!("{id}1111111-2222-3333-4444-555555555555"), name.to_owned());
-        let query =
-            PreparedQuery { id, name, token: Token::new(token), service: service.clone(), ..PreparedQuery::default() };
+        let query = PreparedQuery {
+            id,
+            name,
+            token: Token::new(token),
+            service: service.clone(),
+            ..PreparedQuery::default()
+        };
         world.apply(&Command::PreparedQuery(query));
     }
     let execute = |secret: &str, name: &str| {
         let wanted = ExecuteQuery { id_or_name: name.to_owned(), ..ExecuteQuery::default() };
-        world.send_request(secret, Query::ExecuteQuery(wanted)).map(|(_, json)| json.contains("\"n1\""))
+        world
+            .send_request(secret, Query::ExecuteQuery(wanted))
+            .map(|(_, json)| json.contains("\"n1\""))
     };
     for (secret, name, can_read) in [
         ("", "plain", false),
@@ -173,10 +221,14 @@ fn policy_changes_take_effect_immediately() {
     let secret = world.token_with("p", r#"key_prefix "" { policy = "read" }"#, 0);
     assert!(world.caller(&secret, NOW).expect("known").allows(Resource::Key, "x", Level::Read));
     let old = world.fixture.reader.load().acl_policy_by_name("p").expect("it is there").clone();
-    let policy = AclPolicy { rules: r#"key "y" { policy = "write" }"#.to_owned(), ..(*old).clone() };
+    let policy =
+        AclPolicy { rules: r#"key "y" { policy = "write" }"#.to_owned(), ..(*old).clone() };
     world.change(ROOT, &AclWrite::Policy(policy)).expect("changed");
     let caller = world.caller(&secret, NOW).expect("known");
-    assert!(!caller.allows(Resource::Key, "x", Level::Read) && caller.allows(Resource::Key, "y", Level::Write));
+    assert!(
+        !caller.allows(Resource::Key, "x", Level::Read)
+            && caller.allows(Resource::Key, "y", Level::Write)
+    );
     world.change(ROOT, &AclWrite::DeletePolicy { id: old.id.clone() }).expect("deleted");
     assert!(!world.caller(&secret, NOW).expect("known").allows(Resource::Key, "y", Level::Read));
 }
@@ -201,8 +253,14 @@ fn expired_tokens_are_invalid_and_deleted() {
 #[test]
 fn bootstrap_is_done_once_and_can_be_repeated_with_its_secret() {
     let mut world = World::new();
-    let again = world.change("", &AclWrite::Bootstrap { secret: Token::default() }).expect_err("done already");
-    assert!(again.message.starts_with("Permission denied: ACL bootstrap no longer allowed (reset index: "));
+    let again = world
+        .change("", &AclWrite::Bootstrap { secret: Token::default() })
+        .expect_err("done already");
+    assert!(
+        again
+            .message
+            .starts_with("Permission denied: ACL bootstrap no longer allowed (reset index: ")
+    );
     let same = AclWrite::Bootstrap { secret: Token::new(ROOT) };
     let subject = world.change("", &same).expect("who has the secret may see it");
     let rendered = finish(&world.fixture.reader.load(), &subject).expect("it is there");
@@ -215,7 +273,8 @@ fn bootstrap_is_done_once_and_can_be_repeated_with_its_secret() {
 fn tokens_cannot_exceed_their_permissions() {
     let mut world = World::new();
     let secret = world.token_with("reader", "acl = \"read\"", 0);
-    let token = AclToken { service_identities: vec![ServiceIdentity::default()], ..AclToken::default() };
+    let token =
+        AclToken { service_identities: vec![ServiceIdentity::default()], ..AclToken::default() };
     let write = AclWrite::CreateToken { token, ttl: 0 };
     let refused = world.change(&secret, &write).expect_err("may not").message;
     assert!(refused.starts_with("Permission denied: token with AccessorID '"), "{refused}");
@@ -225,7 +284,13 @@ fn tokens_cannot_exceed_their_permissions() {
     assert_eq!(refused, wanted);
     let unnamed = world.change(ROOT, &write).expect_err("not a name");
     assert_eq!(unnamed.message, "Service identity is missing the service name field on this token");
-    let root = world.fixture.reader.load().acl_token_by_secret(&Token::new(ROOT)).expect("it is there").clone();
+    let root = world
+        .fixture
+        .reader
+        .load()
+        .acl_token_by_secret(&Token::new(ROOT))
+        .expect("it is there")
+        .clone();
     let rendered = world
         .send_request(&secret, Query::Acl(AclQuery::Token { accessor: root.accessor_id.clone() }))
         .expect("may read");
@@ -233,7 +298,13 @@ fn tokens_cannot_exceed_their_permissions() {
     // The secret that the servers share grants full access and must never be returned.
     let server = world.fixture.reader.load().server_secret().expect("made").secret().to_owned();
     assert_eq!(world.caller(&server, NOW).expect("known").scope(), 0);
-    assert!(!world.send_request(ROOT, Query::Acl(AclQuery::LegacyList)).expect("may").1.contains(&server));
+    assert!(
+        !world
+            .send_request(ROOT, Query::Acl(AclQuery::LegacyList))
+            .expect("may")
+            .1
+            .contains(&server)
+    );
 }
 
 #[test]
@@ -247,7 +318,10 @@ fn a_snapshot_restores_all_acl_objects() {
     assert!(other.caller(&secret, NOW).expect("known").allows(Resource::Key, "x", Level::Read));
     let secret_of = |world: &World| world.fixture.reader.load().server_secret().cloned();
     assert_eq!(secret_of(&world), secret_of(&other));
-    assert_eq!(world.fixture.reader.load().acl_bootstrap_index(), other.fixture.reader.load().acl_bootstrap_index());
+    assert_eq!(
+        world.fixture.reader.load().acl_bootstrap_index(),
+        other.fixture.reader.load().acl_bootstrap_index()
+    );
 }
 
 #[test]
@@ -260,9 +334,15 @@ fn deregistering_a_missing_service_or_check_is_recognizable() {
         ("ServiceID", "web", ErrorKind::Denied, false),
     ];
     for (field, id, kind, is_not_registered) in cases {
-        let write = Write::Deregister(serde_json::from_value(json!({"Node": "n1", field: id})).expect("valid"));
+        let write = Write::Deregister(
+            serde_json::from_value(json!({"Node": "n1", field: id})).expect("valid"),
+        );
         let error = world.fixture.prepare(&caller, &write).expect_err("no permission");
-        assert_eq!((error.kind, error.is_not_registered), (kind, is_not_registered), "{field} {id}");
+        assert_eq!(
+            (error.kind, error.is_not_registered),
+            (kind, is_not_registered),
+            "{field} {id}"
+        );
     }
 }
 
@@ -288,15 +368,26 @@ impl World {
         }
     }
 
-    /// Creates a token whose policy is linked through a role. Returns its secret and each way to revoke its access.
+    /// Creates a token whose policy is linked through a role. Returns its secret and each way to
+    /// revoke its access.
     fn revocable(&mut self) -> (String, [AclWrite; 5]) {
-        let policy = AclPolicy { name: "p".to_owned(), rules: WRITE_KEYS.to_owned(), ..AclPolicy::default() };
-        let Ok(Subject::Policy(policy_id)) = self.change(ROOT, &AclWrite::Policy(policy.clone())) else { panic!() };
+        let policy = AclPolicy {
+            name: "p".to_owned(),
+            rules: WRITE_KEYS.to_owned(),
+            ..AclPolicy::default()
+        };
+        let Ok(Subject::Policy(policy_id)) = self.change(ROOT, &AclWrite::Policy(policy.clone()))
+        else {
+            panic!()
+        };
         let link = |name: &str| vec![AclLink { id: String::new(), name: name.to_owned() }];
         let role = AclRole { name: "r".to_owned(), policies: link("p"), ..AclRole::default() };
-        let Ok(Subject::Role(role_id)) = self.change(ROOT, &AclWrite::Role(role.clone())) else { panic!() };
+        let Ok(Subject::Role(role_id)) = self.change(ROOT, &AclWrite::Role(role.clone())) else {
+            panic!()
+        };
         let secret = "33333333-0000-4000-8000-000000000001";
-        let token = AclToken { secret_id: Token::new(secret), roles: link("r"), ..AclToken::default() };
+        let token =
+            AclToken { secret_id: Token::new(secret), roles: link("r"), ..AclToken::default() };
         self.change(ROOT, &AclWrite::CreateToken { token, ttl: 0 }).expect("a token");
         let revocations = [
             AclWrite::DeleteToken { accessor: self.accessor(secret) },
@@ -316,7 +407,10 @@ fn a_result_from_an_older_view_does_not_enter_the_cache() {
     let (older, accessor) = (world.fixture.reader.view(), world.accessor(&secret));
     world.change(ROOT, &AclWrite::DeleteToken { accessor }).expect("deleted");
     world.caller(ROOT, NOW).expect("fills the cache from the newer view");
-    world.guard.caller(&older, &Token::new(&secret), NOW).expect("a request that began before the deletion");
+    world
+        .guard
+        .caller(&older, &Token::new(&secret), NOW)
+        .expect("a request that began before the deletion");
     assert_eq!(world.caller(&secret, NOW).expect_err("deleted").message, "ACL not found");
 }
 
@@ -342,8 +436,17 @@ fn a_blocking_query_returns_when_its_token_loses_access() {
         let (secret, revocations) = world.revocable();
         let (guard, token) = (Guard::new(world.guard.settings().clone()), Token::new(secret));
         let (reader, shared) = (world.fixture.reader.clone(), Arc::clone(&world.fixture.shared));
-        let (requester, options) = (Requester { guard: &guard, token: &token, now: || NOW }, waiting(1000, Form::Rows));
-        let mut reading = pin!(read(&reader, &shared, requester, &options, get("secret"), 0, |_| pending::<()>()));
+        let (requester, options) =
+            (Requester { guard: &guard, token: &token, now: || NOW }, waiting(1000, Form::Rows));
+        let mut reading = pin!(read(
+            &reader,
+            &shared,
+            requester,
+            &options,
+            get("secret"),
+            0,
+            |_| pending::<()>()
+        ));
         world.token_with("unrelated", "", 0);
         assert!(poll_once(&mut reading).is_none(), "it waits");
         world.token_with("unrelated-too", "", 0);
@@ -358,10 +461,16 @@ fn a_blocking_query_returns_when_its_token_loses_access() {
 fn an_update_does_not_undo_a_concurrent_deletion() {
     let mut world = World::new();
     let secret = world.token_with("writer", WRITE_KEYS, 0);
-    let token = world.caller(&secret, NOW).expect("known").token().map(|token| AclToken::clone(token)).expect("stored");
+    let token = world
+        .caller(&secret, NOW)
+        .expect("known")
+        .token()
+        .map(|token| AclToken::clone(token))
+        .expect("stored");
     let (accessor, root) = (token.accessor_id.clone(), world.caller(ROOT, NOW).expect("known"));
     let update = Command::Acl(state::AclCommand::PutToken(Box::new(token)));
-    let update = objects::encode_authorized(&world.fixture.reader.load(), &root, &update).expect("permitted");
+    let update = objects::encode_authorized(&world.fixture.reader.load(), &root, &update)
+        .expect("permitted");
     world.change(ROOT, &AclWrite::DeleteToken { accessor }).expect("deleted");
     assert_eq!(world.fixture.apply(&update), Outcome::Outdated);
     assert!(world.caller(&secret, NOW).is_err());
@@ -370,11 +479,13 @@ fn an_update_does_not_undo_a_concurrent_deletion() {
 #[test]
 fn replication_does_not_reveal_the_names_of_hidden_objects() {
     let world = World::new();
-    let (view, caller) = (world.fixture.reader.load(), world.caller("", NOW).expect("the anonymous token"));
+    let (view, caller) =
+        (world.fixture.reader.load(), world.caller("", NOW).expect("the anonymous token"));
     for of in [ReplicatedKind::Policies, ReplicatedKind::Tokens] {
         let after = Progress { written: view.index(), ..Progress::default() };
         let query = Query::Changes(Changes { of, after, bytes_max: 1 << 20 });
-        let error = server::endpoint::evaluate(&view, &caller, &query, None, "dc1").expect_err("hidden");
+        let error =
+            server::endpoint::evaluate(&view, &caller, &query, None, "dc1").expect_err("hidden");
         assert_eq!(error.kind, ErrorKind::Denied);
     }
 }

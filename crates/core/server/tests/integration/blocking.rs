@@ -52,18 +52,28 @@ fn a_past_index_returns_immediately_and_a_future_one_times_out() {
         block_on(read(&fixture.reader, &fixture.shared, requester(), options, get("a"), 0, at_once))
     };
     let past = |_| -> std::future::Ready<()> { panic!("an answer that is there needs no timer") };
-    let reading =
-        block_on(read(&fixture.reader, &fixture.shared, requester(), &waiting(1, Form::Json), get("a"), 0, past));
+    let reading = block_on(read(
+        &fixture.reader,
+        &fixture.shared,
+        requester(),
+        &waiting(1, Form::Json),
+        get("a"),
+        0,
+        past,
+    ));
     assert_eq!(reading.expect("a right query").index, 2);
     assert_eq!(run(&waiting(2, Form::Rows)).expect("a right query").index, 2);
-    assert_eq!(run(&waiting(99, Form::Json)).expect("a right query").index, 2, "the real index, though it is lower");
+    assert_eq!(
+        run(&waiting(99, Form::Json)).expect("a right query").index,
+        2,
+        "the real index, though it is lower"
+    );
 }
 
 #[test]
 fn a_blocking_query_is_only_woken_by_its_own_data() {
     let mut fixture = Fixture::new();
-    let service =
-        |name: &str, port: u16| json!({"Node": "x", "Address": "1", "Service": {"Service": name, "Port": port}});
+    let service = |name: &str, port: u16| json!({"Node": "x", "Address": "1", "Service": {"Service": name, "Port": port}});
     for name in ["web", "webster", "api"] {
         fixture.register(service(name, 1)).expect("accepted");
     }
@@ -71,31 +81,41 @@ fn a_blocking_query_is_only_woken_by_its_own_data() {
     let index = fixture.index;
     let (reader, shared) = (fixture.reader.clone(), Arc::clone(&fixture.shared));
     let options = waiting(index, Form::Json);
-    let mut of_web = pin!(read(&reader, &shared, requester(), &options, health("web", false), 0, never));
+    let mut of_web =
+        pin!(read(&reader, &shared, requester(), &options, health("web", false), 0, never));
     let mut of_key = pin!(read(&reader, &shared, requester(), &options, get("k"), 0, never));
     let counter = Arc::new(Counter::default());
     let waker = Waker::from(Arc::clone(&counter));
     let mut context = Context::from_waker(&waker);
-    assert!(of_web.as_mut().poll(&mut context).is_pending() && of_key.as_mut().poll(&mut context).is_pending());
+    assert!(
+        of_web.as_mut().poll(&mut context).is_pending()
+            && of_key.as_mut().poll(&mut context).is_pending()
+    );
     fixture.register(service("webster", 2)).expect("accepted");
     fixture.register(service("api", 2)).expect("accepted");
     fixture.put("other", "1");
     assert_eq!(counter.0.load(Ordering::SeqCst), 0);
     fixture.register(service("web", 2)).expect("accepted");
     assert_eq!(counter.0.load(Ordering::SeqCst), 1);
-    let Poll::Ready(Ok(reading)) = of_web.as_mut().poll(&mut context) else { panic!("the service has changed") };
+    let Poll::Ready(Ok(reading)) = of_web.as_mut().poll(&mut context) else {
+        panic!("the service has changed")
+    };
     assert_eq!(reading.index, fixture.index);
     assert!(text(&reading).contains(r#""Port":2"#));
     assert!(of_key.as_mut().poll(&mut context).is_pending());
     fixture.put("k", "2");
-    let Poll::Ready(Ok(reading)) = of_key.as_mut().poll(&mut context) else { panic!("the key has changed") };
+    let Poll::Ready(Ok(reading)) = of_key.as_mut().poll(&mut context) else {
+        panic!("the key has changed")
+    };
     assert_eq!(reading.index, fixture.index);
 }
 
 #[test]
 fn adding_or_removing_a_service_wakes_queries_for_its_name() {
     let mut fixture = Fixture::new();
-    fixture.register(json!({"Node": "x", "Address": "1", "Service": {"Service": "other"}})).expect("accepted");
+    fixture
+        .register(json!({"Node": "x", "Address": "1", "Service": {"Service": "other"}}))
+        .expect("accepted");
     let (reader, shared) = (fixture.reader.clone(), Arc::clone(&fixture.shared));
     let mut known = 1;
     let steps = [
@@ -105,7 +125,8 @@ fn adding_or_removing_a_service_wakes_queries_for_its_name() {
     ];
     for (step, expected) in steps.into_iter().zip([1, 0, 1]) {
         let options = waiting(known, Form::Json);
-        let mut waits = pin!(read(&reader, &shared, requester(), &options, health("web", false), 0, never));
+        let mut waits =
+            pin!(read(&reader, &shared, requester(), &options, health("web", false), 0, never));
         assert!(waits.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         fixture.register(step).expect("accepted");
         let Poll::Ready(Ok(reading)) = waits.poll(&mut Context::from_waker(Waker::noop())) else {
@@ -121,7 +142,11 @@ fn adding_or_removing_a_service_wakes_queries_for_its_name() {
 fn equal_queries_share_a_result_until_the_data_changes() {
     let mut fixture = Fixture::new();
     fixture.put("p/a", "1");
-    let encoded = |fixture: &Fixture| match fixture.read(&waiting(0, Form::Json), list("p/")).expect("right").body {
+    let encoded = |fixture: &Fixture| match fixture
+        .read(&waiting(0, Form::Json), list("p/"))
+        .expect("right")
+        .body
+    {
         Body::Json { json, .. } => json,
         Body::Rows(_) => panic!("JSON was asked for"),
     };
@@ -154,7 +179,10 @@ fn the_size_of_cached_results_is_limited() {
     for number in 0..20 {
         fixture.put(&format!("big/{number}/"), &value);
         fixture.json(list(&format!("big/{number}/")));
-        assert!(fixture.shared.bytes() > 0 && fixture.shared.bytes() <= server::limits::SHARED_BYTES_MAX);
+        assert!(
+            fixture.shared.bytes() > 0
+                && fixture.shared.bytes() <= server::limits::SHARED_BYTES_MAX
+        );
     }
 }
 
@@ -163,20 +191,36 @@ fn the_future_of_a_read_can_move_between_threads() {
     fn assert_send<T: Send>(_: &T) {}
     let fixture = Fixture::new();
     let options = waiting(1, Form::Json);
-    assert_send(&read(&fixture.reader, &fixture.shared, requester(), &options, get("a"), 0, at_once));
+    assert_send(&read(
+        &fixture.reader,
+        &fixture.shared,
+        requester(),
+        &options,
+        get("a"),
+        0,
+        at_once,
+    ));
 }
 
-/// Readers only follow their data with blocking queries, and the writer stops after writing a marker. If a wake-up were
-/// lost, a reader would never see the marker.
+/// Readers only follow their data with blocking queries, and the writer stops after writing a
+/// marker. If a wake-up were lost, a reader would never see the marker.
 #[test]
 fn no_wake_up_is_lost_between_threads() {
     for seed in 0..6 {
         let mut fixture = Fixture::new();
         let (done, all_done) = mpsc::channel();
-        let queries = [get("p/last"), get("p/last/x"), list("p/"), list(""), list("p/last/"), health("web", false)];
+        let queries = [
+            get("p/last"),
+            get("p/last/x"),
+            list("p/"),
+            list(""),
+            list("p/last/"),
+            health("web", false),
+        ];
         let readers = queries.clone().into_iter().chain(queries).enumerate();
         for (number, query) in readers {
-            let (reader, shared, done) = (fixture.reader.clone(), Arc::clone(&fixture.shared), done.clone());
+            let (reader, shared, done) =
+                (fixture.reader.clone(), Arc::clone(&fixture.shared), done.clone());
             let form = if number % 3 == 0 { Form::Rows } else { Form::Json };
             std::thread::spawn(move || done.send(follow(&reader, &shared, &query, form)));
         }
@@ -187,7 +231,8 @@ fn no_wake_up_is_lost_between_threads() {
                 0 => drop(fixture.put(&key, &step.to_string())),
                 1 => drop(fixture.put("p/last", "x")),
                 2 => {
-                    let delete = crate::common::kv(model::KvVerb::Delete, &key, model::Blob::default(), 0);
+                    let delete =
+                        crate::common::kv(model::KvVerb::Delete, &key, model::Blob::default(), 0);
                     fixture.write(&delete).expect("accepted");
                 }
                 _ => {
@@ -198,7 +243,8 @@ fn no_wake_up_is_lost_between_threads() {
         }
         fixture.put("p/last", "marker");
         fixture.put("p/last/x", "marker");
-        let marker = json!({"Node": "x", "Address": "1", "Service": {"Service": "web", "Tags": ["marker"]}});
+        let marker =
+            json!({"Node": "x", "Address": "1", "Service": {"Service": "web", "Tags": ["marker"]}});
         fixture.register(marker).expect("accepted");
         for _ in 0..12 {
             all_done.recv_timeout(Duration::from_secs(60)).expect("every reader sees the marker");
@@ -209,8 +255,16 @@ fn no_wake_up_is_lost_between_threads() {
 fn follow(reader: &state::Reader, shared: &server::Shared, query: &Query, form: Form) -> u64 {
     let mut index = 0;
     loop {
-        let reading = block_on(read(reader, shared, requester(), &waiting(index, form), query.clone(), 0, never))
-            .expect("a right query");
+        let reading = block_on(read(
+            reader,
+            shared,
+            requester(),
+            &waiting(index, form),
+            query.clone(),
+            0,
+            never,
+        ))
+        .expect("a right query");
         assert!(index == 0 || reading.index > index, "woken without news");
         let text = text(&reading);
         // The text "marker", either as a base64-encoded value or as a tag.

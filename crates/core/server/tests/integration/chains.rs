@@ -1,5 +1,5 @@
-//! Tests with random routers, splitters and resolvers. Accepted entries can always be compiled, and invalid entries in
-//! the state never crash the compiler.
+//! Tests with random routers, splitters and resolvers. Accepted entries can always be compiled, and
+//! invalid entries in the state never crash the compiler.
 
 use crate::common::Fixture;
 use model::{ConfigEntry, EntryKind, Json};
@@ -9,12 +9,18 @@ use server::mesh::{MeshQuery, MeshWrite, Overrides};
 use server::request::Query;
 use state::{Command, PutConfigEntry};
 
-/// A small set of names, so that entries refer to each other. One differs from another only in case.
+/// A small set of names, so that entries refer to each other. One differs from another only in
+/// case.
 const SERVICES: [&str; 5] = ["a", "b", "c", "d", "A"];
 const SUBSETS: [&str; 4] = ["", "v1", "v2", "none"];
 /// Weights with a sum of one hundred, as far as it is validated.
-const WEIGHTS: [&[f64]; 5] =
-    [&[100.0], &[50.0, 50.0], &[33.33, 33.33, 33.34], &[200.0, -100.0], &[9e13, -89_999_999_999_900.0]];
+const WEIGHTS: [&[f64]; 5] = [
+    &[100.0],
+    &[50.0, 50.0],
+    &[33.33, 33.33, 33.34],
+    &[200.0, -100.0],
+    &[9e13, -89_999_999_999_900.0],
+];
 
 fn one_of(texts: &'static [&'static str]) -> BoxedStrategy<Json> {
     prop::sample::select(texts).prop_map(Json::from).boxed()
@@ -52,7 +58,11 @@ fn list(items: BoxedStrategy<Json>) -> BoxedStrategy<Json> {
 
 fn resolver() -> BoxedStrategy<Json> {
     let target = |datacenters: (&'static str, BoxedStrategy<Json>)| {
-        object(vec![("Service", one_of(&SERVICES)), ("ServiceSubset", one_of(&SUBSETS)), datacenters])
+        object(vec![
+            ("Service", one_of(&SERVICES)),
+            ("ServiceSubset", one_of(&SUBSETS)),
+            datacenters,
+        ])
     };
     let datacenter = || one_of(&["dc1", "dc2"]);
     let failover = || target(("Datacenters", list(datacenter())));
@@ -81,8 +91,10 @@ fn joined(one: Json, other: Json) -> Json {
 }
 
 fn splitter() -> BoxedStrategy<Json> {
-    let ends =
-        prop::collection::vec(object(vec![("Service", one_of(&SERVICES)), ("ServiceSubset", one_of(&SUBSETS))]), 3);
+    let ends = prop::collection::vec(
+        object(vec![("Service", one_of(&SERVICES)), ("ServiceSubset", one_of(&SUBSETS))]),
+        3,
+    );
     let splits = (prop::sample::select(WEIGHTS.as_slice()), ends).prop_map(|(weights, ends)| {
         let split = |(weight, end): (&f64, Json)| joined(json!({ "Weight": weight }), end);
         json!({"Splits": weights.iter().zip(ends).map(split).collect::<Vec<_>>()})
@@ -91,13 +103,19 @@ fn splitter() -> BoxedStrategy<Json> {
 }
 
 fn router() -> BoxedStrategy<Json> {
-    let http = object(vec![("PathPrefix", one_of(&["/", "/x", "x"])), ("Methods", list(one_of(&["GET", "PUT"])))]);
+    let http = object(vec![
+        ("PathPrefix", one_of(&["/", "/x", "x"])),
+        ("Methods", list(one_of(&["GET", "PUT"]))),
+    ]);
     let destination = object(vec![
         ("Service", one_of(&SERVICES)),
         ("ServiceSubset", one_of(&SUBSETS)),
         ("PrefixRewrite", one_of(&["", "/y"])),
     ]);
-    object(vec![("Routes", list(object(vec![("Match", object(vec![("HTTP", http)])), ("Destination", destination)])))])
+    object(vec![(
+        "Routes",
+        list(object(vec![("Match", object(vec![("HTTP", http)])), ("Destination", destination)])),
+    )])
 }
 
 fn defaults() -> BoxedStrategy<Json> {
@@ -106,10 +124,14 @@ fn defaults() -> BoxedStrategy<Json> {
 }
 
 fn gateway() -> BoxedStrategy<Json> {
-    let service = object(vec![("Name", one_of(&["a", "b", "*"])), ("Hosts", list(one_of(&["x.y", "*"])))]);
+    let service =
+        object(vec![("Name", one_of(&["a", "b", "*"])), ("Hosts", list(one_of(&["x.y", "*"])))]);
     let protocol = one_of(&["http", "tcp", ""]);
     let port = (1..4_i64).prop_map(Json::from).boxed();
-    object(vec![("Listeners", list(object(vec![("Port", port), ("Protocol", protocol), ("Services", list(service))])))])
+    object(vec![(
+        "Listeners",
+        list(object(vec![("Port", port), ("Protocol", protocol), ("Services", list(service))])),
+    )])
 }
 
 fn entry() -> impl Strategy<Value = ConfigEntry> {
@@ -121,18 +143,24 @@ fn entry() -> impl Strategy<Value = ConfigEntry> {
         1 => gateway().prop_map(|fields| (EntryKind::IngressGateway, fields)),
     ];
     let decoded = |((kind, fields), name)| ConfigEntry::from_fields(kind, name, &fields).ok();
-    (fields, prop::sample::select(SERVICES.as_slice())).prop_filter_map("the decoder refuses it", decoded)
+    (fields, prop::sample::select(SERVICES.as_slice()))
+        .prop_filter_map("the decoder refuses it", decoded)
 }
 
 fn created(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
-    let Json::Object(fields) = fields else { panic!("{kind} {name}: an entry has fields, not {fields}") };
+    let Json::Object(fields) = fields else {
+        panic!("{kind} {name}: an entry has fields, not {fields}")
+    };
     ConfigEntry::from_fields(kind, name, &serde_json::Value::Object(fields)).unwrap()
 }
 
 /// Creates a store in which services use HTTP by default.
 fn store() -> Fixture {
     let mut fixture = Fixture::new();
-    put_unchecked(&mut fixture, created(EntryKind::ProxyDefaults, "global", json!({"Config": {"protocol": "http"}})));
+    put_unchecked(
+        &mut fixture,
+        created(EntryKind::ProxyDefaults, "global", json!({"Config": {"protocol": "http"}})),
+    );
     fixture
 }
 
@@ -145,7 +173,8 @@ fn put_unchecked(fixture: &mut Fixture, entry: ConfigEntry) {
 }
 
 fn chain(fixture: &Fixture, service: &str, overrides: Overrides) -> Result<(), String> {
-    let query = MeshQuery::Chain { service: service.into(), datacenter: "dc1".to_owned(), overrides };
+    let query =
+        MeshQuery::Chain { service: service.into(), datacenter: "dc1".to_owned(), overrides };
     let response = fixture.read(&server::request::ReadOptions::default(), Query::Mesh(query));
     response.map(drop).map_err(|error| error.message)
 }
@@ -188,13 +217,16 @@ proptest! {
     }
 }
 
-/// The lookup of config entries ignores case, so an entry for `A` that would be invalid for `a` is rejected for both.
+/// The lookup of config entries ignores case, so an entry for `A` that would be invalid for `a` is
+/// rejected for both.
 #[test]
 fn service_names_ignore_case() {
     let mut fixture = store();
-    let mut put =
-        |kind, fields| fixture.write(&MeshWrite::PutEntry { entry: created(kind, "A", fields), cas: None }.into());
-    put(EntryKind::ServiceResolver, json!({"Redirect": {"Service": "a"}})).expect("a way to itself");
+    let mut put = |kind, fields| {
+        fixture.write(&MeshWrite::PutEntry { entry: created(kind, "A", fields), cas: None }.into())
+    };
+    put(EntryKind::ServiceResolver, json!({"Redirect": {"Service": "a"}}))
+        .expect("a way to itself");
     let to_nothing = json!({"Splits": [{"Weight": 100, "ServiceSubset": "v1"}]});
     let refusal = put(EntryKind::ServiceSplitter, to_nothing).expect_err("there is no such subset");
     assert_eq!(refusal.message, "service \"A\" does not have a subset named \"v1\"");
@@ -212,7 +244,10 @@ fn exponentially_growing_splitters_are_rejected() {
     let pair = |step: usize| [format!("left-{step}"), format!("right-{step}")];
     for step in 0..40 {
         for name in pair(step) {
-            put_unchecked(&mut fixture, created(EntryKind::ServiceSplitter, &name, split(&pair(step + 1))));
+            put_unchecked(
+                &mut fixture,
+                created(EntryKind::ServiceSplitter, &name, split(&pair(step + 1))),
+            );
         }
     }
     assert_eq!(chain(&fixture, "left-31", Overrides::default()), Ok(()));
@@ -226,11 +261,16 @@ fn long_chains_are_rejected_before_the_stack_overflows() {
     for step in 0..20_000 {
         let (name, next) = (format!("s{step}"), format!("s{}", step + 1));
         put_unchecked(&mut fixture, created(EntryKind::ServiceSplitter, &name, split(&[next])));
-        let (name, redirect) = (format!("r{step}"), json!({"Redirect": {"Service": format!("r{}", step + 1)}}));
+        let (name, redirect) =
+            (format!("r{step}"), json!({"Redirect": {"Service": format!("r{}", step + 1)}}));
         put_unchecked(&mut fixture, created(EntryKind::ServiceResolver, &name, redirect));
     }
-    let error = |service: &str| chain(&fixture, service, Overrides::default()).expect_err("too long");
-    assert_eq!(error("s0"), "discovery chain \"s0\" has more than 64 splitters one behind the other; use fewer");
+    let error =
+        |service: &str| chain(&fixture, service, Overrides::default()).expect_err("too long");
+    assert_eq!(
+        error("s0"),
+        "discovery chain \"s0\" has more than 64 splitters one behind the other; use fewer"
+    );
     assert_eq!(error("r0"), "discovery chain \"r0\" is redirected more than 64 times; use fewer");
     assert_eq!(chain(&fixture, "s19950", Overrides::default()), Ok(()));
     assert_eq!(chain(&fixture, "r19950", Overrides::default()), Ok(()));

@@ -134,14 +134,17 @@ impl Fixture {
         let options = ReadOptions { form: Form::Json, ..ReadOptions::default() };
         let reading = self.read(&options, query).expect("the query is right");
         match reading.body {
-            Body::Json { found, json } => (reading.index, found, String::from_utf8(json.to_vec()).expect("UTF-8")),
+            Body::Json { found, json } => {
+                (reading.index, found, String::from_utf8(json.to_vec()).expect("UTF-8"))
+            }
             Body::Rows(_) => panic!("JSON was asked for"),
         }
     }
 
     pub fn rows(&self, query: &Query) -> Answer {
         let view = self.reader.load();
-        endpoint::evaluate(&view, &Caller::everything(), query, None, "dc1").expect("everything is allowed")
+        endpoint::evaluate(&view, &Caller::everything(), query, None, "dc1")
+            .expect("everything is allowed")
     }
 
     pub fn index_of(&self, query: Query) -> u64 {

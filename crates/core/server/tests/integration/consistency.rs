@@ -1,5 +1,5 @@
-//! Property tests: after any sequence of writes, cached results equal a new evaluation, and changed results have a
-//! higher index.
+//! Property tests: after any sequence of writes, cached results equal a new evaluation, and changed
+//! results have a higher index.
 
 use crate::common::{Fixture, get, health, keys, kv, list};
 use model::{Blob, Deregistration, KvVerb, Registration, TextMap};
@@ -13,14 +13,19 @@ fn word(words: &'static [&'static str]) -> impl Strategy<Value = &'static str> {
 
 const NODES: &[&str] = &["n1", "N1", "n2"];
 const SERVICES: &[&str] = &["web", "Web", "api"];
-const IDS: &[&str] = &["", "11111111-2222-3333-4444-555555555555", "11111111-2222-3333-4444-555555555556"];
+const IDS: &[&str] =
+    &["", "11111111-2222-3333-4444-555555555555", "11111111-2222-3333-4444-555555555556"];
 const KEYS: &[&str] = &["a", "a/", "a/b", "a/b/c", "b", "ab"];
 const STATUSES: &[&str] = &["passing", "critical", ""];
 
 fn registration() -> impl Strategy<Value = Write> {
     let node = (word(NODES), word(IDS), 0_u8..3, any::<bool>());
     let service = proptest::option::of((word(&["s1", "s2"]), word(SERVICES), 0_u16..2));
-    let check = proptest::option::of((word(&["c1", "c2", "serfHealth"]), word(&["", "s1", "s2"]), word(STATUSES)));
+    let check = proptest::option::of((
+        word(&["c1", "c2", "serfHealth"]),
+        word(&["", "s1", "s2"]),
+        word(STATUSES),
+    ));
     (node, service, check).prop_map(|((node, id, address, skip), service, check)| {
         let service = service.map(|(id, name, port)| json!({"ID": id, "Service": name, "Port": port}));
         let check = check.map(|(id, service, status)| json!({"CheckID": id, "ServiceID": service, "Status": status}));
@@ -54,12 +59,18 @@ fn write() -> impl Strategy<Value = Write> {
 fn queries() -> Vec<Query> {
     let none = TextMap::new;
     let zero: TextMap = [("a".to_owned(), "0".to_owned())].into();
-    let mut queries: Vec<Query> = KEYS.iter().flat_map(|key| [get(key), list(key), keys(key, "/")]).collect();
+    let mut queries: Vec<Query> =
+        KEYS.iter().flat_map(|key| [get(key), list(key), keys(key, "/")]).collect();
     queries.push(list(""));
     for service in SERVICES.iter().chain(&["none"]) {
-        let service_nodes =
-            |meta| Query::ServiceNodes { service: (*service).into(), tags: vec![], near: "".into(), meta };
-        let checks = |meta| Query::ServiceChecks { service: (*service).into(), near: "".into(), meta };
+        let service_nodes = |meta| Query::ServiceNodes {
+            service: (*service).into(),
+            tags: vec![],
+            near: "".into(),
+            meta,
+        };
+        let checks =
+            |meta| Query::ServiceChecks { service: (*service).into(), near: "".into(), meta };
         queries.extend([
             health(service, false),
             health(service, true),
@@ -69,15 +80,22 @@ fn queries() -> Vec<Query> {
         queries.extend([checks(none()), checks(zero.clone())]);
     }
     for node in NODES {
-        queries.extend([Query::NodeServices { node: (*node).into() }, Query::NodeChecks { node: (*node).into() }]);
+        queries.extend([
+            Query::NodeServices { node: (*node).into() },
+            Query::NodeChecks { node: (*node).into() },
+        ]);
         queries.push(Query::NodeDump { node: (*node).into() });
     }
     for state in ["any", "passing", "critical"] {
-        let in_state = |meta| Query::ChecksInState { state: state.to_owned(), near: "".into(), meta };
+        let in_state =
+            |meta| Query::ChecksInState { state: state.to_owned(), near: "".into(), meta };
         queries.extend([in_state(none()), in_state(zero.clone())]);
     }
     queries.extend([Query::Services { meta: none() }, Query::Services { meta: zero.clone() }]);
-    queries.extend([Query::Nodes { near: "".into(), meta: none() }, Query::Nodes { near: "".into(), meta: zero }]);
+    queries.extend([
+        Query::Nodes { near: "".into(), meta: none() },
+        Query::Nodes { near: "".into(), meta: zero },
+    ]);
     queries.push(Query::NodesByAddress { address: "10.0.0.1".to_owned() });
     queries
 }
@@ -87,7 +105,8 @@ proptest! {
 
     #[test]
     fn cached_results_are_correct_and_changes_increase_the_index(writes in proptest::collection::vec(write(), 1..40)) {
-        // The first entries of a real log are not commands, and index 1 means that there was never any data.
+        // The first entries of a real log are not commands, and index 1 means that there was never
+        // any data.
         let mut fixture = Fixture { index: 10, ..Fixture::new() };
         let queries = queries();
         let mut before: Vec<(u64, bool, String)> = queries.iter().map(|query| fixture.json(query.clone())).collect();

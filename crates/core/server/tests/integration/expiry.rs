@@ -12,7 +12,12 @@ use state::Command;
 const SECOND: u64 = 1_000_000_000;
 
 fn put(key: &str, ttl: u64) -> Write {
-    Write::Kv(KvChange { key: Key::from(key), value: Blob::new(&b"x"[..]), ttl, ..KvChange::default() })
+    Write::Kv(KvChange {
+        key: Key::from(key),
+        value: Blob::new(&b"x"[..]),
+        ttl,
+        ..KvChange::default()
+    })
 }
 
 #[test]
@@ -41,12 +46,17 @@ fn a_ttl_is_limited_and_requires_a_plain_write() {
     let mut fixture = Fixture::new();
     for (ttl, message) in [
         (SECOND - 1, "Invalid ttl 999.999999ms: it must be between 1s and 87600h0m0s"),
-        (87_600 * 3600 * SECOND + 1, "Invalid ttl 87600h0m0.000000001s: it must be between 1s and 87600h0m0s"),
+        (
+            87_600 * 3600 * SECOND + 1,
+            "Invalid ttl 87600h0m0.000000001s: it must be between 1s and 87600h0m0s",
+        ),
     ] {
         let error = fixture.write(&put("k", ttl)).expect_err("it is refused");
         assert_eq!((error.kind, &*error.message), (ErrorKind::BadRequest, message));
     }
-    for verb in [KvVerb::Lock, KvVerb::Unlock, KvVerb::Delete, KvVerb::DeleteCas, KvVerb::DeleteTree] {
+    for verb in
+        [KvVerb::Lock, KvVerb::Unlock, KvVerb::Delete, KvVerb::DeleteCas, KvVerb::DeleteTree]
+    {
         let change = KvChange { verb, key: Key::from("k"), ttl: SECOND, ..KvChange::default() };
         let error = fixture.write(&Write::Kv(change)).expect_err("it is refused");
         assert_eq!(error.kind, ErrorKind::BadRequest, "{verb:?}");
@@ -60,8 +70,10 @@ fn times_are_returned_on_request() {
     let mut fixture = Fixture::new();
     fixture.time.0 += 123_456_789;
     fixture.write(&put("k", SECOND)).expect("it is accepted");
-    let plain = r#"{"LockIndex":0,"Key":"k","Flags":0,"Value":"eA==","CreateIndex":1,"ModifyIndex":1"#;
-    let timed = |key: &str| fixture_json(&fixture, Query::KvGet { key: Key::from(key), times: true });
+    let plain =
+        r#"{"LockIndex":0,"Key":"k","Flags":0,"Value":"eA==","CreateIndex":1,"ModifyIndex":1"#;
+    let timed =
+        |key: &str| fixture_json(&fixture, Query::KvGet { key: Key::from(key), times: true });
     assert_eq!(fixture_json(&fixture, get("k")), format!("[{plain}}}]"));
     assert_eq!(
         timed("k"),
@@ -76,9 +88,16 @@ fn times_are_returned_on_request() {
     let forged = KvChange { time: model::Timestamp(1), key: Key::from("t"), ..KvChange::default() };
     fixture.answer(&Write::Txn(vec![TxnOp::Kv(forged)])).expect("it is accepted");
     let json = fixture_json(&fixture, Query::KvGet { key: Key::from("t"), times: true });
-    assert!(json.contains("\"CreateTime\":\"2023-11-14T22:13:20.123Z\"") && !json.contains("ExpireTime"), "{json}");
+    assert!(
+        json.contains("\"CreateTime\":\"2023-11-14T22:13:20.123Z\"")
+            && !json.contains("ExpireTime"),
+        "{json}"
+    );
     fixture.write(&kv(KvVerb::Set, "k", Blob::new(&b"x"[..]), 0)).expect("it is accepted");
-    assert!(!fixture_json(&fixture, Query::KvGet { key: Key::from("k"), times: true }).contains("ExpireTime"));
+    assert!(
+        !fixture_json(&fixture, Query::KvGet { key: Key::from("k"), times: true })
+            .contains("ExpireTime")
+    );
 }
 
 fn fixture_json(fixture: &Fixture, query: Query) -> String {

@@ -27,8 +27,13 @@ impl Cluster {
     fn new(size: usize, percent: u8) -> Self {
         let members = (0..size).map(member).collect();
         let fixture = Fixture::new();
-        let mut cluster =
-            Self { fixture, members, limiter: FailureLimiter::new(percent), now: Duration::ZERO, turns: Vec::new() };
+        let mut cluster = Self {
+            fixture,
+            members,
+            limiter: FailureLimiter::new(percent),
+            now: Duration::ZERO,
+            turns: Vec::new(),
+        };
         cluster.pass();
         assert!(cluster.criticals().is_empty());
         cluster
@@ -65,7 +70,8 @@ impl Cluster {
 
     fn is_critical(&self, number: usize) -> bool {
         let view = self.fixture.reader.view();
-        view.check(&self.members[number].name, SERF_CHECK_ID).is_some_and(|check| check.is_critical())
+        view.check(&self.members[number].name, SERF_CHECK_ID)
+            .is_some_and(|check| check.is_critical())
     }
 
     fn criticals(&self) -> Vec<usize> {

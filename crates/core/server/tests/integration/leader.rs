@@ -1,4 +1,5 @@
-//! Tests of the leader's tasks: reconciliation of members with the catalog, and removal of tombstones.
+//! Tests of the leader's tasks: reconciliation of members with the catalog, and removal of
+//! tombstones.
 
 use std::time::Duration;
 
@@ -57,10 +58,18 @@ fn members_join_fail_recover_and_leave() {
     use MemberStatus::{Alive, Failed, Left};
     let mut fixture = Fixture::new();
     fixture
-        .register(json!({"Node": "external", "Address": "db.example", "Service": {"Service": "db"}}))
+        .register(
+            json!({"Node": "external", "Address": "db.example", "Service": {"Service": "db"}}),
+        )
         .expect("accepted");
     let server = member(1, "consul", Alive);
-    assert_eq!(settle(&mut fixture, &[server.clone(), member(2, "node", Alive), member(3, "node", Failed)]), 2);
+    assert_eq!(
+        settle(
+            &mut fixture,
+            &[server.clone(), member(2, "node", Alive), member(3, "node", Failed)]
+        ),
+        2
+    );
     assert!(dump(&fixture, "n3").is_none(), "who failed before being known is not registered");
     let n1 = dump(&fixture, "n1").expect("it is registered");
     assert_eq!(n1[0]["Node"]["Address"], "10.0.0.1");
@@ -87,7 +96,11 @@ fn members_join_fail_recover_and_leave() {
     settle(&mut fixture, &[server.clone(), member(2, "node", Alive)]);
     assert_eq!(settle(&mut fixture, &[server]), 1, "who is no longer known was reaped");
     assert!(dump(&fixture, "n2").is_none());
-    assert_eq!(settle(&mut fixture, &[member(1, "consul", Left)]), 0, "the leader does not take itself out");
+    assert_eq!(
+        settle(&mut fixture, &[member(1, "consul", Left)]),
+        0,
+        "the leader does not take itself out"
+    );
     assert_eq!(settle(&mut fixture, &[]), 0);
     assert!(dump(&fixture, "external").is_some(), "nodes from outside are not touched");
 }
@@ -99,7 +112,8 @@ fn a_new_address_is_written_and_other_agent_data_is_kept() {
     let reported = json!({"Node": "n1", "ID": format!("{ID}1"), "Address": "10.0.0.1", "NodeMeta": {"a": "b"},
         "TaggedAddresses": {"lan": "10.0.0.1", "wan": "1.2.3.4"}});
     fixture.register(reported).expect("accepted");
-    let moved = AgentMember { addr: "10.9.9.9".to_owned(), ..member(1, "consul", MemberStatus::Alive) };
+    let moved =
+        AgentMember { addr: "10.9.9.9".to_owned(), ..member(1, "consul", MemberStatus::Alive) };
     assert_eq!(settle(&mut fixture, &[moved]), 1);
     let n1 = &dump(&fixture, "n1").expect("it is registered")[0]["Node"];
     assert_eq!((&n1["Address"], &n1["Meta"]), (&json!("10.9.9.9"), &json!({"a": "b"})));
@@ -110,8 +124,14 @@ fn a_new_address_is_written_and_other_agent_data_is_kept() {
 fn a_leader_with_an_older_view_does_not_overwrite_an_agents_new_address() {
     let mut fixture = Fixture::new();
     settle(&mut fixture, &[member(1, "consul", MemberStatus::Alive)]);
-    let moved = AgentMember { addr: "10.9.9.9".to_owned(), ..member(1, "consul", MemberStatus::Alive) };
-    let planned = reconcile(&fixture.reader.view(), std::slice::from_ref(&moved), &NodeName::new("n1"), "dc1");
+    let moved =
+        AgentMember { addr: "10.9.9.9".to_owned(), ..member(1, "consul", MemberStatus::Alive) };
+    let planned = reconcile(
+        &fixture.reader.view(),
+        std::slice::from_ref(&moved),
+        &NodeName::new("n1"),
+        "dc1",
+    );
     let reported = json!({"Node": "n1", "ID": format!("{ID}1"), "Address": "10.9.9.9", "NodeMeta": {"new": "1"},
         "TaggedAddresses": {"lan": "10.9.9.9", "wan": "5.6.7.8"}});
     fixture.register(reported).expect("accepted");
@@ -119,20 +139,27 @@ fn a_leader_with_an_older_view_does_not_overwrite_an_agents_new_address() {
         fixture.answer(write).expect("the catalog accepts what the leader writes");
     }
     let n1 = &dump(&fixture, "n1").expect("it is registered")[0]["Node"];
-    assert_eq!((&n1["TaggedAddresses"]["wan"], &n1["Meta"]), (&json!("5.6.7.8"), &json!({"new": "1"})));
+    assert_eq!(
+        (&n1["TaggedAddresses"]["wan"], &n1["Meta"]),
+        (&json!("5.6.7.8"), &json!({"new": "1"}))
+    );
     assert_eq!(settle(&mut fixture, &[moved]), 0);
 }
 
 #[test]
 fn a_new_node_can_take_the_name_of_an_undetected_failed_node() {
     let mut fixture = Fixture::new();
-    let (leader, mut server) = (member(1, "consul", MemberStatus::Alive), member(2, "consul", MemberStatus::Alive));
+    let (leader, mut server) =
+        (member(1, "consul", MemberStatus::Alive), member(2, "consul", MemberStatus::Alive));
     settle(&mut fixture, &[leader.clone(), server.clone()]);
     server.tags.insert("id".to_owned(), format!("{ID}9"));
     server.addr = "10.0.0.9".to_owned();
     assert_eq!(settle(&mut fixture, &[leader, server]), 2);
     let n2 = dump(&fixture, "n2").expect("it is registered");
-    assert_eq!((&n2[0]["Node"]["ID"], &n2[0]["Node"]["Address"]), (&json!(format!("{ID}9")), &json!("10.0.0.9")));
+    assert_eq!(
+        (&n2[0]["Node"]["ID"], &n2[0]["Node"]["Address"]),
+        (&json!(format!("{ID}9")), &json!("10.0.0.9"))
+    );
     assert_eq!(n2[1][0]["Status"], "passing");
 }
 
@@ -140,13 +167,19 @@ fn a_new_node_can_take_the_name_of_an_undetected_failed_node() {
 fn members_do_not_change_external_nodes() {
     let mut fixture = Fixture::new();
     // Members claim a name, an ID, and both with the address.
-    for (name, number, address) in [("n2", 8, "10.9.9.9"), ("other", 3, "10.9.9.9"), ("n4", 4, "10.0.0.4")] {
+    for (name, number, address) in
+        [("n2", 8, "10.9.9.9"), ("other", 3, "10.9.9.9"), ("n4", 4, "10.0.0.4")]
+    {
         let service = json!({"Service": "pay"});
         let node = json!({"Node": name, "ID": format!("{ID}{number}"), "Address": address, "Service": service});
         fixture.register(node).expect("a valid registration");
     }
     for status in [MemberStatus::Alive, MemberStatus::Failed, MemberStatus::Left] {
-        assert_eq!(settle(&mut fixture, &[2, 3, 4].map(|number| member(number, "node", status))), 0, "{status:?}");
+        assert_eq!(
+            settle(&mut fixture, &[2, 3, 4].map(|number| member(number, "node", status))),
+            0,
+            "{status:?}"
+        );
     }
 }
 
@@ -155,7 +188,8 @@ fn members_of_other_datacenters_and_programs_are_ignored() {
     let mut fixture = Fixture::new();
     let mut elsewhere = member(1, "consul", MemberStatus::Alive);
     elsewhere.tags.insert("dc".to_owned(), "dc2".to_owned());
-    let foreign = AgentMember { tags: Default::default(), ..member(2, "node", MemberStatus::Alive) };
+    let foreign =
+        AgentMember { tags: Default::default(), ..member(2, "node", MemberStatus::Alive) };
     assert_eq!(settle(&mut fixture, &[elsewhere, foreign]), 0);
 }
 
@@ -166,7 +200,9 @@ fn tombstones_are_removed_in_batches_after_fifteen_minutes() {
     let at = Duration::from_secs;
     let delete = |fixture: &mut Fixture, key: &str| {
         fixture.put(key, "x");
-        fixture.write(&crate::common::kv(KvVerb::Delete, key, Blob::default(), 0)).expect("accepted");
+        fixture
+            .write(&crate::common::kv(KvVerb::Delete, key, Blob::default(), 0))
+            .expect("accepted");
         fixture.index
     };
     assert_eq!(reaper.tick(at(0), &fixture.reader.view()), None);
@@ -184,5 +220,8 @@ fn tombstones_are_removed_in_batches_after_fifteen_minutes() {
     fixture.store.publish();
     assert_eq!(fixture.reader.view().oldest_tombstone(), Some(third));
     assert_eq!(reaper.tick(at(932), &fixture.reader.view()), None);
-    assert_eq!(reaper.tick(at(2_000), &fixture.reader.view()), Some(state::Command::ReapTombstones { index: third }));
+    assert_eq!(
+        reaper.tick(at(2_000), &fixture.reader.view()),
+        Some(state::Command::ReapTombstones { index: third })
+    );
 }

@@ -18,18 +18,25 @@ fn apply(fixture: &mut Fixture, command: &Command) {
 
 fn peered(name: &str) -> Fixture {
     let mut fixture = Fixture::new();
-    let peering =
-        Peering { id: "id".to_owned(), name: name.to_owned(), state: PeeringState::Active, ..Peering::default() };
+    let peering = Peering {
+        id: "id".to_owned(),
+        name: name.to_owned(),
+        state: PeeringState::Active,
+        ..Peering::default()
+    };
     let command = peering::put(&fixture.reader.view(), peering);
     apply(&mut fixture, &command);
     fixture
 }
 
 fn export(fixture: &mut Fixture, services: &[&str], peer: &str) {
-    let services: Vec<_> = services.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
+    let services: Vec<_> =
+        services.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
     let fields = json!({"Services": services}).as_object().cloned().expect("an object");
     let kind = "exported-services".parse().expect("a known kind");
-    let entry = model::ConfigEntry::from_fields(kind, "default", &serde_json::Value::Object(fields)).unwrap();
+    let entry =
+        model::ConfigEntry::from_fields(kind, "default", &serde_json::Value::Object(fields))
+            .unwrap();
     apply(fixture, &Command::PutConfigEntry(PutConfigEntry { entry, cas: None }));
 }
 
@@ -84,12 +91,20 @@ fn only_what_has_changed_is_sent_and_found_under_the_name_of_the_peer_alone() {
     assert!(sync(&one, &mut other).is_empty(), "nothing has changed");
 
     assert_eq!(count(&other.rows(&of_peer("west", health("web", true)))), 1);
-    let mesh = Query::MeshHealth { service: "web".into(), passing: true, near: "".into(), meta: TextMap::new() };
+    let mesh = Query::MeshHealth {
+        service: "web".into(),
+        passing: true,
+        near: "".into(),
+        meta: TextMap::new(),
+    };
     assert_eq!(count(&other.rows(&of_peer("west", mesh))), 1);
     assert_eq!(count(&other.rows(&of_peer("north", health("web", false)))), 0);
     assert_eq!(count(&other.rows(&health("web", false))), 0);
     let (_, _, json) = other.json(of_peer("west", health("web", false)));
-    assert!(json.contains("overall-check") && !json.contains("private") && !json.contains("serfHealth"), "{json}");
+    assert!(
+        json.contains("overall-check") && !json.contains("private") && !json.contains("serfHealth"),
+        "{json}"
+    );
 
     let before = other.index_of(of_peer("west", health("web", false)));
     register(&mut one, "db", "", "critical");
@@ -139,7 +154,8 @@ fn imports_are_for_who_reads_all_services_or_writes_one() {
     for (rules, expected) in cases {
         let caller = Caller::with_rules(&[rules.to_owned()], "", Policy::Deny).expect("rules");
         let query = of_peer("west", health("web", false));
-        let found = endpoint::evaluate(&other.reader.load(), &caller, &query, None, "dc1").expect("an answer");
+        let found = endpoint::evaluate(&other.reader.load(), &caller, &query, None, "dc1")
+            .expect("an answer");
         assert_eq!(count(&found), expected, "{rules}");
     }
     let refused = other.read(&Default::default(), of_peer("west", Query::Sessions)).unwrap_err();
@@ -173,16 +189,25 @@ fn prepared_queries_find_imports() {
     let members = json!({"Members": [{"Partition": "default"}, {"Peer": "west"}]});
     let fields = members.as_object().cloned().expect("an object");
     let kind = "sameness-group".parse().expect("a known kind");
-    let entry = model::ConfigEntry::from_fields(kind, "all", &serde_json::Value::Object(fields)).unwrap();
+    let entry =
+        model::ConfigEntry::from_fields(kind, "all", &serde_json::Value::Object(fields)).unwrap();
     apply(&mut other, &Command::PutConfigEntry(PutConfigEntry { entry, cas: None }));
-    let execute = |id_or_name: &str| ExecuteQuery { id_or_name: id_or_name.to_owned(), ..ExecuteQuery::default() };
+    let execute = |id_or_name: &str| ExecuteQuery {
+        id_or_name: id_or_name.to_owned(),
+        ..ExecuteQuery::default()
+    };
     let execution = |response: Answer| match response {
         Answer::Execution(found) => (found.nodes.len(), found.peer_name),
         other => panic!("no execution: {other:?}"),
     };
     let services = [
         ("direct", json!({"Service": "web", "Peer": "west"}), (1, "west"), vec![]),
-        ("target", json!({"Service": "web", "Failover": {"Targets": [{"Peer": "west"}]}}), (0, ""), vec!["west"]),
+        (
+            "target",
+            json!({"Service": "web", "Failover": {"Targets": [{"Peer": "west"}]}}),
+            (0, ""),
+            vec!["west"],
+        ),
         ("group", json!({"Service": "web", "SamenessGroup": "all"}), (0, ""), vec!["west"]),
     ];
     for (name, service, (count, peer), destinations) in services {
@@ -191,12 +216,20 @@ fn prepared_queries_find_imports() {
         other.index += 1;
         other.store.apply(other.index, &Command::PreparedQuery(query).encode());
         other.store.publish();
-        assert_eq!(execution(other.rows(&Query::ExecuteQuery(execute(name)))), (count, peer.to_owned()), "{name}");
+        assert_eq!(
+            execution(other.rows(&Query::ExecuteQuery(execute(name)))),
+            (count, peer.to_owned()),
+            "{name}"
+        );
         let plan = endpoint::fail_over(&other.reader.load(), &execute(name), &[]);
-        let found: Vec<FailoverDestination> = plan.iter().flat_map(|plan| plan.destinations.clone()).collect();
+        let found: Vec<FailoverDestination> =
+            plan.iter().flat_map(|plan| plan.destinations.clone()).collect();
         assert_eq!(
             found,
-            destinations.iter().map(|peer| FailoverDestination::Peer((*peer).to_owned())).collect::<Vec<_>>(),
+            destinations
+                .iter()
+                .map(|peer| FailoverDestination::Peer((*peer).to_owned()))
+                .collect::<Vec<_>>(),
             "{name}"
         );
         if let Some(mut plan) = plan {
@@ -205,8 +238,14 @@ fn prepared_queries_find_imports() {
             assert_eq!(execution(served), (1, "west".to_owned()), "{name}");
         }
     }
-    let caller = Caller::with_rules(&[r#"service "web" { policy = "read" }"#.to_owned()], "", Policy::Deny);
+    let caller =
+        Caller::with_rules(&[r#"service "web" { policy = "read" }"#.to_owned()], "", Policy::Deny);
     let query = Query::ExecuteQuery(execute("direct"));
-    let found = endpoint::evaluate(&other.reader.load(), &caller.expect("rules"), &query, None, "dc1");
-    assert_eq!(execution(found.expect("an answer")).0, 0, "a right for one service is none for imports");
+    let found =
+        endpoint::evaluate(&other.reader.load(), &caller.expect("rules"), &query, None, "dc1");
+    assert_eq!(
+        execution(found.expect("an answer")).0,
+        0,
+        "a right for one service is none for imports"
+    );
 }

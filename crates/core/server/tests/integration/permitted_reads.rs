@@ -1,6 +1,8 @@
-//! Property test of reads: the values of objects that a token may not read have no effect on its results.
+//! Property test of reads: the values of objects that a token may not read have no effect on its
+//! results.
 //!
-//! Two states have the same objects and indexes. The values of readable objects are equal, and all others are random.
+//! Two states have the same objects and indexes. The values of readable objects are equal, and all
+//! others are random.
 
 use model::{ConfigEntry, Coordinate, EntryKind, NodeCoordinate, TextMap, TxnRead};
 use rand::rngs::SmallRng;
@@ -9,7 +11,9 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 use server::acl::Caller;
 use server::endpoint::{evaluate_page, parse_filter};
-use server::request::{ExecuteQuery, MeshQuery, MeshWrite, Page, Query, QueryChange, QuerySource, UiQuery, Write};
+use server::request::{
+    ExecuteQuery, MeshQuery, MeshWrite, Page, Query, QueryChange, QuerySource, UiQuery, Write,
+};
 
 use crate::common::{Fixture, get, keys, list};
 
@@ -51,7 +55,8 @@ fn state(grants: &Grants, shared: u64, own: u64) -> Fixture {
     for (number, node) in NODES.into_iter().enumerate() {
         let of_node = value(&[("node", node)]);
         for name in SERVICES {
-            let (of_service, of_check) = (value(&[("service", name)]), value(&[("service", name), ("node", node)]));
+            let (of_service, of_check) =
+                (value(&[("service", name)]), value(&[("service", name), ("node", node)]));
             let mut service = json!({
                 "Service": name, "Port": 1, "Address": of_service, "Tags": [of_service], "Meta": {"v": of_service},
             });
@@ -66,24 +71,33 @@ fn state(grants: &Grants, shared: u64, own: u64) -> Fixture {
             let registration = json!({"Node": node, "Address": of_node, "NodeMeta": {"v": of_node}, "Service": service, "Checks": checks});
             write(Write::Register(serde_json::from_value(registration).expect("valid")));
         }
-        let position = number as f64 + if value(&[("node", node)]) == VALUES[0] { 0.0 } else { 10.0 };
-        let coord = Coordinate { vec: vec![position; Coordinate::DIMENSIONS], ..Coordinate::default() };
-        write(Write::Coordinate(NodeCoordinate { node: node.into(), coord, ..NodeCoordinate::default() }));
+        let position =
+            number as f64 + if value(&[("node", node)]) == VALUES[0] { 0.0 } else { 10.0 };
+        let coord =
+            Coordinate { vec: vec![position; Coordinate::DIMENSIONS], ..Coordinate::default() };
+        write(Write::Coordinate(NodeCoordinate {
+            node: node.into(),
+            coord,
+            ..NodeCoordinate::default()
+        }));
         let id = format!("11111111-0000-4000-8000-00000000000{number}");
         let session = json!({"ID": id, "Node": node, "Name": value(&[("session", node)])});
         write(Write::SessionCreate(serde_json::from_value(session).expect("valid")));
     }
     for (number, name) in ["web", "db"].into_iter().enumerate() {
-        let fields = serde_json::from_value(json!({"LocalConnectTimeoutMs": value(&[("service", name)]).len()}));
+        let fields = serde_json::from_value(
+            json!({"LocalConnectTimeoutMs": value(&[("service", name)]).len()}),
+        );
         let (kind, fields) = (EntryKind::ServiceDefaults, fields.expect("valid"));
-        let entry = ConfigEntry::from_fields(kind, name, &serde_json::Value::Object(fields)).unwrap();
+        let entry =
+            ConfigEntry::from_fields(kind, name, &serde_json::Value::Object(fields)).unwrap();
         write(MeshWrite::PutEntry { entry, cas: None }.into());
         let description = value(&[("service", name)]);
-        let intention =
-            json!({"SourceName": "x", "DestinationName": name, "Action": "deny", "Description": description});
+        let intention = json!({"SourceName": "x", "DestinationName": name, "Action": "deny", "Description": description});
         write(MeshWrite::PutIntention(serde_json::from_value(intention).expect("valid")).into());
         let id = format!("22222222-0000-4000-8000-00000000000{number}");
-        let query = serde_json::from_value(json!({"ID": id, "Name": name, "Service": {"Service": name}}));
+        let query =
+            serde_json::from_value(json!({"ID": id, "Name": name, "Service": {"Service": name}}));
         write(Write::PreparedQuery(Box::new(QueryChange::Create(query.expect("valid")))));
     }
     for key in KEYS {
@@ -94,12 +108,17 @@ fn state(grants: &Grants, shared: u64, own: u64) -> Fixture {
 
 fn query(random: &mut SmallRng) -> Query {
     let (service, node) = (pick(random, &SERVICES), pick(random, &NODES));
-    let (value, key, near) = (pick(random, &VALUES), pick(random, &KEYS), pick(random, &["", "n1", "n2", "n3"]));
+    let (value, key, near) =
+        (pick(random, &VALUES), pick(random, &KEYS), pick(random, &["", "n1", "n2", "n3"]));
     let tags: Vec<String> = random.random_bool(0.3).then(|| value.to_owned()).into_iter().collect();
-    let meta: TextMap = random.random_bool(0.3).then(|| ("v".to_owned(), value.to_owned())).into_iter().collect();
+    let meta: TextMap =
+        random.random_bool(0.3).then(|| ("v".to_owned(), value.to_owned())).into_iter().collect();
     let (passing, name) = (random.random_bool(0.3), service.to_owned());
-    let source =
-        QuerySource { near: pick(random, &[near, "_ip"]).to_owned(), agent: node.into(), ip: value.to_owned() };
+    let source = QuerySource {
+        near: pick(random, &[near, "_ip"]).to_owned(),
+        agent: node.into(),
+        ip: value.to_owned(),
+    };
     let (service, node, near) = (service.into(), node.into(), near.into());
     match random.random_range(0..25) {
         0 => Query::Nodes { near, meta },
@@ -129,7 +148,10 @@ fn query(random: &mut SmallRng) -> Query {
                 TxnRead::Check { node, id: pick(random, &[name.as_str(), "node"]).into() },
             ],
         },
-        17 => Query::Ui([UiQuery::Services, UiQuery::Nodes, UiQuery::Node { node }][random.random_range(0..3)].clone()),
+        17 => Query::Ui(
+            [UiQuery::Services, UiQuery::Nodes, UiQuery::Node { node }][random.random_range(0..3)]
+                .clone(),
+        ),
         18 => Query::Mesh(MeshQuery::ConfigEntries { kind: None }),
         19 => Query::Mesh(MeshQuery::ConfigEntry { kind: EntryKind::ServiceDefaults, name }),
         20 => Query::Mesh(MeshQuery::Intentions),
@@ -152,23 +174,31 @@ fn hidden_values_have_no_effect_on_results() {
     let mut filtered = 0;
     for seed in 0..60 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let named = |resource, names: &'static [&'static str]| names.iter().map(move |name| (resource, *name));
-        let all = named("node", &NODES).chain(named("service", &SERVICES)).chain(named("session", &NODES));
-        let grants: Grants = all.chain(named("key", &KEYS)).filter(|_| random.random_bool(0.6)).collect();
-        let rule = |(resource, name): &(&str, &str)| format!("{resource} {name:?} {{ policy = \"read\" }}");
+        let named = |resource, names: &'static [&'static str]| {
+            names.iter().map(move |name| (resource, *name))
+        };
+        let all = named("node", &NODES)
+            .chain(named("service", &SERVICES))
+            .chain(named("session", &NODES));
+        let grants: Grants =
+            all.chain(named("key", &KEYS)).filter(|_| random.random_bool(0.6)).collect();
+        let rule = |(resource, name): &(&str, &str)| {
+            format!("{resource} {name:?} {{ policy = \"read\" }}")
+        };
         let rules: Vec<String> = grants.iter().map(rule).collect();
         let caller = Caller::with_rules(&rules, "", acl::Default::Deny).expect("valid rules");
         let states = [1, 2].map(|own| state(&grants, seed, 1000 * own + seed));
         for _ in 0..300 {
             let query = query(&mut random);
-            let text = format!("{} == {}", pick(&mut random, &SELECTORS), pick(&mut random, &VALUES));
+            let text =
+                format!("{} == {}", pick(&mut random, &SELECTORS), pick(&mut random, &VALUES));
             // Most selectors belong to other queries.
             let filter = parse_filter(&query, &text).unwrap_or(None);
             let limit = pick(&mut random, &[None, None, Some(1)]);
             let page = Page { limit, merges_config: random.random_bool(0.3), ..Page::default() };
-            let [one, other] = states
-                .each_ref()
-                .map(|state| evaluate_page(&state.reader.load(), &caller, &query, filter.as_ref(), &page, "dc1"));
+            let [one, other] = states.each_ref().map(|state| {
+                evaluate_page(&state.reader.load(), &caller, &query, filter.as_ref(), &page, "dc1")
+            });
             filtered += usize::from(filter.is_some());
             assert_eq!(one, other, "seed {seed}: {grants:?}, {query:?}, {text}, {page:?}");
         }

@@ -1,11 +1,14 @@
 //! Property test of writes: nothing changes that the token may not write.
 //!
-//! The oracle compares the state before and after each write. It shares no code with the authorizer: a token is a set
-//! of texts such as `service web`. Other writes are applied between the authorization of a write and its application.
+//! The oracle compares the state before and after each write. It shares no code with the
+//! authorizer: a token is a set of texts such as `service web`. Other writes are applied between
+//! the authorization of a write and its application.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{ConfigEntry, EntryKind, KvChange, KvCopy, KvVerb, NodeCoordinate, ObjectVerb, TxnOp, TxnRead};
+use model::{
+    ConfigEntry, EntryKind, KvChange, KvCopy, KvVerb, NodeCoordinate, ObjectVerb, TxnOp, TxnRead,
+};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -24,7 +27,8 @@ const SERVICES: [&str; 4] = ["web", "db", "consul", "DB"];
 const IDS: [&str; 5] = ["a", "b", "A", "consul", ""];
 const CHECKS: [&str; 4] = ["c", "d", "C", "serfHealth"];
 const KEYS: [&str; 3] = ["k/1", "k/2", "l/1"];
-const UUIDS: [&str; 2] = ["11111111-0000-4000-8000-00000000000a", "22222222-0000-4000-8000-00000000000b"];
+const UUIDS: [&str; 2] =
+    ["11111111-0000-4000-8000-00000000000a", "22222222-0000-4000-8000-00000000000b"];
 
 /// Permissions as `resource name`, with names in lower case.
 type Grants = BTreeSet<String>;
@@ -84,18 +88,21 @@ impl Generator {
         if self.0.random_bool(0.7) {
             registration["Service"] = self.service();
         }
-        registration["Checks"] = (0..self.0.random_range(0..2)).map(|_| self.check(&node)).collect();
+        registration["Checks"] =
+            (0..self.0.random_range(0..2)).map(|_| self.check(&node)).collect();
         registration
     }
 
     fn kv(&mut self) -> KvChange {
         let verb = self.pick(&[KvVerb::Set, KvVerb::Lock, KvVerb::Delete, KvVerb::DeleteTree]);
-        let key = if verb == KvVerb::DeleteTree { self.pick(&["", "k/", "l"]) } else { self.pick(&KEYS) };
+        let key =
+            if verb == KvVerb::DeleteTree { self.pick(&["", "k/", "l"]) } else { self.pick(&KEYS) };
         KvChange { verb, key: key.into(), session: self.pick(&UUIDS).into(), ..KvChange::default() }
     }
 
     fn operation(&mut self) -> TxnOp {
-        let (verb, node) = (self.pick(&[ObjectVerb::Set, ObjectVerb::Set, ObjectVerb::Delete]), self.pick(&NODES));
+        let (verb, node) =
+            (self.pick(&[ObjectVerb::Set, ObjectVerb::Set, ObjectVerb::Delete]), self.pick(&NODES));
         match self.0.random_range(0..7) {
             0 => TxnOp::Node { verb, node: from(self.node()) },
             1 | 2 => TxnOp::Service { verb, node: node.into(), service: from(self.service()) },
@@ -107,7 +114,9 @@ impl Generator {
 
     fn query(&mut self) -> QueryChange {
         let (id, name) = (self.pick(&UUIDS), self.pick(&["web", "db", ""]));
-        let query = from(json!({"ID": id, "Name": name, "Session": self.uuid_or_none(), "Service": {"Service": "s"}}));
+        let query = from(
+            json!({"ID": id, "Name": name, "Session": self.uuid_or_none(), "Service": {"Service": "s"}}),
+        );
         match self.0.random_range(0..4) {
             0 => QueryChange::Delete { id: id.to_owned() },
             1 => QueryChange::Update(query),
@@ -118,9 +127,13 @@ impl Generator {
     fn mesh(&mut self) -> MeshWrite {
         let (name, id) = (self.pick(&["web", "db", "DB"]).to_owned(), self.uuid_or_none());
         let source = self.pick(&["x", "y"]);
-        let intention = from(json!({"ID": id, "SourceName": source, "DestinationName": name, "Action": "allow"}));
+        let intention = from(
+            json!({"ID": id, "SourceName": source, "DestinationName": name, "Action": "allow"}),
+        );
         let fields = match self.0.random_range(0..3) {
-            0 => json!({"Protocol": "http", "EnvoyExtensions": [{"Name": "builtin/lua", "Arguments": lua()}]}),
+            0 => {
+                json!({"Protocol": "http", "EnvoyExtensions": [{"Name": "builtin/lua", "Arguments": lua()}]})
+            }
             _ => json!({"Protocol": "tcp"}),
         };
         let kind = EntryKind::ServiceDefaults;
@@ -144,20 +157,30 @@ impl Generator {
             0..6 => Write::Register(from(self.registration())),
             6 => Write::RegisterAll((0..count).map(|_| from(self.registration())).collect()),
             7 => {
-                let (service, check) = self.pick(&[("a", ""), ("b", ""), ("", "c"), ("", "serfHealth"), ("", "")]);
-                Write::Deregister(from(json!({"Node": node, "ServiceID": service, "CheckID": check})))
+                let (service, check) =
+                    self.pick(&[("a", ""), ("b", ""), ("", "c"), ("", "serfHealth"), ("", "")]);
+                Write::Deregister(from(
+                    json!({"Node": node, "ServiceID": service, "CheckID": check}),
+                ))
             }
             8..11 => Write::Txn((0..count).map(|_| self.operation()).collect()),
             11 => Write::Kv(self.kv()),
             12 => {
                 let (from, to) = self.pick(&[("k/", "l/"), ("l/", "k/")]);
-                Write::KvCopy(KvCopy { from: from.into(), to: to.into(), is_move: count == 0, ..KvCopy::default() })
+                Write::KvCopy(KvCopy {
+                    from: from.into(),
+                    to: to.into(),
+                    is_move: count == 0,
+                    ..KvCopy::default()
+                })
             }
             13 => {
                 let checks: Vec<_> = (0..count / 2).map(|_| self.pick(&CHECKS)).collect();
                 Write::SessionCreate(from(json!({"ID": id, "Node": node, "NodeChecks": checks})))
             }
-            14 if count == 0 => Write::Coordinate(NodeCoordinate { node: node.into(), ..NodeCoordinate::default() }),
+            14 if count == 0 => {
+                Write::Coordinate(NodeCoordinate { node: node.into(), ..NodeCoordinate::default() })
+            }
             14 => Write::SessionDestroy(id.into()),
             15 | 16 => Write::PreparedQuery(Box::new(self.query())),
             _ => self.mesh().into(),
@@ -173,7 +196,9 @@ fn caller_with(grants: &Grants) -> Caller {
     let rule = |grant: &String| match grant.split_once(' ').expect("resource and name") {
         ("mesh", _) => "mesh = \"write\"".to_owned(),
         ("key", prefix) => format!("key_prefix {prefix:?} {{ policy = \"write\" }}"),
-        ("intention", name) => format!("service {name:?} {{ policy = \"read\" intentions = \"write\" }}"),
+        ("intention", name) => {
+            format!("service {name:?} {{ policy = \"read\" intentions = \"write\" }}")
+        }
         (resource, name) => format!("{resource} {name:?} {{ policy = \"write\" }}"),
     };
     let mut rules: Vec<String> = grants.iter().map(rule).collect();
@@ -208,7 +233,12 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
         add(format!("node {}", node.node), node, format!("node {}", node.node), Row::default());
     }
     for coordinate in view.coordinates() {
-        add(format!("coordinate {}", coordinate.node), coordinate, format!("node {}", coordinate.node), Row::default());
+        add(
+            format!("coordinate {}", coordinate.node),
+            coordinate,
+            format!("node {}", coordinate.node),
+            Row::default(),
+        );
     }
     for instance in view.instances() {
         let (node, service) = (&instance.node.node, &instance.service);
@@ -216,17 +246,28 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
             .filter(|name| !name.is_empty())
             .map(|name| format!("service {name}"));
         let row = Row { also: destination.into_iter().collect(), ..on(node) };
-        add(format!("instance {node} {}", service.id), service, format!("service {}", service.service), row);
+        add(
+            format!("instance {node} {}", service.id),
+            service,
+            format!("service {}", service.service),
+            row,
+        );
     }
     for check in view.checks() {
         let instance = view.instance(&check.node, &check.service_id);
-        let owner = instance.map_or(format!("node {}", check.node), |it| format!("service {}", it.service.service));
-        let listed = (!check.service_name.is_empty()).then(|| format!("service {}", check.service_name));
+        let owner = instance
+            .map_or(format!("node {}", check.node), |it| format!("service {}", it.service.service));
+        let listed =
+            (!check.service_name.is_empty()).then(|| format!("service {}", check.service_name));
         let row = Row { also: listed.into_iter().collect(), ..on(&check.node) };
         add(format!("check {} {}", check.node, check.check_id), check, owner, row);
     }
     for session in view.sessions() {
-        let checks = session.node_checks.iter().flatten().map(|check| format!("check {} {check}", session.node));
+        let checks = session
+            .node_checks
+            .iter()
+            .flatten()
+            .map(|check| format!("check {} {check}", session.node));
         let row = Row { parents: checks.collect(), ..on(&session.node) };
         add(format!("session {}", session.id), session, format!("session {}", session.node), row);
     }
@@ -237,12 +278,19 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
     }
     for query in view.prepared_queries() {
         let unnamed = view.session(&query.session).filter(|_| query.name.is_empty());
-        let owner = unnamed.map_or(format!("query {}", query.name), |session| format!("session {}", session.node));
+        let owner = unnamed
+            .map_or(format!("query {}", query.name), |session| format!("session {}", session.node));
         add(format!("query {}", query.id), query, owner, of_session(&query.session));
     }
     for entry in view.config_entries() {
-        let resource = if entry.kind() == EntryKind::ServiceIntentions { "intention" } else { "service" };
-        add(format!("entry {resource} {}", entry.name), entry, format!("{resource} {}", entry.name), Row::default());
+        let resource =
+            if entry.kind() == EntryKind::ServiceIntentions { "intention" } else { "service" };
+        add(
+            format!("entry {resource} {}", entry.name),
+            entry,
+            format!("{resource} {}", entry.name),
+            Row::default(),
+        );
     }
     all
 }
@@ -251,16 +299,21 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
 fn changes(before: &View, after: &View, grants: &Grants) -> Result<Vec<String>, String> {
     let (before, after) = (rows(before), rows(after));
     let has = |grant: &String| grants.contains(&grant.to_lowercase());
-    let is_changed =
-        |name: &String| before.get(name).map(|row| &row.content) != after.get(name).map(|row| &row.content);
-    let names: BTreeSet<&String> = before.keys().chain(after.keys()).filter(|name| is_changed(name)).collect();
+    let is_changed = |name: &String| {
+        before.get(name).map(|row| &row.content) != after.get(name).map(|row| &row.content)
+    };
+    let names: BTreeSet<&String> =
+        before.keys().chain(after.keys()).filter(|name| is_changed(name)).collect();
     for name in &names {
         let (old, new) = (before.get(*name), after.get(*name));
-        if old.is_some_and(|old| old.parents.iter().any(|parent| is_changed(&parent.to_lowercase()))) {
+        if old
+            .is_some_and(|old| old.parents.iter().any(|parent| is_changed(&parent.to_lowercase())))
+        {
             continue;
         }
         // A transaction can remove an object and then create one with its ID.
-        let is_removed = |old: &Row| has(&old.remover) && new.is_none_or(|new| new.owner != old.owner);
+        let is_removed =
+            |old: &Row| has(&old.remover) && new.is_none_or(|new| new.owner != old.owner);
         let may_replace = old.is_none_or(|old| has(&old.owner) || is_removed(old));
         if !may_replace || !new.is_none_or(|new| has(&new.owner) && new.also.iter().all(has)) {
             return Err(format!("{name} changed from {old:#?} to {new:#?}"));
@@ -284,7 +337,9 @@ fn nothing_changes_that_the_token_may_not_write() {
             let before = fixture.reader.view();
             outdated += usize::from(fixture.apply(&command) == Outcome::Outdated);
             match changes(&before, &fixture.reader.load(), &grants) {
-                Ok(names) => changed.extend(names.iter().filter_map(|name| name.split(' ').next().map(str::to_owned))),
+                Ok(names) => changed.extend(
+                    names.iter().filter_map(|name| name.split(' ').next().map(str::to_owned)),
+                ),
                 Err(change) => panic!("seed {seed}: with {grants:?}, {write:?}: {change}"),
             }
         }

@@ -6,7 +6,12 @@ use serde_json::{Value, json};
 use server::request::{ErrorKind, Form, Query, ReadOptions, Write};
 
 fn service_nodes(service: &str) -> Query {
-    Query::ServiceNodes { service: service.into(), tags: vec![], near: "".into(), meta: TextMap::new() }
+    Query::ServiceNodes {
+        service: service.into(),
+        tags: vec![],
+        near: "".into(),
+        meta: TextMap::new(),
+    }
 }
 
 fn nodes() -> Query {
@@ -33,7 +38,12 @@ fn keys_are_encoded_like_the_http_api() {
     );
     assert_eq!(
         fixture.json(get("b")),
-        (2, true, r#"[{"LockIndex":0,"Key":"b","Flags":0,"Value":null,"CreateIndex":2,"ModifyIndex":2}]"#.to_owned())
+        (
+            2,
+            true,
+            r#"[{"LockIndex":0,"Key":"b","Flags":0,"Value":null,"CreateIndex":2,"ModifyIndex":2}]"#
+                .to_owned()
+        )
     );
     for key in ["d/a/1", "d/a/2", "d/b", "d/c/1"] {
         fixture.put(key, "x");
@@ -48,8 +58,9 @@ fn keys_are_encoded_like_the_http_api() {
 #[test]
 fn indexes_of_keys_follow_entries_prefixes_and_deletions() {
     let mut fixture = Fixture::new();
-    let indexes =
-        |fixture: &Fixture| [get("a"), get("zz"), list("p/"), list("q/"), list("")].map(|q| fixture.index_of(q));
+    let indexes = |fixture: &Fixture| {
+        [get("a"), get("zz"), list("p/"), list("q/"), list("")].map(|q| fixture.index_of(q))
+    };
     fixture.put("a", "1");
     fixture.put("a", "1");
     assert_eq!(indexes(&fixture), [1; 5], "writing the same again changes nothing");
@@ -70,8 +81,9 @@ fn indexes_of_keys_follow_entries_prefixes_and_deletions() {
 #[test]
 fn compare_and_set_returns_whether_it_matched() {
     let mut fixture = Fixture::new();
-    let mut cas =
-        |verb, key: &str, index| fixture.write(&kv(verb, key, Blob::new(&b"x"[..]), index)).expect("accepted");
+    let mut cas = |verb, key: &str, index| {
+        fixture.write(&kv(verb, key, Blob::new(&b"x"[..]), index)).expect("accepted")
+    };
     assert!(!cas(KvVerb::Cas, "k", 5));
     assert!(cas(KvVerb::Cas, "k", 0));
     assert!(!cas(KvVerb::Cas, "k", 0));
@@ -90,28 +102,38 @@ fn catalog_indexes_follow_the_content_of_each_result() {
             .map(|q| fixture.index_of(q))
     };
     let check = |output: &str| json!({"CheckID": "c1", "Name": "c1", "Status": "passing", "ServiceID": "web", "Output": output, "Node": "x"});
-    let web =
-        json!({"Node": "x", "Address": "1.1.1.1", "Service": {"ID": "web", "Service": "web"}, "Check": check("")});
+    let web = json!({"Node": "x", "Address": "1.1.1.1", "Service": {"ID": "web", "Service": "web"}, "Check": check("")});
     fixture.register(web.clone()).expect("accepted");
     assert_eq!(indexes(&fixture), [1; 6]);
     fixture.register(web).expect("accepted");
     assert_eq!(indexes(&fixture), [1; 6], "the same again changes nothing");
-    fixture.register(json!({"Node": "x", "Address": "1.1.1.1", "Service": {"Service": "api"}})).expect("accepted");
+    fixture
+        .register(json!({"Node": "x", "Address": "1.1.1.1", "Service": {"Service": "api"}}))
+        .expect("accepted");
     assert_eq!(indexes(&fixture), [1, 3, 1, 1, 3, 3]);
-    fixture.register(json!({"Node": "x", "Address": "1.1.1.1", "Check": check("hm")})).expect("accepted");
+    fixture
+        .register(json!({"Node": "x", "Address": "1.1.1.1", "Check": check("hm")}))
+        .expect("accepted");
     assert_eq!(indexes(&fixture), [1, 3, 4, 4, 3, 3], "a service's check bumps that service");
-    let of_node = json!({"Node": "x", "Address": "1.1.1.1", "Check": {"CheckID": "n1", "Status": "passing"}});
+    let of_node =
+        json!({"Node": "x", "Address": "1.1.1.1", "Check": {"CheckID": "n1", "Status": "passing"}});
     fixture.register(of_node).expect("accepted");
     assert_eq!(indexes(&fixture), [1, 3, 5, 5, 5, 3], "a node's check bumps all its services");
     fixture.register(json!({"Node": "x", "Address": "1.1.1.2"})).expect("accepted");
     assert_eq!(indexes(&fixture), [6, 3, 5, 6, 6, 6], "a node bumps all its services");
-    fixture.register(json!({"Node": "x", "Address": "9", "SkipNodeUpdate": true})).expect("accepted");
+    fixture
+        .register(json!({"Node": "x", "Address": "9", "SkipNodeUpdate": true}))
+        .expect("accepted");
     assert_eq!(indexes(&fixture), [6, 3, 5, 6, 6, 6]);
-    let api =
-        serde_json::from_value(json!({"Node": "x", "ServiceID": "api", "CheckID": "n1"})).expect("a deregistration");
+    let api = serde_json::from_value(json!({"Node": "x", "ServiceID": "api", "CheckID": "n1"}))
+        .expect("a deregistration");
     fixture.write(&Write::Deregister(api)).expect("accepted");
     assert_eq!(indexes(&fixture), [6, 8, 8, 6, 8, 8], "the service goes before the check");
-    assert_eq!(fixture.index_of(health("nope", false)), 8, "unknown names share the last disappearance");
+    assert_eq!(
+        fixture.index_of(health("nope", false)),
+        8,
+        "unknown names share the last disappearance"
+    );
     let node = serde_json::from_value(json!({"Node": "x"})).expect("a deregistration");
     fixture.write(&Write::Deregister(node)).expect("accepted");
     assert_eq!(indexes(&fixture), [9, 9, 9, 9, 9, 1]);
@@ -139,7 +161,8 @@ fn rows_are_encoded_like_the_http_api() {
         "ServiceID": service, "ServiceName": service, "ServiceTags": tags, "Type": "", "ExposedPort": 0, "Definition": {},
         "CreateIndex": 1, "ModifyIndex": 1})
     };
-    let checks = json!([check("z", "", "", json!([])), check("of web", "of web", "web", json!(["b", "a"]))]);
+    let checks =
+        json!([check("z", "", "", json!([])), check("of web", "of web", "web", json!(["b", "a"]))]);
     assert_eq!(rows, json!([{"Node": x, "Service": web, "Checks": checks}]));
     assert_eq!(fixture.json(services()).2, r#"{"web":["a","b"]}"#);
     let response: Value = serde_json::from_str(&fixture.json(node).2).expect("JSON");
@@ -159,16 +182,21 @@ fn failing_instances_are_excluded_on_request() {
             .expect("accepted");
     }
     let names = |fixture: &Fixture, passing| {
-        let rows: Value = serde_json::from_str(&fixture.json(health("web", passing)).2).expect("JSON");
-        rows.as_array().expect("rows").iter().map(|row| row["Node"]["Node"].to_string()).collect::<Vec<_>>()
+        let rows: Value =
+            serde_json::from_str(&fixture.json(health("web", passing)).2).expect("JSON");
+        rows.as_array()
+            .expect("rows")
+            .iter()
+            .map(|row| row["Node"]["Node"].to_string())
+            .collect::<Vec<_>>()
     };
     assert_eq!(names(&fixture, false).len(), 3);
     assert_eq!(names(&fixture, true), [r#""a""#]);
-    let recovered =
-        json!({"Node": "c", "Address": "1", "Check": {"CheckID": "c", "Status": "passing", "ServiceID": "web"}});
+    let recovered = json!({"Node": "c", "Address": "1", "Check": {"CheckID": "c", "Status": "passing", "ServiceID": "web"}});
     fixture.register(recovered).expect("accepted");
     assert_eq!(names(&fixture, true), [r#""a""#, r#""c""#]);
-    let state = Query::ChecksInState { state: "passing".to_owned(), near: "".into(), meta: TextMap::new() };
+    let state =
+        Query::ChecksInState { state: "passing".to_owned(), near: "".into(), meta: TextMap::new() };
     let checks: Value = serde_json::from_str(&fixture.json(state).2).expect("JSON");
     assert_eq!(checks.as_array().map(Vec::len), Some(2));
 }
@@ -177,12 +205,23 @@ fn failing_instances_are_excluded_on_request() {
 fn filters_are_applied_and_their_errors_are_returned() {
     let mut fixture = Fixture::new();
     for node in ["a", "b"] {
-        fixture.register(json!({"Node": node, "Address": "1", "Service": {"Service": "web"}})).expect("accepted");
+        fixture
+            .register(json!({"Node": node, "Address": "1", "Service": {"Service": "web"}}))
+            .expect("accepted");
     }
-    let options = |filter: &str| ReadOptions { filter: filter.to_owned(), form: Form::Rows, ..ReadOptions::default() };
-    let found = fixture.read(&options("Node.Node == b"), health("web", false)).expect("a right filter");
+    let options = |filter: &str| ReadOptions {
+        filter: filter.to_owned(),
+        form: Form::Rows,
+        ..ReadOptions::default()
+    };
+    let found =
+        fixture.read(&options("Node.Node == b"), health("web", false)).expect("a right filter");
     assert!(format!("{found:?}").contains("\"b\"") && !format!("{found:?}").contains("\"a\""));
-    let error = fixture.read(&options("Foo == b"), health("web", false)).expect_err("no such field");
+    let error =
+        fixture.read(&options("Foo == b"), health("web", false)).expect_err("no such field");
     assert_eq!(error.kind, ErrorKind::Failed);
-    assert_eq!(error.message, "Failed to create boolean expression evaluator: Selector \"Foo\" is not valid");
+    assert_eq!(
+        error.message,
+        "Failed to create boolean expression evaluator: Selector \"Foo\" is not valid"
+    );
 }

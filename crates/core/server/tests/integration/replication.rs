@@ -1,7 +1,10 @@
-//! Property tests of the replication: after any changes at the source and any interruptions, the replica becomes equal
-//! to the source, and then nothing more is written.
+//! Property tests of the replication: after any changes at the source and any interruptions, the
+//! replica becomes equal to the source, and then nothing more is written.
 
-use model::{AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind, Intention, Key, KvChange, KvVerb, Timestamp, Token};
+use model::{
+    AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind, Intention, Key, KvChange, KvVerb,
+    Timestamp, Token,
+};
 use proptest::prelude::*;
 use serde_json::json;
 use server::acl::Caller;
@@ -18,7 +21,13 @@ const NAMES: [&str; 6] = ["a", "a/b", "a/bc", "ab", "b", "b/a"];
 
 fn copied() -> [ReplicatedKind; 5] {
     let keys = ReplicatedKind::Keys(Key::from("a"));
-    [ReplicatedKind::Policies, ReplicatedKind::Roles, ReplicatedKind::Tokens, ReplicatedKind::ConfigEntries, keys]
+    [
+        ReplicatedKind::Policies,
+        ReplicatedKind::Roles,
+        ReplicatedKind::Tokens,
+        ReplicatedKind::ConfigEntries,
+        keys,
+    ]
 }
 
 /// Event at the source: its kind, the index of a name, and an arbitrary number.
@@ -33,7 +42,9 @@ fn command(fixture: &Fixture, (kind, name, number): Event) -> Option<Command> {
     let owner = match kind {
         0 => view.acl_policy_by_name(&moving).map(|policy| policy.id.clone()),
         2 => view.acl_role_by_name(&moving).map(|role| role.id.clone()),
-        4 => view.acl_token_by_secret(&Token::new(moving.clone())).map(|token| token.accessor_id.clone()),
+        4 => view
+            .acl_token_by_secret(&Token::new(moving.clone()))
+            .map(|token| token.accessor_id.clone()),
         _ => None,
     };
     if owner.is_some_and(|owner| owner != id) {
@@ -51,20 +62,35 @@ fn command(fixture: &Fixture, (kind, name, number): Event) -> Option<Command> {
         }
         3 => Command::Acl(AclCommand::DeleteRole(id)),
         4 => {
-            let token =
-                AclToken { secret_id: Token::new(moving), accessor_id: id, description: text, ..AclToken::default() };
+            let token = AclToken {
+                secret_id: Token::new(moving),
+                accessor_id: id,
+                description: text,
+                ..AclToken::default()
+            };
             Command::Acl(AclCommand::PutToken(Box::new(AclToken { local: name == 0, ..token })))
         }
         5 => Command::Acl(AclCommand::DeleteTokens(vec![id])),
         6 => {
             let fields = json!({"Protocol": text}).as_object().cloned().unwrap_or_default();
-            let entry =
-                ConfigEntry::from_fields(EntryKind::ServiceDefaults, &id, &serde_json::Value::Object(fields)).unwrap();
+            let entry = ConfigEntry::from_fields(
+                EntryKind::ServiceDefaults,
+                &id,
+                &serde_json::Value::Object(fields),
+            )
+            .unwrap();
             Command::PutConfigEntry(PutConfigEntry { entry, cas: None })
         }
-        7 => Command::DeleteConfigEntry(DeleteConfigEntry { kind: EntryKind::ServiceDefaults, name: id, cas: None }),
+        7 => Command::DeleteConfigEntry(DeleteConfigEntry {
+            kind: EntryKind::ServiceDefaults,
+            name: id,
+            cas: None,
+        }),
         8 => {
-            let ends = (NAMES[usize::from(number) % 3].to_owned(), NAMES[usize::from(number) % 2].to_owned());
+            let ends = (
+                NAMES[usize::from(number) % 3].to_owned(),
+                NAMES[usize::from(number) % 2].to_owned(),
+            );
             Command::PutIntention(Intention {
                 id,
                 source_name: ends.0,
@@ -73,14 +99,24 @@ fn command(fixture: &Fixture, (kind, name, number): Event) -> Option<Command> {
             })
         }
         9 => Command::DeleteIntention(DeleteIntention { id, ..DeleteIntention::default() }),
-        10 => Command::KvChange(KvChange { verb: KvVerb::Delete, key: Key::from(id.as_str()), ..KvChange::default() }),
-        11 => {
-            Command::KvChange(KvChange { verb: KvVerb::DeleteTree, key: Key::from(id.as_str()), ..KvChange::default() })
-        }
+        10 => Command::KvChange(KvChange {
+            verb: KvVerb::Delete,
+            key: Key::from(id.as_str()),
+            ..KvChange::default()
+        }),
+        11 => Command::KvChange(KvChange {
+            verb: KvVerb::DeleteTree,
+            key: Key::from(id.as_str()),
+            ..KvChange::default()
+        }),
         12 => Command::ReapTombstones { index: fixture.index },
         _ => {
             let value = model::Blob::new(text.into_bytes());
-            Command::KvChange(KvChange { key: Key::from(id.as_str()), value, ..KvChange::default() })
+            Command::KvChange(KvChange {
+                key: Key::from(id.as_str()),
+                value,
+                ..KvChange::default()
+            })
         }
     })
 }
@@ -92,7 +128,12 @@ fn apply(fixture: &mut Fixture, command: &Command) -> Outcome {
     outcome
 }
 
-fn source_changes(source: &Fixture, of: &ReplicatedKind, after: Progress, bytes_max: usize) -> SourceChanges {
+fn source_changes(
+    source: &Fixture,
+    of: &ReplicatedKind,
+    after: Progress,
+    bytes_max: usize,
+) -> SourceChanges {
     let query = Query::Changes(Changes { of: of.clone(), after, bytes_max });
     match endpoint::evaluate(&source.reader.load(), &Caller::everything(), &query, None, SOURCE) {
         Ok(Answer::SourceChanges(source_changes)) => source_changes,
@@ -100,7 +141,8 @@ fn source_changes(source: &Fixture, of: &ReplicatedKind, after: Progress, bytes_
     }
 }
 
-/// Fetches and writes changes once. Returns whether the replica changed, and whether it is complete.
+/// Fetches and writes changes once. Returns whether the replica changed, and whether it is
+/// complete.
 fn advance(
     source: &Fixture,
     copy: &mut Fixture,
@@ -186,20 +228,29 @@ fn policies_stay_in_effect_while_their_names_are_swapped() {
         apply(&mut source, &change);
     }
     let source_changes = source_changes(&source, &of, progress, usize::MAX);
-    for command in steps(&copy.reader.load(), &of, SOURCE, &source_changes, Timestamp(0)).iter().flatten() {
+    for command in
+        steps(&copy.reader.load(), &of, SOURCE, &source_changes, Timestamp(0)).iter().flatten()
+    {
         assert_eq!(apply(&mut copy, command), Outcome::Bool(true), "{command:?}");
         assert_eq!(copy.reader.load().acl_policies().count(), 2, "{command:?}");
     }
     let view = copy.reader.load();
-    assert_eq!(["read", "write"].map(|name| view.acl_policy_by_name(name).unwrap().id.as_str()), ["2", "1"]);
+    assert_eq!(
+        ["read", "write"].map(|name| view.acl_policy_by_name(name).unwrap().id.as_str()),
+        ["2", "1"]
+    );
 }
 
 #[test]
 fn local_tokens_are_not_replicated() {
     let (mut source, mut copy) = (Fixture::new(), Fixture::new());
     let token = |name: &str, local| {
-        let token =
-            AclToken { accessor_id: name.to_owned(), secret_id: Token::new(name), local, ..AclToken::default() };
+        let token = AclToken {
+            accessor_id: name.to_owned(),
+            secret_id: Token::new(name),
+            local,
+            ..AclToken::default()
+        };
         Command::Acl(AclCommand::PutToken(Box::new(token)))
     };
     apply(&mut source, &token("everywhere", false));

@@ -1,5 +1,5 @@
-//! Tests of the leader's timers: lock-delays are never shorter than requested, and sessions expire shortly after their
-//! TTL.
+//! Tests of the leader's timers: lock-delays are never shorter than requested, and sessions expire
+//! shortly after their TTL.
 
 use std::time::Duration;
 
@@ -24,11 +24,22 @@ fn fixture() -> Fixture {
 }
 
 fn session(id: &str, ttl: &str) -> Session {
-    Session { id: id.into(), node: "n1".into(), lock_delay: 5_000_000_000, ttl: ttl.to_owned(), ..Session::default() }
+    Session {
+        id: id.into(),
+        node: "n1".into(),
+        lock_delay: 5_000_000_000,
+        ttl: ttl.to_owned(),
+        ..Session::default()
+    }
 }
 
 fn lock(key: &str, session: &str) -> Write {
-    Write::Kv(KvChange { verb: KvVerb::Lock, key: Key::from(key), session: session.into(), ..KvChange::default() })
+    Write::Kv(KvChange {
+        verb: KvVerb::Lock,
+        key: Key::from(key),
+        session: session.into(),
+        ..KvChange::default()
+    })
 }
 
 #[test]
@@ -73,7 +84,10 @@ fn lock_delays_are_deleted_after_the_maximum_delay() {
     fixture.write(&Write::SessionDestroy(SessionId::from(A))).expect("it ends");
     let ended = fixture.index;
     assert_eq!(fixture.locks.reap(seconds(60), &fixture.reader.load()), None);
-    assert_eq!(fixture.locks.reap(seconds(62), &fixture.reader.load()), Some(Command::ReapLockDelays { index: ended }));
+    assert_eq!(
+        fixture.locks.reap(seconds(62), &fixture.reader.load()),
+        Some(Command::ReapLockDelays { index: ended })
+    );
 }
 
 #[test]
@@ -90,18 +104,30 @@ fn sessions_expire_a_second_after_their_ttl_unless_they_are_renewed() {
     let a = view.session(A).expect("it is there");
     assert!(timers.renew(1, seconds(110), a));
     assert_eq!(timers.remaining(1, seconds(115), A), Some(seconds(5)));
-    assert_eq!(timers.remaining(2, seconds(115), A), None, "the time of another leadership says nothing");
+    assert_eq!(
+        timers.remaining(2, seconds(115), A),
+        None,
+        "the time of another leadership says nothing"
+    );
     assert_eq!(timers.expired(1, seconds(120), &view), []);
     assert_eq!(timers.expired(1, seconds(121), &view), [SessionId::from(A)]);
     assert!(!timers.renew(1, seconds(121), a), "what is about to be destroyed cannot be renewed");
-    assert_eq!(timers.expired(1, seconds(122), &view), [SessionId::from(A)], "until it is destroyed");
+    assert_eq!(
+        timers.expired(1, seconds(122), &view),
+        [SessionId::from(A)],
+        "until it is destroyed"
+    );
     fixture.write(&Write::SessionDestroy(SessionId::from(A))).expect("it ends");
     assert_eq!(timers.expired(1, seconds(123), &fixture.reader.view()), []);
     // A new leader does not know previous renewals, so the TTL of all sessions restarts.
     timers.begin(2, seconds(130), &fixture.reader.view());
     assert_eq!(timers.next(), Some(seconds(191)));
     assert!(timers.renew(1, seconds(190), view.session(B).expect("it is there")));
-    assert_eq!(timers.next(), Some(seconds(191)), "a renewal of before the leadership changes nothing");
+    assert_eq!(
+        timers.next(),
+        Some(seconds(191)),
+        "a renewal of before the leadership changes nothing"
+    );
 }
 
 #[test]

@@ -16,9 +16,10 @@ fn refusal(fixture: &mut Fixture, registration: Value) -> String {
 
 fn names(fixture: &Fixture) -> Vec<(String, String, u64)> {
     match fixture.rows(&Query::Nodes { near: "".into(), meta: TextMap::new() }) {
-        Answer::Nodes(nodes) => {
-            nodes.iter().map(|node| (node.node.to_string(), node.id.to_string(), node.create_index)).collect()
-        }
+        Answer::Nodes(nodes) => nodes
+            .iter()
+            .map(|node| (node.node.to_string(), node.id.to_string(), node.create_index))
+            .collect(),
         other => panic!("not nodes: {other:?}"),
     }
 }
@@ -29,13 +30,22 @@ fn registrations_are_rejected_with_consuls_messages() {
     let cases = [
         (json!({"Address": "1"}), "Must provide node"),
         (json!({"Node": "z"}), "Must provide address if SkipNodeUpdate is not set"),
-        (json!({"Node": "z", "Address": "1", "ID": "abc"}), "Bad node ID: uuid string is wrong length"),
+        (
+            json!({"Node": "z", "Address": "1", "ID": "abc"}),
+            "Bad node ID: uuid string is wrong length",
+        ),
         (
             json!({"Node": "z", "Address": "1", "ID": "11111111x2222-3333-4444-555555555555"}),
             "Bad node ID: uuid is improperly formatted",
         ),
-        (json!({"Node": "z", "Address": "1", "Service": {"ID": "a"}}), "Must provide service name with ID"),
-        (json!({"Node": "z", "Address": "1", "Service": {"Service": "a", "Address": "::"}}), "Invalid service address"),
+        (
+            json!({"Node": "z", "Address": "1", "Service": {"ID": "a"}}),
+            "Must provide service name with ID",
+        ),
+        (
+            json!({"Node": "z", "Address": "1", "Service": {"Service": "a", "Address": "::"}}),
+            "Invalid service address",
+        ),
         (
             json!({"Node": "z", "Address": "1", "Service": {"Service": "pr", "Kind": "connect-proxy"}}),
             "2 errors occurred:\n\t* Proxy.DestinationServiceName must be non-empty for Connect proxy services\n\t* Port must be set for a Connect proxy\n\n",
@@ -79,7 +89,9 @@ fn only_a_healthy_node_reserves_its_name() {
     fixture.register(node(B, "n2", "")).expect("accepted");
     assert_eq!(
         refusal(&mut fixture, node(B, "N1", "")),
-        format!("failed inserting node: Error while renaming Node ID: \"{B}\" (1.2.3.4): {reserved}")
+        format!(
+            "failed inserting node: Error while renaming Node ID: \"{B}\" (1.2.3.4): {reserved}"
+        )
     );
     fixture.register(node(A, "n1", "critical")).expect("accepted");
     fixture.register(node(B, "N1", "")).expect("the holder has failed");
@@ -101,9 +113,18 @@ fn a_node_with_an_id_can_be_renamed_and_loses_its_services() {
 #[test]
 fn a_service_can_change_its_name() {
     let mut fixture = Fixture::new();
-    fixture.register(json!({"Node": "x", "Address": "1", "Service": {"ID": "s", "Service": "web"}})).expect("accepted");
-    fixture.register(json!({"Node": "x", "Address": "1", "Service": {"ID": "s", "Service": "api"}})).expect("accepted");
+    fixture
+        .register(json!({"Node": "x", "Address": "1", "Service": {"ID": "s", "Service": "web"}}))
+        .expect("accepted");
+    fixture
+        .register(json!({"Node": "x", "Address": "1", "Service": {"ID": "s", "Service": "api"}}))
+        .expect("accepted");
     assert_eq!(fixture.json(crate::common::health("web", false)), (2, true, "[]".to_owned()));
     assert_eq!(fixture.index_of(crate::common::health("api", false)), 2);
-    assert!(fixture.json(crate::common::health("api", false)).2.contains(r#""CreateIndex":1,"ModifyIndex":2"#));
+    assert!(
+        fixture
+            .json(crate::common::health("api", false))
+            .2
+            .contains(r#""CreateIndex":1,"ModifyIndex":2"#)
+    );
 }

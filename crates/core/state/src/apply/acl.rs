@@ -1,6 +1,7 @@
 //! Changes of tokens, policies, roles, binding rules and auth methods.
 //!
-//! The leader has validated the changes. Conflicts between concurrent changes are checked again here.
+//! The leader has validated the changes. Conflicts between concurrent changes are checked again
+//! here.
 
 use model::{AclAuthMethod, AclPolicy, AclRole, AclToken};
 
@@ -28,14 +29,19 @@ fn try_apply(draft: &mut Draft, index: u64, command: AclCommand) -> Result<(), O
         AclCommand::DeleteRole(id) => draft.delete_role(index, &id),
         AclCommand::PutBindingRule(rule) => {
             if draft.tables.acl.auth_methods.get(&key([&rule.auth_method])).is_none() {
-                return Err(Outcome::Error(format!("cannot find auth method with name {:?}", rule.auth_method)));
+                return Err(Outcome::Error(format!(
+                    "cannot find auth method with name {:?}",
+                    rule.auth_method
+                )));
             }
             draft.put_binding_rule(index, *rule);
         }
         AclCommand::DeleteBindingRule(id) => draft.delete_binding_rule(index, &id),
         AclCommand::PutAuthMethod(method) => put_auth_method(draft, index, *method)?,
         AclCommand::DeleteAuthMethod(name) => draft.delete_auth_method(index, &name),
-        AclCommand::Bootstrap { token, reset_index } => bootstrap(draft, index, *token, reset_index)?,
+        AclCommand::Bootstrap { token, reset_index } => {
+            bootstrap(draft, index, *token, reset_index)?
+        }
         AclCommand::ServerSecret(secret) => {
             if draft.tables.acl.server_secret.is_none() {
                 draft.tables.acl.server_secret = Some(secret);
@@ -61,7 +67,10 @@ fn put_token(draft: &mut Draft, index: u64, token: AclToken) -> Result<(), Outco
 fn put_policy(draft: &mut Draft, index: u64, policy: AclPolicy) -> Result<(), Outcome> {
     let other = draft.tables.acl.policy_names.get(&key([&policy.name]));
     if other.is_some_and(|other| !other.id.eq_ignore_ascii_case(&policy.id)) {
-        return Err(Outcome::Error(format!("Invalid Policy: A Policy with Name {:?} already exists", policy.name)));
+        return Err(Outcome::Error(format!(
+            "Invalid Policy: A Policy with Name {:?} already exists",
+            policy.name
+        )));
     }
     draft.put_policy(index, policy);
     Ok(())
@@ -70,7 +79,10 @@ fn put_policy(draft: &mut Draft, index: u64, policy: AclPolicy) -> Result<(), Ou
 fn put_role(draft: &mut Draft, index: u64, role: AclRole) -> Result<(), Outcome> {
     let other = draft.tables.acl.role_names.get(&key([&role.name]));
     if other.is_some_and(|other| !other.id.eq_ignore_ascii_case(&role.id)) {
-        return Err(Outcome::Error(format!("Invalid Role: A Role with Name {:?} already exists", role.name)));
+        return Err(Outcome::Error(format!(
+            "Invalid Role: A Role with Name {:?} already exists",
+            role.name
+        )));
     }
     draft.put_role(index, role);
     Ok(())
@@ -80,14 +92,20 @@ fn put_auth_method(draft: &mut Draft, index: u64, method: AclAuthMethod) -> Resu
     let old = draft.tables.acl.auth_methods.get(&key([&method.name]));
     if old.is_some_and(|old| old.kind != method.kind) {
         return Err(Outcome::Error(
-            "Changing an auth method's type is not permitted: delete it and create a new one".to_owned(),
+            "Changing an auth method's type is not permitted: delete it and create a new one"
+                .to_owned(),
         ));
     }
     draft.put_auth_method(index, method);
     Ok(())
 }
 
-fn bootstrap(draft: &mut Draft, index: u64, token: AclToken, reset_index: u64) -> Result<(), Outcome> {
+fn bootstrap(
+    draft: &mut Draft,
+    index: u64,
+    token: AclToken,
+    reset_index: u64,
+) -> Result<(), Outcome> {
     let done_at = draft.tables.indexes.get(&key([BOOTSTRAP])).copied().unwrap_or(0);
     if done_at != 0 && done_at != reset_index {
         return Err(Outcome::Denied(format!(

@@ -9,8 +9,8 @@ use crate::limits::COPIED_KEYS_MAX;
 use crate::outcome::Outcome;
 use crate::tables::Draft;
 
-/// Applies a change of a key. Returns false if a compare-and-set operation did not match or another session holds the
-/// lock.
+/// Applies a change of a key. Returns false if a compare-and-set operation did not match or another
+/// session holds the lock.
 pub(crate) fn apply_kv(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     draft.set_time(change.time);
     let current = draft.tables.kv.get(&change.key).map(|entry| entry.modify_index);
@@ -68,7 +68,9 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     if change.session.is_empty() {
         return Outcome::Error("missing session".to_owned());
     }
-    let Some(existing) = draft.tables.kv.get(&change.key).cloned() else { return Outcome::Bool(false) };
+    let Some(existing) = draft.tables.kv.get(&change.key).cloned() else {
+        return Outcome::Bool(false);
+    };
     if !existing.session.eq_ignore_ascii_case(&change.session) {
         return Outcome::Bool(false);
     }
@@ -78,14 +80,17 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     Outcome::Bool(true)
 }
 
-/// Copies or moves the keys under a prefix. Returns false if there are none. Values, flags and expiration times are
-/// copied. Locks are not transferred, and those of moved keys are released.
+/// Copies or moves the keys under a prefix. Returns false if there are none. Values, flags and
+/// expiration times are copied. Locks are not transferred, and those of moved keys are released.
 pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result<bool, Rejection> {
     let KvCopy { from, to, is_move, time } = copy;
     if *is_move && to.starts_with(from) {
-        return Err(Rejection::Invalid(format!("cannot move \"{from}\" to \"{to}\", which is a part of it")));
+        return Err(Rejection::Invalid(format!(
+            "cannot move \"{from}\" to \"{to}\", which is a part of it"
+        )));
     }
-    let originals: Vec<Arc<KvEntry>> = draft.tables.kv.prefix(from).take(COPIED_KEYS_MAX + 1).map(Arc::clone).collect();
+    let originals: Vec<Arc<KvEntry>> =
+        draft.tables.kv.prefix(from).take(COPIED_KEYS_MAX + 1).map(Arc::clone).collect();
     if originals.len() > COPIED_KEYS_MAX {
         return Err(Rejection::Conflict(format!(
             "more than {COPIED_KEYS_MAX} keys start with \"{from}\": copy or move smaller subtrees"
@@ -101,7 +106,8 @@ pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result
     for entry in &originals {
         let key = Key::new([to.as_bytes(), &entry.key[from.len()..]].concat());
         let (value, flags, time) = (entry.value.clone(), entry.flags, *time);
-        let copied = draft.written(index, KvChange { key, value, flags, time, ..KvChange::default() });
+        let copied =
+            draft.written(index, KvChange { key, value, flags, time, ..KvChange::default() });
         draft.put_entry(index, KvEntry { expire_time: entry.expire_time, ..copied });
     }
     Ok(!originals.is_empty())

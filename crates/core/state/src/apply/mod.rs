@@ -1,5 +1,5 @@
-//! Application of commands. It is deterministic: the same command at the same index changes the state in the same way
-//! on each server.
+//! Application of commands. It is deterministic: the same command at the same index changes the
+//! state in the same way on each server.
 
 mod acl;
 mod catalog;
@@ -30,8 +30,12 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
         Ok(command) => {
             draft.set_time(Timestamp::default());
             match Authorization::decode(bytes) {
-                Some(Err(error)) => Outcome::Error(format!("the authorization cannot be decoded: {error}")),
-                Some(Ok(authorization)) if !authorization.holds(&draft.tables, &command) => Outcome::Outdated,
+                Some(Err(error)) => {
+                    Outcome::Error(format!("the authorization cannot be decoded: {error}"))
+                }
+                Some(Ok(authorization)) if !authorization.holds(&draft.tables, &command) => {
+                    Outcome::Outdated
+                }
                 Some(Ok(_)) | None => apply_command(draft, index, command),
             }
         }
@@ -42,14 +46,17 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
 
 fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
     match command {
-        Command::Register(registration) => Outcome::from_result(apply_register(draft, index, registration)),
+        Command::Register(registration) => {
+            Outcome::from_result(apply_register(draft, index, registration))
+        }
         Command::Deregister(deregistration) => {
             catalog::apply_deregister(draft, index, &deregistration);
             Outcome::Bool(true)
         }
         Command::KvChange(change) => kv::apply_kv(draft, index, change),
         Command::RegisterAll(registrations) => {
-            // The registrations are independent of each other. The response contains the first error.
+            // The registrations are independent of each other. The response contains the first
+            // error.
             let mut result = Ok(true);
             for registration in registrations {
                 result = result.and(apply_register(draft, index, registration));
@@ -61,7 +68,9 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             draft.reap_tombstones(index);
             Outcome::Bool(true)
         }
-        Command::SessionCreate(session) => Outcome::from_result(session::apply_create(draft, index, session)),
+        Command::SessionCreate(session) => {
+            Outcome::from_result(session::apply_create(draft, index, session))
+        }
         Command::SessionDestroy { id } => {
             draft.invalidate_session(index, &id);
             Outcome::Bool(true)
@@ -82,26 +91,40 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         }
         Command::Txn(operations) => Outcome::Txn(txn::apply_txn(draft, index, operations)),
         Command::Autopilot(change) => Outcome::Bool(draft.put_autopilot(index, change)),
-        Command::Restore(change) => Outcome::from_result(restore::apply_restore(draft, index, change)),
-        Command::PutConfigEntry(body) => Outcome::Bool(draft.put_config_entry(index, body.entry, body.cas)),
-        Command::DeleteConfigEntry(it) => Outcome::Bool(draft.delete_config_entry(index, it.kind, &it.name, it.cas)),
-        Command::PutIntention(intention) => Outcome::from_result(draft.put_intention(index, &intention)),
+        Command::Restore(change) => {
+            Outcome::from_result(restore::apply_restore(draft, index, change))
+        }
+        Command::PutConfigEntry(body) => {
+            Outcome::Bool(draft.put_config_entry(index, body.entry, body.cas))
+        }
+        Command::DeleteConfigEntry(it) => {
+            Outcome::Bool(draft.delete_config_entry(index, it.kind, &it.name, it.cas))
+        }
+        Command::PutIntention(intention) => {
+            Outcome::from_result(draft.put_intention(index, &intention))
+        }
         Command::DeleteIntention(DeleteIntention { id, source_name, destination_name }) => {
             let wanted = Intention { id, source_name, destination_name, ..Intention::default() };
             Outcome::from_result(draft.delete_intention(index, &wanted))
         }
-        Command::PutMeshCa(body) => Outcome::Bool(draft.put_mesh_ca(index, body.ca, body.expected_index)),
+        Command::PutMeshCa(body) => {
+            Outcome::Bool(draft.put_mesh_ca(index, body.ca, body.expected_index))
+        }
         Command::AssignVirtualIps(change) => Outcome::Bool(draft.assign_virtual_ips(index, change)),
         Command::Coordinates(coordinates) => {
             coordinate::apply_coordinates(draft, index, coordinates);
             Outcome::Bool(true)
         }
-        Command::PreparedQuery(query) => Outcome::from_result(prepared_query::apply_query(draft, index, query)),
+        Command::PreparedQuery(query) => {
+            Outcome::from_result(prepared_query::apply_query(draft, index, query))
+        }
         Command::PreparedQueryDeletion { id } => {
             draft.delete_prepared_query(index, &id);
             Outcome::Bool(true)
         }
-        Command::PutPeering(body) => Outcome::Bool(draft.put_peering(index, body.peering, body.expected_index)),
+        Command::PutPeering(body) => {
+            Outcome::Bool(draft.put_peering(index, body.peering, body.expected_index))
+        }
         Command::DeletePeering(body) => {
             draft.delete_peering(index, &body.name, &body.id);
             Outcome::Bool(true)
@@ -109,9 +132,13 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::Checkpoint(level) => raise_level(draft, level),
         Command::PutDataId(body) => put_data_id(draft, body),
         Command::Migration(step) => crate::migration::apply_step(draft, index, step),
-        Command::ImportServices(body) => {
-            Outcome::Bool(draft.import_services(index, &body.name, &body.id, body.services, &body.removed))
-        }
+        Command::ImportServices(body) => Outcome::Bool(draft.import_services(
+            index,
+            &body.name,
+            &body.id,
+            body.services,
+            &body.removed,
+        )),
     }
 }
 

@@ -8,8 +8,13 @@ use crate::restore::{Chunks, RestoreChange, RestoreStep, Staged};
 use crate::snapshot;
 use crate::tables::Draft;
 
-/// Applies one step of a restore. Returns the error message for the client if it fails. A failed step changes nothing.
-pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange) -> Result<bool, Rejection> {
+/// Applies one step of a restore. Returns the error message for the client if it fails. A failed
+/// step changes nothing.
+pub(crate) fn apply_restore(
+    draft: &mut Draft,
+    index: u64,
+    change: RestoreChange,
+) -> Result<bool, Rejection> {
     let RestoreChange { id, step } = change;
     let staged = &mut draft.tables.staged;
     if step == RestoreStep::Begin {
@@ -17,7 +22,9 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
         return Ok(true);
     }
     let Some(current) = staged.as_mut().filter(|staged| staged.id == id) else {
-        return Err(Rejection::Conflict("the restore was aborted in the meantime; start it again".to_owned()));
+        return Err(Rejection::Conflict(
+            "the restore was aborted in the meantime; start it again".to_owned(),
+        ));
     };
     match step {
         RestoreStep::Begin => {}
@@ -32,9 +39,10 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
         }
         RestoreStep::Finish => {
             let chunks = Chunks::new(&current.chunks);
-            let mut restored =
-                snapshot::read(chunks).map_err(|error| Rejection::Invalid(format!("failed to restore: {error}")))?;
-            // Later indexes must be higher than all indexes in the snapshot and in the previous state.
+            let mut restored = snapshot::read(chunks)
+                .map_err(|error| Rejection::Invalid(format!("failed to restore: {error}")))?;
+            // Later indexes must be higher than all indexes in the snapshot and in the previous
+            // state.
             let next = index.max(restored.tables.index + 1);
             let tables = &mut restored.tables;
             tables.restored = draft.tables.restored;
@@ -44,13 +52,16 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
             tables.staged = None;
             tables.level = draft.tables.level;
             tables.migration = draft.tables.migration;
-            // Keep the identities that the snapshot lacks. Servers of the first level cannot store any.
+            // Keep the identities that the snapshot lacks. Servers of the first level cannot store
+            // any.
             let known = draft.tables.data_ids.iter().chain(tables.data_ids.iter());
             let known = known.filter(|_| draft.tables.level > Level::FIRST);
-            tables.data_ids = Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
-            // Keep the secret that the servers share, unless the snapshot contains it. Snapshots of Consul servers do
-            // not.
-            tables.acl.server_secret = tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());
+            tables.data_ids =
+                Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
+            // Keep the secret that the servers share, unless the snapshot contains it. Snapshots of
+            // Consul servers do not.
+            tables.acl.server_secret =
+                tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());
             // The limits of the key history are settings of this cluster.
             let limits = draft.tables.history.limits;
             draft.replace(restored);

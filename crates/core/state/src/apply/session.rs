@@ -6,7 +6,11 @@ use model::Session;
 use crate::tables::Draft;
 
 /// Applies the creation of a session. Returns the error message for the client if it fails.
-pub(crate) fn apply_create(draft: &mut Draft, index: u64, session: Session) -> Result<bool, Rejection> {
+pub(crate) fn apply_create(
+    draft: &mut Draft,
+    index: u64,
+    session: Session,
+) -> Result<bool, Rejection> {
     if session.id.is_empty() {
         return Err(Rejection::Invalid("Missing Session ID".to_owned()));
     }
@@ -22,7 +26,10 @@ pub(crate) fn apply_create(draft: &mut Draft, index: u64, session: Session) -> R
         match tables.check(&session.node, id) {
             None => return Err(Rejection::Conflict(format!("Missing check '{id}' registration"))),
             Some(check) if check.is_critical() => {
-                return Err(Rejection::Conflict(format!("Check '{id}' is in {} state", check.status)));
+                return Err(Rejection::Conflict(format!(
+                    "Check '{id}' is in {} state",
+                    check.status
+                )));
             }
             Some(_) => {}
         }

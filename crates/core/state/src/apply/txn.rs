@@ -1,11 +1,14 @@
 //! Transactions, which apply either all operations or none.
 //!
-//! Each operation sees the effects of the previous ones, so a failure is only known after those have been applied. A
-//! transaction that can fail is therefore first applied to a temporary draft, and only applied to the state if it
-//! succeeds.
+//! Each operation sees the effects of the previous ones, so a failure is only known after those
+//! have been applied. A transaction that can fail is therefore first applied to a temporary draft,
+//! and only applied to the state if it succeeds.
 
 use crate::outcome::Rejection;
-use model::{HealthCheck, Key, KvChange, KvEntry, KvVerb, Node, NodeName, NodeService, ObjectVerb, Registration};
+use model::{
+    HealthCheck, Key, KvChange, KvEntry, KvVerb, Node, NodeName, NodeService, ObjectVerb,
+    Registration,
+};
 use model::{TxnOp, TxnRead, TxnResponse, TxnResult, quoted};
 use std::sync::Arc;
 
@@ -18,8 +21,8 @@ const UUID_LENGTH: usize = 36;
 
 type Results = Result<Vec<TxnResult>, Rejection>;
 
-/// Applies a transaction. The response either contains results, and all operations were applied, or errors, and nothing
-/// was changed.
+/// Applies a transaction. The response either contains results, and all operations were applied, or
+/// errors, and nothing was changed.
 pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnResponse {
     if operations.iter().any(may_fail) {
         let dry_run = run(&mut draft.scratch_copy(), index, operations.clone());
@@ -42,7 +45,9 @@ pub(crate) fn read_all(tables: &Tables, operations: &[TxnRead]) -> TxnResponse {
 fn may_fail(operation: &TxnOp) -> bool {
     match operation {
         TxnOp::Read(TxnRead::KvTree { .. } | TxnRead::KvGetOrEmpty { .. }) => false,
-        TxnOp::Kv(change) => !matches!(change.verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree),
+        TxnOp::Kv(change) => {
+            !matches!(change.verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree)
+        }
         TxnOp::Read(_) | TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => true,
     }
 }
@@ -60,7 +65,9 @@ pub(crate) fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -
         TxnOp::Read(it) => read_txn(&draft.tables, &it),
         TxnOp::Kv(change) => change_key(draft, index, change),
         TxnOp::Node { verb, node } => change_node(draft, index, verb, &node),
-        TxnOp::Service { verb, node, service } => change_service(draft, index, verb, &node, service),
+        TxnOp::Service { verb, node, service } => {
+            change_service(draft, index, verb, &node, service)
+        }
         TxnOp::Check { verb, check } => change_check(draft, index, verb, check),
     }
 }
@@ -68,15 +75,21 @@ pub(crate) fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -
 fn change_key(draft: &mut Draft, index: u64, change: KvChange) -> Results {
     let (verb, key) = (change.verb, change.key.clone());
     if verb == KvVerb::Lock && !change.session.is_empty() && change.session.len() != UUID_LENGTH {
-        return Err(Rejection::Invalid("failed session lookup: index error: UUID must be 36 characters".to_owned()));
+        return Err(Rejection::Invalid(
+            "failed session lookup: index error: UUID must be 36 characters".to_owned(),
+        ));
     }
     match apply_kv(draft, index, change) {
         Outcome::Bool(false) | Outcome::Outdated => Err(Rejection::Conflict(refusal(verb, &key))),
         Outcome::Error(what) | Outcome::Denied(what) => Err(Rejection::Conflict(what)),
-        Outcome::Bool(true) | Outcome::Locked { .. } | Outcome::Txn(_) | Outcome::Skipped => Ok(match verb {
-            KvVerb::Set | KvVerb::Cas | KvVerb::Lock | KvVerb::Unlock => without_value(&draft.tables, &key),
-            KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => Vec::new(),
-        }),
+        Outcome::Bool(true) | Outcome::Locked { .. } | Outcome::Txn(_) | Outcome::Skipped => {
+            Ok(match verb {
+                KvVerb::Set | KvVerb::Cas | KvVerb::Lock | KvVerb::Unlock => {
+                    without_value(&draft.tables, &key)
+                }
+                KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => Vec::new(),
+            })
+        }
     }
 }
 
@@ -88,7 +101,9 @@ fn refusal(verb: KvVerb, key: &Key) -> String {
             format!("failed to delete key {key}, index is stale")
         }
         KvVerb::Lock => format!("failed to lock key {key}, lock is already held"),
-        KvVerb::Unlock => format!("failed to unlock key {key}, lock isn't held, or is held by another session"),
+        KvVerb::Unlock => {
+            format!("failed to unlock key {key}, lock isn't held, or is held by another session")
+        }
     }
 }
 
@@ -107,7 +122,12 @@ fn change_node(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &Node) -> 
     if let NodePlan::Put { renamed_from } = &plan {
         draft.put_node(index, &registration, renamed_from.as_ref());
     }
-    Ok(draft.tables.node(&node.node).map(|node| TxnResult::Node(Arc::clone(node))).into_iter().collect())
+    Ok(draft
+        .tables
+        .node(&node.node)
+        .map(|node| TxnResult::Node(Arc::clone(node)))
+        .into_iter()
+        .collect())
 }
 
 /// Returns the registration that writes a node.
@@ -124,12 +144,23 @@ pub(crate) fn registration_of(node: &Node) -> Registration {
     }
 }
 
-fn change_service(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &NodeName, service: NodeService) -> Results {
-    let instance = |draft: &Draft, id: &str| draft.tables.instance(node, id).map(|found| Arc::clone(&found.service));
+fn change_service(
+    draft: &mut Draft,
+    index: u64,
+    verb: ObjectVerb,
+    node: &NodeName,
+    service: NodeService,
+) -> Results {
+    let instance = |draft: &Draft, id: &str| {
+        draft.tables.instance(node, id).map(|found| Arc::clone(&found.service))
+    };
     let id = service.id.clone();
     let current = instance(draft, &id).map(|service| service.modify_index);
     if !verb_matches(verb, current, service.modify_index) {
-        return Err(stale(verb, &format!("service {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes()))));
+        return Err(stale(
+            verb,
+            &format!("service {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes())),
+        ));
     }
     if is_deletion(verb) {
         draft.delete_service(index, node, &id);
@@ -139,7 +170,9 @@ fn change_service(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &NodeNa
         return Err(Rejection::Unregistered("node"));
     }
     if id.is_empty() || service.service.is_empty() {
-        return Err(Rejection::Invalid("failed inserting service: object missing primary index".to_owned()));
+        return Err(Rejection::Invalid(
+            "failed inserting service: object missing primary index".to_owned(),
+        ));
     }
     draft.put_service(index, node, service);
     Ok(instance(draft, &id).map(TxnResult::Service).into_iter().collect())
@@ -149,7 +182,10 @@ fn change_check(draft: &mut Draft, index: u64, verb: ObjectVerb, check: HealthCh
     let (node, id) = (check.node.clone(), check.check_id.clone());
     let current = draft.tables.check(&node, &id).map(|check| check.modify_index);
     if !verb_matches(verb, current, check.modify_index) {
-        return Err(stale(verb, &format!("check {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes()))));
+        return Err(stale(
+            verb,
+            &format!("check {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes())),
+        ));
     }
     if is_deletion(verb) {
         draft.delete_check(index, &node, &id);
@@ -162,18 +198,25 @@ fn change_check(draft: &mut Draft, index: u64, verb: ObjectVerb, check: HealthCh
         return Err(Rejection::Unregistered("service"));
     }
     if id.is_empty() {
-        return Err(Rejection::Invalid("failed inserting check: object missing primary index".to_owned()));
+        return Err(Rejection::Invalid(
+            "failed inserting check: object missing primary index".to_owned(),
+        ));
     }
     draft.put_check(index, check);
-    Ok(draft.tables.check(&node, &id).map(|check| TxnResult::Check(Arc::clone(check))).into_iter().collect())
+    Ok(draft
+        .tables
+        .check(&node, &id)
+        .map(|check| TxnResult::Check(Arc::clone(check)))
+        .into_iter()
+        .collect())
 }
 
 pub(crate) fn is_deletion(verb: ObjectVerb) -> bool {
     matches!(verb, ObjectVerb::Delete | ObjectVerb::DeleteCas)
 }
 
-/// Returns whether the condition of a compare-and-set operation is met. 0 means "must not exist", which never matches a
-/// deletion.
+/// Returns whether the condition of a compare-and-set operation is met. 0 means "must not exist",
+/// which never matches a deletion.
 fn verb_matches(verb: ObjectVerb, current: Option<u64>, wanted: u64) -> bool {
     match verb {
         ObjectVerb::Set | ObjectVerb::Delete => true,
@@ -207,9 +250,10 @@ fn read_txn(tables: &Tables, operation: &TxnRead) -> Results {
                 quoted(key.as_bytes()),
                 entry.modify_index
             ))),
-            None => {
-                Err(Rejection::Conflict(format!("failed to check index, key {} doesn't exist", quoted(key.as_bytes()))))
-            }
+            None => Err(Rejection::Conflict(format!(
+                "failed to check index, key {} doesn't exist",
+                quoted(key.as_bytes())
+            ))),
         },
         TxnRead::KvSession { key, session } => match tables.kv.get(key) {
             Some(entry) if entry.session == *session => Ok(without_value(tables, key)),
@@ -228,7 +272,9 @@ fn read_txn(tables: &Tables, operation: &TxnRead) -> Results {
             Err(Rejection::Conflict(format!("key {} exists", quoted(key.as_bytes()))))
         }
         TxnRead::KvAbsent { .. } => Ok(Vec::new()),
-        TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. } => read_object(tables, operation),
+        TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. } => {
+            read_object(tables, operation)
+        }
         TxnRead::Refused { what } => Err(Rejection::Invalid(what.clone())),
     }
 }
@@ -243,15 +289,26 @@ fn read_object(tables: &Tables, operation: &TxnRead) -> Results {
                 .ok_or(Rejection::NotFound(format!("node {}", quoted(node.as_bytes()))))
         }
         TxnRead::Service { node, id } => {
-            let found = tables.instance(node, id).map(|found| vec![TxnResult::Service(Arc::clone(&found.service))]);
+            let found = tables
+                .instance(node, id)
+                .map(|found| vec![TxnResult::Service(Arc::clone(&found.service))]);
             found.ok_or_else(|| {
-                Rejection::NotFound(format!("service {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes())))
+                Rejection::NotFound(format!(
+                    "service {} on node {}",
+                    quoted(id.as_bytes()),
+                    quoted(node.as_bytes())
+                ))
             })
         }
         TxnRead::Check { node, id } => {
-            let found = tables.check(node, id).map(|check| vec![TxnResult::Check(Arc::clone(check))]);
+            let found =
+                tables.check(node, id).map(|check| vec![TxnResult::Check(Arc::clone(check))]);
             found.ok_or_else(|| {
-                Rejection::NotFound(format!("check {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes())))
+                Rejection::NotFound(format!(
+                    "check {} on node {}",
+                    quoted(id.as_bytes()),
+                    quoted(node.as_bytes())
+                ))
             })
         }
         _ => Ok(Vec::new()),
@@ -260,8 +317,11 @@ fn read_object(tables: &Tables, operation: &TxnRead) -> Results {
 
 fn check_uuid(id: &str) -> Result<(), Rejection> {
     let is_hyphen = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-    let wrong =
-        |reason: &str| Err(Rejection::Invalid(format!("node lookup by ID failed, wrong UUID: {reason} for '{id}'")));
+    let wrong = |reason: &str| {
+        Err(Rejection::Invalid(format!(
+            "node lookup by ID failed, wrong UUID: {reason} for '{id}'"
+        )))
+    };
     if id.is_empty() {
         return Ok(());
     }
@@ -272,13 +332,18 @@ fn check_uuid(id: &str) -> Result<(), Rejection> {
         return wrong("uuid is improperly formatted");
     }
     match id.bytes().enumerate().find(|(at, byte)| !is_hyphen(*at) && !byte.is_ascii_hexdigit()) {
-        Some((_, byte)) => wrong(&format!("encoding/hex: invalid byte: U+{byte:04X} {:?}", char::from(byte))),
+        Some((_, byte)) => {
+            wrong(&format!("encoding/hex: invalid byte: U+{byte:04X} {:?}", char::from(byte)))
+        }
         None => Ok(()),
     }
 }
 
 /// Returns the entry of a key without its value, for operations that do not return values.
 fn without_value(tables: &Tables, key: &Key) -> Vec<TxnResult> {
-    let bare = tables.kv.get(key).map(|entry| KvEntry { value: model::Blob::default(), ..(**entry).clone() });
+    let bare = tables
+        .kv
+        .get(key)
+        .map(|entry| KvEntry { value: model::Blob::default(), ..(**entry).clone() });
     bare.map(|entry| TxnResult::Kv(Arc::new(entry))).into_iter().collect()
 }

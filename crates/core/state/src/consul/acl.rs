@@ -1,18 +1,19 @@
-//! Tokens, policies, roles, binding rules and auth methods. Links contain IDs, as in our state. Timestamps and hashes
-//! are bytes.
+//! Tokens, policies, roles, binding rules and auth methods. Links contain IDs, as in our state.
+//! Timestamps and hashes are bytes.
 
 use std::io;
 
 use model::{
-    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, MANAGEMENT_POLICY_ID, format_duration,
+    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, MANAGEMENT_POLICY_ID,
+    format_duration,
 };
 
 use super::RecordHandling;
 use super::value::Value;
 use crate::tables::Draft;
 
-/// Converts a token. A token without an accessor ID is from before Consul 1.4 and was never upgraded. It is not
-/// supported.
+/// Converts a token. A token without an accessor ID is from before Consul 1.4 and was never
+/// upgraded. It is not supported.
 pub(super) fn token(draft: &mut Draft, record: &Value) -> io::Result<RecordHandling> {
     let mut token: AclToken = record.parse_with_bytes(&["CreateTime", "ExpirationTime"])?;
     if token.accessor_id.is_empty() {
@@ -68,14 +69,17 @@ mod tests {
     use super::*;
 
     fn map(fields: &[(&str, Value)]) -> Value {
-        Value::Map(fields.iter().map(|(name, value)| (name.as_bytes().to_vec(), value.clone())).collect())
+        Value::Map(
+            fields.iter().map(|(name, value)| (name.as_bytes().to_vec(), value.clone())).collect(),
+        )
     }
 
     fn text(text: &str) -> Value {
         Value::Bytes(text.as_bytes().to_vec())
     }
 
-    /// Timestamps as written by a Consul server: the creation time of a token on 2026-11-22, and the zero time.
+    /// Timestamps as written by a Consul server: the creation time of a token on 2026-11-22, and
+    /// the zero time.
     const CREATED: &[u8] = b"\x01\0\0\0\x0e\xe2\x95\x39\x2d\x22\xb3\x56\x5d\0\0";
     const ZERO: &[u8] = b"\x01\0\0\0\0\0\0\0\0\0\0\0\0\xff\xff";
 
@@ -97,7 +101,10 @@ mod tests {
         let token = draft.tables.acl.secrets.get(b"s1").expect("it is found by its secret");
         assert_eq!(token.policies, [AclLink { id: "p1".to_owned(), name: String::new() }]);
         assert_eq!(token.create_time.to_rfc3339(), "2026-11-22T19:27:41.582178397Z");
-        assert_eq!((token.expiration_time, token.modify_index, &*token.hash.0), (None, 29, &[0xff, 1][..]));
+        assert_eq!(
+            (token.expiration_time, token.modify_index, &*token.hash.0),
+            (None, 29, &[0xff, 1][..])
+        );
     }
 
     #[test]

@@ -36,5 +36,6 @@ pub(super) fn register(draft: &mut Draft, record: &Value) -> io::Result<()> {
 
 /// Decodes a service or check, in which Go writes `nil` for empty lists at any depth.
 fn read<T: serde::de::DeserializeOwned>(record: &Value) -> io::Result<T> {
-    lenient::decode(&(&record.json()).into(), &lenient::ignore).map_err(|error| invalid(error.to_string()))
+    lenient::decode(&(&record.json()).into(), &lenient::ignore)
+        .map_err(|error| invalid(error.to_string()))
 }

@@ -1,8 +1,8 @@
-//! Connect CA, which Consul stores in three types of records: the roots, the private key of each root of the built-in
-//! provider, and the configuration.
+//! Connect CA, which Consul stores in three types of records: the roots, the private key of each
+//! root of the built-in provider, and the configuration.
 //!
-//! A CA with an external provider is not imported, because its private key is not in the snapshot. Its records are
-//! counted as skipped, and the cluster creates a new CA.
+//! A CA with an external provider is not imported, because its private key is not in the snapshot.
+//! Its records are counted as skipped, and the cluster creates a new CA.
 
 use std::io;
 use std::sync::Arc;
@@ -45,7 +45,9 @@ impl ConnectCaParts {
             14 => {
                 let key = record.get("PrivateKey").text();
                 match record.get("IntermediateCert").text() {
-                    certificate if certificate.is_empty() => self.keys.push((record.get("RootCert").text(), key)),
+                    certificate if certificate.is_empty() => {
+                        self.keys.push((record.get("RootCert").text(), key))
+                    }
                     certificate => self.intermediate_keys.push((certificate, key)),
                 }
             }
@@ -53,17 +55,23 @@ impl ConnectCaParts {
                 self.ca.cluster_id = record.get("ClusterID").text();
                 self.ca.config = record.get("Config").json();
                 self.ca.state = record.get("State").json();
-                self.ca.force_without_cross_signing = *record.get("ForceWithoutCrossSigning") == Value::Bool(true);
+                self.ca.force_without_cross_signing =
+                    *record.get("ForceWithoutCrossSigning") == Value::Bool(true);
                 self.ca.create_index = record.get("CreateIndex").number();
                 self.ca.modify_index = record.get("ModifyIndex").number();
                 self.is_foreign = record.get("Provider").bytes() != OWN_PROVIDER.as_bytes();
-                return Ok(if self.is_foreign { RecordHandling::LeftOut } else { RecordHandling::Taken });
+                return Ok(if self.is_foreign {
+                    RecordHandling::LeftOut
+                } else {
+                    RecordHandling::Taken
+                });
             }
         }
         Ok(RecordHandling::Taken)
     }
 
-    /// Writes the Connect CA to its table if it is complete. Returns false if one of the built-in provider is not.
+    /// Writes the Connect CA to its table if it is complete. Returns false if one of the built-in
+    /// provider is not.
     pub(super) fn insert_into(mut self, draft: &mut Draft) -> bool {
         let index = |name: &str| draft.tables.indexes.get(&key([name])).copied();
         self.ca.roots_index = index(ROOTS_INDEX).unwrap_or(self.ca.modify_index);
@@ -71,16 +79,21 @@ impl ConnectCaParts {
         self.ca.last_serial = index(SERIAL_INDEX).unwrap_or(0).max(highest);
         // The active root comes first.
         self.ca.roots.sort_by_key(|root| !root.active);
-        let Some(active) = self.ca.roots.first_mut().filter(|root| root.active && !self.is_foreign) else {
+        let Some(active) = self.ca.roots.first_mut().filter(|root| root.active && !self.is_foreign)
+        else {
             return true;
         };
         let key_of = |keys: &[(String, String)], pem: &str| {
-            keys.iter().find(|(certificate, _)| certificate.trim() == pem.trim()).map(|(_, key)| key.clone())
+            keys.iter()
+                .find(|(certificate, _)| certificate.trim() == pem.trim())
+                .map(|(_, key)| key.clone())
         };
-        // In a secondary datacenter, Consul appends the certificate that signs to the chain of the root.
+        // In a secondary datacenter, Consul appends the certificate that signs to the chain of the
+        // root.
         let last = active.intermediate_certs.iter().flatten().last();
         if let Some(key) = last.and_then(|pem| key_of(&self.intermediate_keys, pem)) {
-            self.ca.intermediate_cert = active.intermediate_certs.as_mut().and_then(Vec::pop).unwrap_or_default();
+            self.ca.intermediate_cert =
+                active.intermediate_certs.as_mut().and_then(Vec::pop).unwrap_or_default();
             self.ca.private_key = key;
         } else {
             self.ca.private_key = key_of(&self.keys, &active.root_cert).unwrap_or_default();

@@ -1,11 +1,14 @@
-//! Export of the state in Consul's format, for the way back. It is the reverse of the import, record by record.
+//! Export of the state in Consul's format, for the way back. It is the reverse of the import,
+//! record by record.
 //!
-//! Consul ignores fields that it does not know, so config entries with such fields are left out. Intentions have the format of 1.8 if that can express them, because
-//! later versions convert it.
+//! Consul ignores fields that it does not know, so config entries with such fields are left out.
+//! Intentions have the format of 1.8 if that can express them, because later versions convert it.
 
 use std::io::{self, Write};
 
-use model::{CaProvider, ConfigEntry, EntryKind, Intention, Json, MeshCa, Node, Timestamp, parse_nanos};
+use model::{
+    CaProvider, ConfigEntry, EntryKind, Intention, Json, MeshCa, Node, Timestamp, parse_nanos,
+};
 use serde::Serialize;
 
 use super::value::{Value, invalid};
@@ -47,7 +50,8 @@ const TIMES: &[&str] = &[
 /// Fields whose content is chosen by users, and is not converted.
 const OPAQUE: &[&str] = &["Add", "Arguments", "Config", "Header", "LegacyMeta", "Meta", "Set"];
 
-/// Major and minor version of the Consul that restores an export. A record that it does not know would crash it.
+/// Major and minor version of the Consul that restores an export. A record that it does not know
+/// would crash it.
 pub type ConsulVersion = (u32, u32);
 
 /// Returns the first version of Consul that has a kind of config entry.
@@ -85,10 +89,19 @@ fn version_with_field(parent: &str, name: &str) -> ConsulVersion {
     match (parent, name) {
         (_, "LoadBalancer") => (1, 9),
         ("", "Mode") | (_, "TransparentProxy" | "UpstreamConfig") => (1, 10),
-        ("Listeners" | "Services", "TLS") | (_, "Partition" | "RequestHeaders" | "ResponseHeaders" | "SDS") => (1, 11),
+        ("Listeners" | "Services", "TLS")
+        | (_, "Partition" | "RequestHeaders" | "ResponseHeaders" | "SDS") => (1, 11),
         (_, "CipherSuites" | "TLSMaxVersion" | "TLSMinVersion") => (1, 12),
         ("", "Destination") | (_, "MaxInboundConnections") => (1, 13),
-        (_, "Defaults" | "LocalConnectTimeoutMs" | "LocalRequestTimeoutMs" | "Peer" | "RetryOn" | "Targets") => (1, 14),
+        (
+            _,
+            "Defaults"
+            | "LocalConnectTimeoutMs"
+            | "LocalRequestTimeoutMs"
+            | "Peer"
+            | "RetryOn"
+            | "Targets",
+        ) => (1, 14),
         ("", "RequestTimeout") | (_, "AccessLogs" | "EnvoyExtensions" | "IdleTimeout") => (1, 15),
         (_, "FailoverPolicy" | "MutualTLSMode" | "Policy" | "SamenessGroup") => (1, 16),
         _ if FIELDS_OF_1_8.split_whitespace().any(|known| known == name) => (1, 8),
@@ -99,19 +112,23 @@ fn version_with_field(parent: &str, name: &str) -> ConsulVersion {
 /// Returns a field with a value that a version of Consul may not know.
 fn newer_field(parent: &str, value: &Json, version: ConsulVersion) -> Option<String> {
     let fields = match value {
-        Json::Array(list) => return list.iter().find_map(|item| newer_field(parent, item, version)),
+        Json::Array(list) => {
+            return list.iter().find_map(|item| newer_field(parent, item, version));
+        }
         Json::Object(fields) => fields,
         _ => return None,
     };
-    fields.iter().filter(|(_, field)| !is_unset(field)).find_map(|(name, field)| match (parent, name.as_str()) {
-        // Users choose these names.
-        ("Failover" | "Subsets", _) => newer_field("*", field, version),
-        (_, "Config" | "Meta") => None,
-        _ => match version_with_field(parent, name) {
-            first if first > version => Some(name.clone()),
-            (1, 8) => newer_field(name, field, version),
-            _ => None,
-        },
+    fields.iter().filter(|(_, field)| !is_unset(field)).find_map(|(name, field)| {
+        match (parent, name.as_str()) {
+            // Users choose these names.
+            ("Failover" | "Subsets", _) => newer_field("*", field, version),
+            (_, "Config" | "Meta") => None,
+            _ => match version_with_field(parent, name) {
+                first if first > version => Some(name.clone()),
+                (1, 8) => newer_field(name, field, version),
+                _ => None,
+            },
+        }
     })
 }
 
@@ -163,7 +180,10 @@ pub(crate) fn losses(tables: &Tables, version: ConsulVersion) -> Vec<String> {
     let counted = [
         (tables.expiries.len(), "the TTLs of keys, which would never expire"),
         (tables.peerings.len(), "peerings, which must be established again"),
-        (tables.mesh_ca.iter().filter(|ca| ca.provider() != CaProvider::Consul).count(), "the CA in Vault"),
+        (
+            tables.mesh_ca.iter().filter(|ca| ca.provider() != CaProvider::Consul).count(),
+            "the CA in Vault",
+        ),
         (intentions(tables).filter(|it| it.dry_run).count(), "intentions with DryRun"),
     ];
     counted
@@ -175,7 +195,11 @@ pub(crate) fn losses(tables: &Tables, version: ConsulVersion) -> Vec<String> {
 }
 
 /// Writes the content of `state.bin`.
-pub(crate) fn write(tables: &Tables, version: ConsulVersion, output: &mut impl Write) -> io::Result<()> {
+pub(crate) fn write(
+    tables: &Tables,
+    version: ConsulVersion,
+    output: &mut impl Write,
+) -> io::Result<()> {
     map([("LastIndex", Value::Uint(tables.index))]).write(output)?;
     let mut put = |kind: u8, record: Value| {
         output.write_all(&[kind])?;
@@ -203,7 +227,10 @@ pub(crate) fn write(tables: &Tables, version: ConsulVersion, output: &mut impl W
             ("CreateIndex", Value::Uint(entry.create_index)),
             ("ModifyIndex", Value::Uint(entry.modify_index)),
         ]);
-        put(2, numbers.with("Key", key).with("Value", value).with("Session", text(&entry.session)))?;
+        put(
+            2,
+            numbers.with("Key", key).with("Value", value).with("Session", text(&entry.session)),
+        )?;
     }
     for query in tables.prepared_queries.iter() {
         put(7, plain(query)?)?;
@@ -213,10 +240,13 @@ pub(crate) fn write(tables: &Tables, version: ConsulVersion, output: &mut impl W
     }
     write_mesh(tables, version, &mut put)?;
     // No result may have a lower index than before.
-    let names = [Table::Nodes, Table::Services, Table::Checks, Table::Kv, Table::Sessions].map(Table::name);
+    let names =
+        [Table::Nodes, Table::Services, Table::Checks, Table::Kv, Table::Sessions].map(Table::name);
     let bootstrap = tables.indexes.get(&key([BOOTSTRAP])).map(|index| (BOOTSTRAP, *index));
     let serial = tables.mesh_ca.iter().map(|ca| (super::connect_ca::SERIAL_INDEX, ca.last_serial));
-    for (name, index) in names.into_iter().map(|name| (name, tables.index)).chain(bootstrap).chain(serial) {
+    for (name, index) in
+        names.into_iter().map(|name| (name, tables.index)).chain(bootstrap).chain(serial)
+    {
         put(16, map([("Key", text(name)), ("Value", Value::Uint(index))]))?;
     }
     Ok(())
@@ -244,7 +274,9 @@ fn write_mesh(
         let needed @ (major, minor) = first_enforcing_version(entry)?;
         if needed > version {
             let name = &entry.name;
-            return Err(invalid(format!("the intentions of {name:?} need Consul {major}.{minor}: change them first")));
+            return Err(invalid(format!(
+                "the intentions of {name:?} need Consul {major}.{minor}: change them first"
+            )));
         }
         is_old_format &= needed == (1, 8);
     }
@@ -256,7 +288,9 @@ fn write_mesh(
         put(31, map([("Key", text("intention-format")), ("Value", text("config-entry"))]))?;
     }
     let entries = tables.config_entries.iter().filter(|entry| lost_entry(entry, version).is_none());
-    for entry in entries.filter(|entry| !is_old_format || entry.kind() != EntryKind::ServiceIntentions) {
+    for entry in
+        entries.filter(|entry| !is_old_format || entry.kind() != EntryKind::ServiceIntentions)
+    {
         put(22, entry_record(entry)?)?;
     }
     Ok(())
@@ -298,18 +332,41 @@ fn write_ca(ca: &MeshCa, put: &mut impl FnMut(u8, Value) -> io::Result<()>) -> i
         if root.active && is_secondary {
             root.intermediate_certs.get_or_insert_default().push(ca.intermediate_cert.clone());
         }
-        let rotated_out = ca.rotated_out.get(&root.id).map(|seconds| Timestamp(seconds.saturating_mul(1_000_000_000)));
-        put(13, converted(&root)?.with("RotatedOutAt", rotated_out.map_or(Value::Nil, Value::of_time)))?;
+        let rotated_out = ca
+            .rotated_out
+            .get(&root.id)
+            .map(|seconds| Timestamp(seconds.saturating_mul(1_000_000_000)));
+        put(
+            13,
+            converted(&root)?.with("RotatedOutAt", rotated_out.map_or(Value::Nil, Value::of_time)),
+        )?;
     }
     let config = plain(&ca.config)?;
-    let indexes =
-        || map([("CreateIndex", Value::Uint(ca.create_index)), ("ModifyIndex", Value::Uint(ca.modify_index))]);
+    let indexes = || {
+        map([
+            ("CreateIndex", Value::Uint(ca.create_index)),
+            ("ModifyIndex", Value::Uint(ca.modify_index)),
+        ])
+    };
     // The oldest form of the ID, which all versions look for.
     let id = format!("{},{}", config.get("PrivateKey").text(), config.get("RootCert").text());
-    let root = ca.roots.iter().find(|root| root.active && !is_secondary).map_or("", |root| &root.root_cert);
+    let root = ca
+        .roots
+        .iter()
+        .find(|root| root.active && !is_secondary)
+        .map_or("", |root| &root.root_cert);
     let key = indexes().with("ID", text(&id)).with("PrivateKey", text(&ca.private_key));
-    put(14, key.with("RootCert", text(root)).with("IntermediateCert", text(&ca.intermediate_cert)))?;
-    put(15, indexes().with("ClusterID", text(&ca.cluster_id)).with("Provider", text("consul")).with("Config", config))
+    put(
+        14,
+        key.with("RootCert", text(root)).with("IntermediateCert", text(&ca.intermediate_cert)),
+    )?;
+    put(
+        15,
+        indexes()
+            .with("ClusterID", text(&ca.cluster_id))
+            .with("Provider", text("consul"))
+            .with("Config", config),
+    )
 }
 
 fn node_record(node: &Node) -> io::Result<Value> {
@@ -336,7 +393,8 @@ fn plain(object: &impl Serialize) -> io::Result<Value> {
     Ok(Value::of_json(&serde_json::to_value(object)?))
 }
 
-/// Like [`plain`], with durations and timestamps in their binary form, and without the hash, which Consul computes.
+/// Like [`plain`], with durations and timestamps in their binary form, and without the hash, which
+/// Consul computes.
 fn converted(object: &impl Serialize) -> io::Result<Value> {
     let mut value = plain(object)?;
     convert(&mut value);
@@ -352,7 +410,9 @@ fn convert(value: &mut Value) {
                 match field {
                     _ if is_in(OPAQUE) => {}
                     _ if name == b"Hash" => *field = Value::Nil,
-                    Value::Bytes(_) if is_in(DURATIONS) => *field = Value::Int(parse_nanos(&field.text()).unwrap_or(0)),
+                    Value::Bytes(_) if is_in(DURATIONS) => {
+                        *field = Value::Int(parse_nanos(&field.text()).unwrap_or(0))
+                    }
                     Value::Bytes(_) if is_in(TIMES) => {
                         *field = Timestamp::parse(&field.text()).map_or(Value::Nil, Value::of_time);
                     }
@@ -377,9 +437,15 @@ mod tests {
         assert_eq!(found(listener.clone(), 10).as_deref(), Some("TLS"));
         assert_eq!(found(listener, 11), None);
         assert_eq!(found(json!({"TLS": {"Enabled": true}, "TransparentProxy": {}}), 8), None);
-        assert_eq!(found(json!({"Failover": {"v1": {"Targets": [{}]}}}), 8).as_deref(), Some("Targets"));
+        assert_eq!(
+            found(json!({"Failover": {"v1": {"Targets": [{}]}}}), 8).as_deref(),
+            Some("Targets")
+        );
         assert_eq!(found(json!({"Redirect": {"Peer": "p"}}), 13).as_deref(), Some("Peer"));
-        assert_eq!(found(json!({"Subsets": {"Peer": {"Filter": "f"}}, "Config": {"Peer": 1}}), 8), None);
+        assert_eq!(
+            found(json!({"Subsets": {"Peer": {"Filter": "f"}}, "Config": {"Peer": 1}}), 8),
+            None
+        );
         assert_eq!(found(json!({"AddedLater": 1}), 16).as_deref(), Some("AddedLater"));
     }
 }

@@ -27,7 +27,8 @@ pub(super) fn entry(draft: &mut Draft, record: &Value) -> io::Result<()> {
         )));
     }
     if !entry.session.is_empty() {
-        // Consul does not store when the lock was acquired. The modify index is not earlier than that.
+        // Consul does not store when the lock was acquired. The modify index is not earlier than
+        // that.
         let (session, token) = (entry.session.clone(), entry.modify_index);
         draft.hold(HeldLock { key: entry.key.clone(), session, token });
     }
@@ -40,8 +41,8 @@ pub(super) fn tombstone(draft: &mut Draft, record: &Value) {
     draft.tables.tombstones.insert(key, index, &mut draft.changes);
 }
 
-/// Converts an index. Consul calls the index of a service `service.NAME`. All other names are the same. Since
-/// version 1.13, those of the local catalog can have a prefix.
+/// Converts an index. Consul calls the index of a service `service.NAME`. All other names are the
+/// same. Since version 1.13, those of the local catalog can have a prefix.
 pub(super) fn index(draft: &mut Draft, record: &Value) {
     let (name, index) = (record.get("Key").text(), record.get("Value").number());
     let name = name.strip_prefix("peer.~:").unwrap_or(&name);

@@ -1,4 +1,5 @@
-//! Intentions and config entries. Timestamps of intentions are bytes, and the API returns them as text.
+//! Intentions and config entries. Timestamps of intentions are bytes, and the API returns them as
+//! text.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -19,7 +20,8 @@ pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {
     Ok(())
 }
 
-/// Converts the virtual addresses of a service. `IP` is the offset in 240.0.0.0/4, with 4 or 16 bytes.
+/// Converts the virtual addresses of a service. `IP` is the offset in 240.0.0.0/4, with 4 or 16
+/// bytes.
 pub(super) fn virtual_address(draft: &mut Draft, record: &Value) -> io::Result<RecordHandling> {
     let service = record.get("Service");
     if !service.get("Peer").bytes().is_empty() {
@@ -37,15 +39,19 @@ pub(super) fn virtual_address(draft: &mut Draft, record: &Value) -> io::Result<R
     Ok(RecordHandling::Taken)
 }
 
-/// Replaces the binary timestamps in a config entry with their text, or removes them if they are zero.
+/// Replaces the binary timestamps in a config entry with their text, or removes them if they are
+/// zero.
 fn times_to_text(value: &mut Value) {
     const TIMES: [&[u8]; 3] = [b"LastTransitionTime", b"LegacyCreateTime", b"LegacyUpdateTime"];
     match value {
         Value::List(list) => list.iter_mut().for_each(times_to_text),
         Value::Map(fields) => {
             for (name, field) in fields {
-                if TIMES.contains(&name.as_slice()) && matches!(field.bytes().first(), Some(1 | 2)) {
-                    *field = field.time().map_or(Value::Nil, |time| Value::Bytes(time.to_rfc3339().into_bytes()));
+                if TIMES.contains(&name.as_slice()) && matches!(field.bytes().first(), Some(1 | 2))
+                {
+                    *field = field
+                        .time()
+                        .map_or(Value::Nil, |time| Value::Bytes(time.to_rfc3339().into_bytes()));
                 }
                 times_to_text(field);
             }
@@ -54,9 +60,13 @@ fn times_to_text(value: &mut Value) {
     }
 }
 
-/// Converts a config entry. The record is a byte string with two values: the kind, and a map whose `Entry` is either a
-/// map or, for some kinds, a byte string that contains one.
-pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryReader) -> io::Result<RecordHandling> {
+/// Converts a config entry. The record is a byte string with two values: the kind, and a map whose
+/// `Entry` is either a map or, for some kinds, a byte string that contains one.
+pub(super) fn config_entry(
+    draft: &mut Draft,
+    record: &Value,
+    read_entry: EntryReader,
+) -> io::Result<RecordHandling> {
     let mut reader = Reader::new(record.bytes());
     let kind = reader.value()?.text();
     if kind == "bound-api-gateway" {
@@ -70,11 +80,14 @@ pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryR
     };
     refuse_tenancy(&fields)?;
     times_to_text(&mut fields);
-    let Json::Object(mut json) = fields.json() else { return Err(invalid("a config entry is not a map")) };
+    let Json::Object(mut json) = fields.json() else {
+        return Err(invalid("a config entry is not a map"));
+    };
     json.retain(|_, value| !value.is_null());
     // Some kinds do not store their kind.
     json.insert("Kind".to_owned(), kind.as_str().into());
-    let named = |cause| invalid(format!("config entry {kind} {:?}: {cause}", fields.get("Name").text()));
+    let named =
+        |cause| invalid(format!("config entry {kind} {:?}: {cause}", fields.get("Name").text()));
     let mut entry = read_entry(&json.into()).map_err(named)?;
     entry.create_index = fields.get("CreateIndex").number();
     entry.modify_index = fields.get("ModifyIndex").number();

@@ -1,9 +1,10 @@
-//! Import of the state of a Consul server from the `state.bin` file of its snapshot archive, for migrations to Concord.
+//! Import of the state of a Consul server from the `state.bin` file of its snapshot archive, for
+//! migrations to Concord.
 //!
-//! The format was determined from archives of Consul servers. It consists of a MessagePack map with `LastIndex`,
-//! followed by records until the end of the file. Each record has a type byte and a MessagePack value. To import
-//! another table, add a function for its type here. Unsupported records are skipped and counted. A record that
-//! would be merged with another one is an error.
+//! The format was determined from archives of Consul servers. It consists of a MessagePack map with
+//! `LastIndex`, followed by records until the end of the file. Each record has a type byte and a
+//! MessagePack value. To import another table, add a function for its type here. Unsupported
+//! records are skipped and counted. A record that would be merged with another one is an error.
 
 mod acl;
 mod catalog;
@@ -36,8 +37,9 @@ enum RecordHandling {
     LeftOutAs(&'static str),
 }
 
-/// Converts the fields of a config entry, with durations in nanoseconds and all empty fields, to the stored format. The
-/// caller provides this function, because this crate does not know the fields of config entries.
+/// Converts the fields of a config entry, with durations in nanoseconds and all empty fields, to
+/// the stored format. The caller provides this function, because this crate does not know the
+/// fields of config entries.
 pub type EntryReader = fn(&Json) -> Result<ConfigEntry, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Reads a snapshot into new tables.
@@ -81,7 +83,8 @@ pub(crate) fn read(
     Ok(draft)
 }
 
-/// Refuses data of another namespace or partition of Consul Enterprise, which would be merged with that of `default`.
+/// Refuses data of another namespace or partition of Consul Enterprise, which would be merged with
+/// that of `default`.
 fn refuse_tenancy(record: &Value) -> std::io::Result<()> {
     for field in ["Namespace", "Partition"] {
         let name = record.get(field).text();
@@ -120,7 +123,8 @@ fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<R
         25 => acl::binding_rule(draft, record)?,
         27 => acl::auth_method(draft, record)?,
         32 => return mesh::virtual_address(draft, record),
-        // Incomplete chunked writes of Consul's Raft log, which Consul discards as well, and unused virtual addresses.
+        // Incomplete chunked writes of Consul's Raft log, which Consul discards as well, and unused
+        // virtual addresses.
         29 | 33 => {}
         _ => return Ok(RecordHandling::LeftOut),
     }

@@ -1,4 +1,5 @@
-//! Tests with records of Consul 1.9 and later. They are written by hand, in the layout of those of Consul 1.8.
+//! Tests with records of Consul 1.9 and later. They are written by hand, in the layout of those of
+//! Consul 1.8.
 
 use serde_json::json;
 
@@ -10,7 +11,8 @@ const TIME: &str = "a-binary-time-1";
 fn encode(value: &Json) -> Vec<u8> {
     let mut bytes = rmp_serde::to_vec_named(value).unwrap();
     if let Some(at) = bytes.windows(TIME.len()).position(|window| window == TIME.as_bytes()) {
-        bytes[at..at + TIME.len()].copy_from_slice(b"\x01\0\0\0\x0e\xe2\x95\x39\x2d\x22\xb3\x56\x5d\0\0");
+        bytes[at..at + TIME.len()]
+            .copy_from_slice(b"\x01\0\0\0\x0e\xe2\x95\x39\x2d\x22\xb3\x56\x5d\0\0");
     }
     bytes
 }
@@ -21,15 +23,28 @@ fn record(kind: u8, value: &Json) -> Vec<u8> {
 
 fn entry(kind: &str, fields: &Json) -> Vec<u8> {
     let mut bytes = vec![22];
-    rmp::encode::write_bin(&mut bytes, &[encode(&json!(kind)), encode(&json!({"Entry": fields}))].concat()).unwrap();
+    rmp::encode::write_bin(
+        &mut bytes,
+        &[encode(&json!(kind)), encode(&json!({"Entry": fields}))].concat(),
+    )
+    .unwrap();
     bytes
 }
 
 fn import(records: &[Vec<u8>]) -> Result<(Draft, Vec<&'static str>), String> {
     let read_entry: EntryReader = |json| Ok(ConfigEntry::from_document(json)?);
-    let (bytes, mut inventory) = ([encode(&json!({"LastIndex": 9})), records.concat()].concat(), Inventory::default());
+    let (bytes, mut inventory) =
+        ([encode(&json!({"LastIndex": 9})), records.concat()].concat(), Inventory::default());
     let draft = read(&*bytes, &mut inventory, read_entry).map_err(|error| error.to_string())?;
-    Ok((draft, inventory.rows.into_iter().filter(|(_, row)| row.is_left_out).map(|(name, _)| name).collect()))
+    Ok((
+        draft,
+        inventory
+            .rows
+            .into_iter()
+            .filter(|(_, row)| row.is_left_out)
+            .map(|(name, _)| name)
+            .collect(),
+    ))
 }
 
 #[test]
@@ -39,9 +54,18 @@ fn data_that_would_be_merged_is_refused() {
     for (records, part) in [
         (vec![key("default"), key("team")], "the namespace \"team\""),
         (vec![key(""), key("")], "exists twice"),
-        (vec![record(0, &json!({"Node": "n", "Service": {"Service": "web", "Partition": "p"}}))], "the partition"),
-        (vec![record(17, &json!({"AccessorID": "a", "EnterpriseMeta": {"Namespace": "team"}}))], "the namespace"),
-        (vec![entry("service-defaults", &json!({"Name": "web", "Namespace": "team"}))], "the namespace"),
+        (
+            vec![record(0, &json!({"Node": "n", "Service": {"Service": "web", "Partition": "p"}}))],
+            "the partition",
+        ),
+        (
+            vec![record(17, &json!({"AccessorID": "a", "EnterpriseMeta": {"Namespace": "team"}}))],
+            "the namespace",
+        ),
+        (
+            vec![entry("service-defaults", &json!({"Name": "web", "Namespace": "team"}))],
+            "the namespace",
+        ),
     ] {
         let error = import(&records).err().expect(part);
         assert!(error.contains(part), "{error}");
@@ -50,7 +74,10 @@ fn data_that_would_be_merged_is_refused() {
 
 #[test]
 fn data_of_peers_does_not_become_local() {
-    let imported = record(0, &json!({"Node": "n", "PeerName": "west", "Service": {"ID": "web", "Service": "web"}}));
+    let imported = record(
+        0,
+        &json!({"Node": "n", "PeerName": "west", "Service": {"ID": "web", "Service": "web"}}),
+    );
     let (draft, left_out) = import(&[imported, record(35, &json!(""))]).unwrap();
     assert_eq!((draft.tables.nodes.len(), draft.tables.services.len()), (0, 0));
     assert_eq!(left_out, ["Peering", "Register (imported from a peer)"]);
@@ -59,11 +86,21 @@ fn data_of_peers_does_not_become_local() {
 #[test]
 fn newer_config_entries_are_read() {
     let route = json!({"Name": "r", "Status": {"Conditions": [{"LastTransitionTime": TIME}]}});
-    let records = [entry("mesh", &json!({})), entry("http-route", &route), entry("bound-api-gateway", &json!({}))];
+    let records = [
+        entry("mesh", &json!({})),
+        entry("http-route", &route),
+        entry("bound-api-gateway", &json!({})),
+    ];
     let (draft, left_out) = import(&records).unwrap();
     let entries: Vec<_> = draft.tables.config_entries.iter().collect();
-    assert_eq!(entries[0].fields()["Status"]["Conditions"][0]["LastTransitionTime"], "2026-11-22T19:27:41.582178397Z");
-    assert_eq!((entries[1].kind().as_str(), left_out), ("mesh", vec!["ConfigEntry (bound-api-gateway)"]));
+    assert_eq!(
+        entries[0].fields()["Status"]["Conditions"][0]["LastTransitionTime"],
+        "2026-11-22T19:27:41.582178397Z"
+    );
+    assert_eq!(
+        (entries[1].kind().as_str(), left_out),
+        ("mesh", vec!["ConfigEntry (bound-api-gateway)"])
+    );
 }
 
 #[test]
@@ -78,7 +115,10 @@ fn virtual_addresses_and_indexes_are_kept() {
 
 #[test]
 fn the_ca_of_a_secondary_datacenter_is_kept_or_reported() {
-    let root = record(13, &json!({"ID": "r", "Active": true, "RootCert": "root", "IntermediateCerts": ["own"]}));
+    let root = record(
+        13,
+        &json!({"ID": "r", "Active": true, "RootCert": "root", "IntermediateCerts": ["own"]}),
+    );
     let config = record(15, &json!({"ClusterID": "c", "Provider": "consul"}));
     let key = record(14, &json!({"IntermediateCert": "own", "PrivateKey": "key"}));
     let (draft, left_out) = import(&[root.clone(), key, config.clone()]).unwrap();

@@ -1,4 +1,5 @@
-//! MessagePack values as written by Consul 1.8. It does not distinguish strings from bytes, so both are bytes here.
+//! MessagePack values as written by Consul 1.8. It does not distinguish strings from bytes, so both
+//! are bytes here.
 
 use std::io::{self, Read, Write};
 
@@ -63,7 +64,9 @@ impl<R: Read> Reader<R> {
         self.input.read_exact(&mut bytes)?;
         self.count += N as u64;
         if self.count > u64::from(SNAPSHOT_RECORD_BYTES_MAX) {
-            return Err(invalid(format!("a record exceeds the limit of {SNAPSHOT_RECORD_BYTES_MAX} bytes")));
+            return Err(invalid(format!(
+                "a record exceeds the limit of {SNAPSHOT_RECORD_BYTES_MAX} bytes"
+            )));
         }
         Ok(bytes)
     }
@@ -80,7 +83,8 @@ impl<R: Read> Reader<R> {
         Ok(u32::from_be_bytes(self.array()?) as usize)
     }
 
-    /// Reads a byte string. Memory is only allocated for received data, so an invalid length does no harm.
+    /// Reads a byte string. Memory is only allocated for received data, so an invalid length does
+    /// no harm.
     fn bytes(&mut self, length: usize) -> io::Result<Vec<u8>> {
         if length > SNAPSHOT_RECORD_BYTES_MAX as usize {
             return Err(invalid(format!(
@@ -152,7 +156,8 @@ impl<R: Read> Reader<R> {
 
     fn list(&mut self, count: usize, depth: usize) -> io::Result<Value> {
         let depth = depth.checked_sub(1).ok_or_else(|| invalid("values are nested too deeply"))?;
-        // No memory is reserved for the announced length. Each value takes at least one byte of the input.
+        // No memory is reserved for the announced length. Each value takes at least one byte of the
+        // input.
         let mut list = Vec::new();
         for _ in 0..count {
             list.push(self.value_within(depth)?);
@@ -164,7 +169,9 @@ impl<R: Read> Reader<R> {
         let depth = depth.checked_sub(1).ok_or_else(|| invalid("values are nested too deeply"))?;
         let mut map = Vec::new();
         for _ in 0..count {
-            let Value::Bytes(key) = self.value_within(depth)? else { return Err(invalid("a key is not a string")) };
+            let Value::Bytes(key) = self.value_within(depth)? else {
+                return Err(invalid("a key is not a string"));
+            };
             map.push((key, self.value_within(depth)?));
         }
         Ok(Value::Map(map))
@@ -212,9 +219,10 @@ impl Value {
             Self::Float(it) => (*it).into(),
             Self::Bytes(_) => self.text().into(),
             Self::List(list) => list.iter().map(Self::json).collect(),
-            Self::Map(map) => {
-                map.iter().map(|(key, value)| (String::from_utf8_lossy(key).into_owned(), value.json())).collect()
-            }
+            Self::Map(map) => map
+                .iter()
+                .map(|(key, value)| (String::from_utf8_lossy(key).into_owned(), value.json()))
+                .collect(),
         }
     }
 
@@ -224,22 +232,33 @@ impl Value {
     }
 
     /// Like [`Self::parse`]. Fields without a value and those in `skipped` get default values.
-    pub(crate) fn parse_without<T: serde::de::DeserializeOwned>(&self, skipped: &[&str]) -> io::Result<T> {
-        let Json::Object(mut fields) = self.json() else { return Err(invalid("the record is no map")) };
+    pub(crate) fn parse_without<T: serde::de::DeserializeOwned>(
+        &self,
+        skipped: &[&str],
+    ) -> io::Result<T> {
+        let Json::Object(mut fields) = self.json() else {
+            return Err(invalid("the record is no map"));
+        };
         fields.retain(|name, value| !value.is_null() && !skipped.contains(&name.as_str()));
         serde_json::from_value(fields.into()).map_err(|error| invalid(error.to_string()))
     }
 
     /// Like [`Self::parse_without`], for records with a binary `Hash`.
-    pub(crate) fn parse_with_bytes<T: serde::de::DeserializeOwned>(&self, skipped: &[&str]) -> io::Result<T> {
-        let Json::Object(mut fields) = self.json() else { return Err(invalid("the record is no map")) };
+    pub(crate) fn parse_with_bytes<T: serde::de::DeserializeOwned>(
+        &self,
+        skipped: &[&str],
+    ) -> io::Result<T> {
+        let Json::Object(mut fields) = self.json() else {
+            return Err(invalid("the record is no map"));
+        };
         fields.retain(|name, value| !value.is_null() && !skipped.contains(&name.as_str()));
         fields.insert("Hash".to_owned(), encode_base64(self.get("Hash").bytes()).into());
         serde_json::from_value(fields.into()).map_err(|error| invalid(error.to_string()))
     }
 
-    /// Decodes a timestamp in Go's binary format: a version, seconds since the year 1, nanoseconds, and a time zone,
-    /// which has no effect. Returns `None` for other types and for times before 1970, such as the zero time.
+    /// Decodes a timestamp in Go's binary format: a version, seconds since the year 1, nanoseconds,
+    /// and a time zone, which has no effect. Returns `None` for other types and for times before
+    /// 1970, such as the zero time.
     pub(crate) fn time(&self) -> Option<Timestamp> {
         let (version, rest) = self.bytes().split_first()?;
         let (seconds, rest) = rest.split_first_chunk()?;
@@ -254,8 +273,11 @@ impl Value {
 
     /// Returns a timestamp in Go's binary format, in UTC.
     pub(crate) fn of_time(time: Timestamp) -> Self {
-        let (seconds, nanos) = (time.0 / 1_000_000_000 + YEAR_1_TO_1970_SECONDS, (time.0 % 1_000_000_000) as u32);
-        Self::Bytes([&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes(), &[0xff, 0xff]].concat())
+        let (seconds, nanos) =
+            (time.0 / 1_000_000_000 + YEAR_1_TO_1970_SECONDS, (time.0 % 1_000_000_000) as u32);
+        Self::Bytes(
+            [&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes(), &[0xff, 0xff]].concat(),
+        )
     }
 
     /// Converts JSON.
@@ -270,9 +292,9 @@ impl Value {
             },
             Json::String(it) => Self::Bytes(it.as_bytes().to_vec()),
             Json::Array(list) => Self::List(list.iter().map(Self::of_json).collect()),
-            Json::Object(map) => {
-                Self::Map(map.iter().map(|(name, it)| (name.clone().into(), Self::of_json(it))).collect())
-            }
+            Json::Object(map) => Self::Map(
+                map.iter().map(|(name, it)| (name.clone().into(), Self::of_json(it))).collect(),
+            ),
         }
     }
 
@@ -304,7 +326,9 @@ impl Value {
             }
             Self::Map(fields) => {
                 encode::write_map_len(out, count(fields.len())?)?;
-                fields.iter().try_for_each(|(name, value)| Self::Bytes(name.clone()).write(out).and(value.write(out)))
+                fields.iter().try_for_each(|(name, value)| {
+                    Self::Bytes(name.clone()).write(out).and(value.write(out))
+                })
             }
         }
     }

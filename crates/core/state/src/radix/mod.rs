@@ -1,11 +1,13 @@
-//! Persistent, ordered radix tree with byte keys. Each node has a lazily created watch and the highest stamp of its
-//! subtree.
+//! Persistent, ordered radix tree with byte keys. Each node has a lazily created watch and the
+//! highest stamp of its subtree.
 //!
-//! Cloning the tree creates a snapshot and only increments a reference count. A change copies the path to the key,
-//! except for nodes that no snapshot shares, which are changed in place. Keys are not stored but result from the edges.
+//! Cloning the tree creates a snapshot and only increments a reference count. A change copies the
+//! path to the key, except for nodes that no snapshot shares, which are changed in place. Keys are
+//! not stored but result from the edges.
 //!
-//! A watch covers the subtree of its node. An absent key is covered by its deepest existing ancestor, so wake-ups may
-//! be spurious but are never lost. Keys can have any length, because no function is recursive.
+//! A watch covers the subtree of its node. An absent key is covered by its deepest existing
+//! ancestor, so wake-ups may be spurious but are never lost. Keys can have any length, because no
+//! function is recursive.
 
 use std::sync::{Arc, OnceLock};
 
@@ -42,7 +44,13 @@ impl<T> Node<T> {
         T: Stamp,
     {
         let max_stamp = value.as_ref().map_or(0, Stamp::stamp);
-        Self { edge: SmallVec::from_slice(edge), value, kids: Vec::new(), max_stamp, watch: OnceLock::new() }
+        Self {
+            edge: SmallVec::from_slice(edge),
+            value,
+            kids: Vec::new(),
+            max_stamp,
+            watch: OnceLock::new(),
+        }
     }
 
     fn position(&self, first: u8) -> Result<usize, usize> {
@@ -59,7 +67,8 @@ impl<T> Node<T> {
 }
 
 impl<T> Drop for Node<T> {
-    /// Drops the subtree iteratively, because a chain of keys that extend each other can be too deep for recursion.
+    /// Drops the subtree iteratively, because a chain of keys that extend each other can be too
+    /// deep for recursion.
     fn drop(&mut self) {
         let mut pending = std::mem::take(&mut self.kids);
         while let Some((_, kid)) = pending.pop() {
@@ -70,7 +79,8 @@ impl<T> Drop for Node<T> {
     }
 }
 
-/// Nodes detached from the root downwards, each with the position of the next one among its children.
+/// Nodes detached from the root downwards, each with the position of the next one among its
+/// children.
 type Path<T> = Vec<(usize, Arc<Node<T>>)>;
 
 /// Persistent radix tree. See the module documentation for its guarantees.
@@ -95,8 +105,8 @@ fn common_length(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Returns a mutable reference to the node in a slot. A shared node is copied first. In both cases its watch is
-/// triggered.
+/// Returns a mutable reference to the node in a slot. A shared node is copied first. In both cases
+/// its watch is triggered.
 fn own<'a, T: Clone>(slot: &'a mut Arc<Node<T>>, changes: &mut Changes) -> &'a mut Node<T> {
     if let Some(node) = Arc::get_mut(slot) {
         changes.touch_taken(node.watch.take());
@@ -130,8 +140,8 @@ impl<T: Clone + Stamp> Tree<T> {
         node.value.as_ref()
     }
 
-    /// Returns the node that contains exactly the keys with the prefix, if there are any, and the deepest node that
-    /// covers the prefix.
+    /// Returns the node that contains exactly the keys with the prefix, if there are any, and the
+    /// deepest node that covers the prefix.
     fn find_prefix(&self, prefix: &[u8]) -> (Option<&Arc<Node<T>>>, &Arc<Node<T>>) {
         let mut node = &self.root;
         let mut rest = prefix;
@@ -159,14 +169,14 @@ impl<T: Clone + Stamp> Tree<T> {
         self.prefix(&[])
     }
 
-    /// Returns all pairs in key order. The keys are assembled during the iteration, so this is only meant for snapshots
-    /// and rare operations.
+    /// Returns all pairs in key order. The keys are assembled during the iteration, so this is only
+    /// meant for snapshots and rare operations.
     pub(crate) fn pairs(&self) -> Pairs<'_, T> {
         Pairs { pending: vec![(0, &*self.root)], key: Vec::new() }
     }
 
-    /// Returns the pairs under a prefix with a stamp greater than `since`, in key order. Subtrees without such pairs
-    /// are skipped.
+    /// Returns the pairs under a prefix with a stamp greater than `since`, in key order. Subtrees
+    /// without such pairs are skipped.
     pub(crate) fn newer(&self, prefix: &[u8], since: u64) -> Vec<(Vec<u8>, &T)> {
         let mut found = Vec::new();
         let mut key: Vec<u8> = Vec::new();
@@ -194,7 +204,8 @@ impl<T: Clone + Stamp> Tree<T> {
         self.find_prefix(prefix).0.map_or(0, |node| node.max_stamp)
     }
 
-    /// Returns the highest stamp of the values whose keys are prefixes of the given key; 0 if there are none.
+    /// Returns the highest stamp of the values whose keys are prefixes of the given key; 0 if there
+    /// are none.
     pub(crate) fn max_stamp_above(&self, key: &[u8]) -> u64 {
         let mut node = &self.root;
         let mut rest = key;
@@ -258,7 +269,8 @@ impl<T: Clone + Stamp> Tree<T> {
         }
     }
 
-    /// Updates the highest stamps on the path to a key, after a value was replaced with one that has a lower stamp.
+    /// Updates the highest stamps on the path to a key, after a value was replaced with one that
+    /// has a lower stamp.
     fn refresh_path(&mut self, key: &[u8], changes: &mut Changes) {
         let (mut path, mut target) = self.open_path(key, changes);
         refresh_max_stamp(own(&mut target, changes));
@@ -321,8 +333,14 @@ impl<T: Clone + Stamp> Tree<T> {
         (path, current)
     }
 
-    /// Reassembles the tree after [`Self::open_path`], without the lowest node if `retained` is `None`.
-    fn close_path(&mut self, path: &mut Path<T>, mut retained: Option<Arc<Node<T>>>, changes: &mut Changes) {
+    /// Reassembles the tree after [`Self::open_path`], without the lowest node if `retained` is
+    /// `None`.
+    fn close_path(
+        &mut self,
+        path: &mut Path<T>,
+        mut retained: Option<Arc<Node<T>>>,
+        changes: &mut Changes,
+    ) {
         while let Some((at, mut parent)) = path.pop() {
             let node = own(&mut parent, changes);
             if let Some(kid) = retained.take() {
@@ -353,9 +371,13 @@ fn refresh_max_stamp<T: Stamp>(node: &mut Node<T>) {
     node.max_stamp = node.kids.iter().map(|(_, kid)| kid.max_stamp).fold(own, u64::max);
 }
 
-/// Simplifies a node after a removal below it: removes it if it is empty, or merges it with its only child if it has no
-/// value.
-fn tidy<T: Clone>(mut node: Arc<Node<T>>, is_root: bool, changes: &mut Changes) -> Option<Arc<Node<T>>> {
+/// Simplifies a node after a removal below it: removes it if it is empty, or merges it with its
+/// only child if it has no value.
+fn tidy<T: Clone>(
+    mut node: Arc<Node<T>>,
+    is_root: bool,
+    changes: &mut Changes,
+) -> Option<Arc<Node<T>>> {
     if is_root || node.value.is_some() || node.kids.len() > 1 {
         return Some(node);
     }

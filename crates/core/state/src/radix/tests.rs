@@ -41,18 +41,26 @@ fn step() -> impl Strategy<Value = Step> {
 type Model = BTreeMap<Vec<u8>, u64>;
 
 fn under(model: &Model, prefix: &[u8]) -> Vec<(Vec<u8>, u64)> {
-    model.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, value)| (key.clone(), *value)).collect()
+    model
+        .iter()
+        .filter(|(key, _)| key.starts_with(prefix))
+        .map(|(key, value)| (key.clone(), *value))
+        .collect()
 }
 
 fn assert_same(tree: &Tree<u64>, model: &Model) {
     assert_eq!(tree.len(), model.len());
-    assert_eq!(tree.iter().copied().collect::<Vec<_>>(), model.values().copied().collect::<Vec<_>>());
+    assert_eq!(
+        tree.iter().copied().collect::<Vec<_>>(),
+        model.values().copied().collect::<Vec<_>>()
+    );
     assert_eq!(
         tree.pairs().map(|(key, value)| (key, *value)).collect::<Vec<_>>(),
         model.clone().into_iter().collect::<Vec<_>>()
     );
     for key in model.keys() {
-        let above = model.iter().filter(|(each, _)| key.starts_with(each)).map(|(_, value)| *value).max();
+        let above =
+            model.iter().filter(|(each, _)| key.starts_with(each)).map(|(_, value)| *value).max();
         assert_eq!(tree.max_stamp_above(key), above.unwrap_or(0));
         assert_eq!(tree.get(key), model.get(key));
         for length in 0..=key.len() {
@@ -62,7 +70,10 @@ fn assert_same(tree: &Tree<u64>, model: &Model) {
                 tree.prefix(prefix).copied().collect::<Vec<_>>(),
                 expected.iter().map(|pair| pair.1).collect::<Vec<_>>()
             );
-            assert_eq!(tree.max_stamp(prefix), expected.iter().map(|pair| pair.1).max().unwrap_or(0));
+            assert_eq!(
+                tree.max_stamp(prefix),
+                expected.iter().map(|pair| pair.1).max().unwrap_or(0)
+            );
         }
     }
 }
@@ -129,7 +140,8 @@ proptest! {
                     let next = (tree.clone(), model.clone());
                     changes.publish_with(|| {
                         for (each, fired) in watching.iter().zip(&fired_before) {
-                            // A watch must be stale before the change is visible, and fire only afterwards.
+                            // A watch must be stale before the change is visible, and fire only
+                            // afterwards.
                             assert!(!each.is_due(&next.1) || !each.watch.is_fresh());
                             assert_eq!(each.watch.is_fired(), *fired);
                         }

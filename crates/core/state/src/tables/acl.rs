@@ -91,7 +91,9 @@ impl Draft {
     pub(crate) fn insert_policy(&mut self, policy: AclPolicy) {
         let policy = Arc::new(policy);
         let acl = &mut self.tables.acl;
-        if let Some(old) = acl.policies.insert(&key([&policy.id]), Arc::clone(&policy), &mut self.changes) {
+        if let Some(old) =
+            acl.policies.insert(&key([&policy.id]), Arc::clone(&policy), &mut self.changes)
+        {
             self.free_policy_name(&old);
         }
         let acl = &mut self.tables.acl;
@@ -133,7 +135,8 @@ impl Draft {
     pub(crate) fn insert_role(&mut self, role: AclRole) {
         let role = Arc::new(role);
         let acl = &mut self.tables.acl;
-        if let Some(old) = acl.roles.insert(&key([&role.id]), Arc::clone(&role), &mut self.changes) {
+        if let Some(old) = acl.roles.insert(&key([&role.id]), Arc::clone(&role), &mut self.changes)
+        {
             self.free_role_name(&old);
         }
         let acl = &mut self.tables.acl;

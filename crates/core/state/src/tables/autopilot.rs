@@ -1,4 +1,5 @@
-//! Autopilot configuration. It does not exist until the first leader has written its configured settings.
+//! Autopilot configuration. It does not exist until the first leader has written its configured
+//! settings.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ impl Draft {
             return false;
         }
         let create_index = existing.map_or(index, |existing| existing.create_index);
-        self.tables.autopilot = Some(Arc::new(AutopilotConfig { create_index, modify_index: index, ..config }));
+        self.tables.autopilot =
+            Some(Arc::new(AutopilotConfig { create_index, modify_index: index, ..config }));
         true
     }
 }

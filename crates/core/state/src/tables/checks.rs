@@ -15,7 +15,8 @@ impl Tables {
 }
 
 impl Draft {
-    /// Adds or updates a check of an existing node or service instance. An equal check changes nothing.
+    /// Adds or updates a check of an existing node or service instance. An equal check changes
+    /// nothing.
     pub(crate) fn put_check(&mut self, index: u64, mut check: HealthCheck) {
         if check.status.is_empty() {
             check.status = Status::Critical.into();
@@ -53,10 +54,22 @@ impl Draft {
         let (node, id) = (&check.node, &check.check_id);
         let (tables, changes) = (&mut self.tables, &mut self.changes);
         tables.checks.insert(&key([node, id]), Arc::clone(check), changes);
-        tables.attached_checks.insert(&key([node, &check.service_id, id]), Arc::clone(check), changes);
-        tables.status_checks.insert(&key([check.status.as_str(), node, id]), Arc::clone(check), changes);
+        tables.attached_checks.insert(
+            &key([node, &check.service_id, id]),
+            Arc::clone(check),
+            changes,
+        );
+        tables.status_checks.insert(
+            &key([check.status.as_str(), node, id]),
+            Arc::clone(check),
+            changes,
+        );
         if !check.service_name.is_empty() {
-            tables.service_checks.insert(&key([&check.service_name, node, id]), Arc::clone(check), changes);
+            tables.service_checks.insert(
+                &key([&check.service_name, node, id]),
+                Arc::clone(check),
+                changes,
+            );
         }
     }
 
@@ -77,15 +90,18 @@ impl Draft {
 
     /// Removes a check. Unknown checks are ignored.
     pub(crate) fn delete_check(&mut self, index: u64, node: &str, check_id: &str) {
-        let Some(check) = self.tables.checks.remove(&key([node, check_id]), &mut self.changes) else { return };
+        let Some(check) = self.tables.checks.remove(&key([node, check_id]), &mut self.changes)
+        else {
+            return;
+        };
         self.displace_check(&check);
         self.refresh_owner(index, &check);
         self.bump(Table::Checks, index);
         self.invalidate_sessions_bound_to(index, node, &check.check_id);
     }
 
-    /// Updates the instances that include the check, either a single one or all of its node, and increases their
-    /// indexes.
+    /// Updates the instances that include the check, either a single one or all of its node, and
+    /// increases their indexes.
     fn refresh_owner(&mut self, index: u64, check: &HealthCheck) {
         self.join_owner(check);
         if check.service_id.is_empty() {

@@ -15,9 +15,14 @@ impl Tables {
 }
 
 impl Draft {
-    /// Writes an entry. Returns false if a compare-and-set operation did not match. Writing an equal entry is a change,
-    /// as in Consul.
-    pub(crate) fn put_config_entry(&mut self, index: u64, mut entry: ConfigEntry, cas: Option<u64>) -> bool {
+    /// Writes an entry. Returns false if a compare-and-set operation did not match. Writing an
+    /// equal entry is a change, as in Consul.
+    pub(crate) fn put_config_entry(
+        &mut self,
+        index: u64,
+        mut entry: ConfigEntry,
+        cas: Option<u64>,
+    ) -> bool {
         let existing = self.tables.config_entry(entry.kind(), &entry.name);
         let current = existing.map_or(0, |existing| existing.modify_index);
         if cas.is_some_and(|cas| cas != current) {
@@ -37,14 +42,25 @@ impl Draft {
         self.tables.config_entries.insert(&key, entry, &mut self.changes);
     }
 
-    /// Removes an entry. Returns false if a compare-and-set operation did not match. Unknown entries are ignored
-    /// otherwise.
-    pub(crate) fn delete_config_entry(&mut self, index: u64, kind: EntryKind, name: &str, cas: Option<u64>) -> bool {
+    /// Removes an entry. Returns false if a compare-and-set operation did not match. Unknown
+    /// entries are ignored otherwise.
+    pub(crate) fn delete_config_entry(
+        &mut self,
+        index: u64,
+        kind: EntryKind,
+        name: &str,
+        cas: Option<u64>,
+    ) -> bool {
         let current = self.tables.config_entry(kind, name).map(|existing| existing.modify_index);
         if cas.is_some() && cas != current {
             return false;
         }
-        if self.tables.config_entries.remove(&key([kind.as_str(), name]), &mut self.changes).is_some() {
+        if self
+            .tables
+            .config_entries
+            .remove(&key([kind.as_str(), name]), &mut self.changes)
+            .is_some()
+        {
             self.bump_intentions(kind, index);
             self.bump(Table::ConfigEntries, index);
         }

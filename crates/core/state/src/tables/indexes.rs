@@ -44,7 +44,8 @@ impl Draft {
         self.tables.indexes.insert(&key([table.name()]), index, &mut self.changes);
     }
 
-    /// Updates the indexes of an instance's service and of the service that it is a mesh endpoint of.
+    /// Updates the indexes of an instance's service and of the service that it is a mesh endpoint
+    /// of.
     pub(crate) fn bump_instance(&mut self, service: &NodeService, index: u64) {
         self.tables.indexes.insert(&service_key(&service.service), index, &mut self.changes);
         if let Some(destination) = service.mesh_destination() {
@@ -52,18 +53,23 @@ impl Draft {
         }
     }
 
-    /// Updates the indexes of all services on a node, after a change of the node or of a node check.
+    /// Updates the indexes of all services on a node, after a change of the node or of a node
+    /// check.
     pub(crate) fn bump_services_of_node(&mut self, node: &str, index: u64) {
         let prefix = key([node]);
-        let services: Vec<_> =
-            self.tables.services.prefix(&prefix).map(|instance| Arc::clone(&instance.service)).collect();
+        let services: Vec<_> = self
+            .tables
+            .services
+            .prefix(&prefix)
+            .map(|instance| Arc::clone(&instance.service))
+            .collect();
         for service in services {
             self.bump_instance(&service, index);
         }
     }
 
-    /// Updates the index of a service after the removal of an instance. If it was the last one, the index is removed
-    /// and the extinction index is updated.
+    /// Updates the index of a service after the removal of an instance. If it was the last one, the
+    /// index is removed and the extinction index is updated.
     pub(crate) fn update_service_index(&mut self, service: &ServiceName, index: u64) {
         if self.tables.instances.prefix(&key([service])).next().is_some() {
             self.tables.indexes.insert(&service_key(service), index, &mut self.changes);

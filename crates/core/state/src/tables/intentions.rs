@@ -1,5 +1,5 @@
-//! Intentions, which are sources in the `service-intentions` entry of their destination. Commands for single intentions
-//! change this entry.
+//! Intentions, which are sources in the `service-intentions` entry of their destination. Commands
+//! for single intentions change this entry.
 
 use std::sync::Arc;
 
@@ -28,10 +28,15 @@ fn holds(entry: &ConfigEntry, id: &str) -> bool {
 }
 
 impl Draft {
-    /// Writes an intention. It replaces the one with the same ID or, without an ID, the one between the same services.
-    pub(crate) fn put_intention(&mut self, index: u64, intention: &Intention) -> Result<bool, Rejection> {
-        // Logs of older versions may contain intentions of other namespaces. They are not supported, so these
-        // intentions match nothing.
+    /// Writes an intention. It replaces the one with the same ID or, without an ID, the one between
+    /// the same services.
+    pub(crate) fn put_intention(
+        &mut self,
+        index: u64,
+        intention: &Intention,
+    ) -> Result<bool, Rejection> {
+        // Logs of older versions may contain intentions of other namespaces. They are not
+        // supported, so these intentions match nothing.
         if !intention.is_in_default_namespace() {
             return Ok(true);
         }
@@ -43,15 +48,20 @@ impl Draft {
             && !source.legacy_id.is_empty()
             && others[same].legacy_id != source.legacy_id
         {
-            let summary = entry.and_then(|entry| entry.intentions().get(same).map(Intention::summary));
-            return Err(Rejection::Conflict(format!("duplicate intention found: {}", summary.unwrap_or_default())));
+            let summary =
+                entry.and_then(|entry| entry.intentions().get(same).map(Intention::summary));
+            return Err(Rejection::Conflict(format!(
+                "duplicate intention found: {}",
+                summary.unwrap_or_default()
+            )));
         }
         if let Some(before) = self.tables.intention(&intention.id)
             && !before.destination_name.eq_ignore_ascii_case(destination)
         {
             self.delete_source(index, &before);
         }
-        let mut entry = entry.map_or_else(|| intention.new_entry(), |entry| ConfigEntry::clone(&entry));
+        let mut entry =
+            entry.map_or_else(|| intention.new_entry(), |entry| ConfigEntry::clone(&entry));
         entry.set_sources(merged(others, source, &intention.updated_at));
         Ok(self.put_config_entry(index, entry, None))
     }
@@ -61,8 +71,10 @@ impl Draft {
         if !intention.is_in_default_namespace() {
             return;
         }
-        let existing = self.tables.config_entry(EntryKind::ServiceIntentions, &intention.destination_name);
-        let mut entry = existing.map_or_else(|| intention.new_entry(), |entry| ConfigEntry::clone(entry));
+        let existing =
+            self.tables.config_entry(EntryKind::ServiceIntentions, &intention.destination_name);
+        let mut entry =
+            existing.map_or_else(|| intention.new_entry(), |entry| ConfigEntry::clone(entry));
         let sources = entry.sources().to_vec();
         entry.create_index = match entry.create_index {
             0 => intention.create_index,
@@ -74,21 +86,34 @@ impl Draft {
     }
 
     /// Removes the intention with the given ID, or the one between two services.
-    pub(crate) fn delete_intention(&mut self, index: u64, wanted: &Intention) -> Result<bool, Rejection> {
-        let found = if wanted.id.is_empty() { Some(wanted.clone()) } else { self.tables.intention(&wanted.id) };
+    pub(crate) fn delete_intention(
+        &mut self,
+        index: u64,
+        wanted: &Intention,
+    ) -> Result<bool, Rejection> {
+        let found = if wanted.id.is_empty() {
+            Some(wanted.clone())
+        } else {
+            self.tables.intention(&wanted.id)
+        };
         match found {
             Some(found) => {
                 self.delete_source(index, &found);
                 Ok(true)
             }
-            None => Err(Rejection::Conflict(format!("Cannot delete non-existent intention: '{}'", wanted.id))),
+            None => Err(Rejection::Conflict(format!(
+                "Cannot delete non-existent intention: '{}'",
+                wanted.id
+            ))),
         }
     }
 
     /// Removes an intention from its entry, and the entry if it was the last one.
     fn delete_source(&mut self, index: u64, intention: &Intention) {
         let (kind, destination) = (EntryKind::ServiceIntentions, &intention.destination_name);
-        let Some(mut entry) = self.tables.config_entry(kind, destination).map(|entry| ConfigEntry::clone(entry)) else {
+        let Some(mut entry) =
+            self.tables.config_entry(kind, destination).map(|entry| ConfigEntry::clone(entry))
+        else {
             return;
         };
         let (gone, mut sources) = (intention.source(), entry.sources().to_vec());
@@ -110,10 +135,15 @@ impl Draft {
     }
 }
 
-/// Returns the sources with a new one, which replaces the one with the same ID or service. A source that was created
-/// with an ID keeps the ID and the fields that belong to it.
-fn merged(mut sources: Vec<IntentionSource>, mut new: IntentionSource, updated_at: &str) -> Vec<IntentionSource> {
-    let is_retained = |old: &&IntentionSource| old.is_same_service(&new) && !old.legacy_id.is_empty();
+/// Returns the sources with a new one, which replaces the one with the same ID or service. A source
+/// that was created with an ID keeps the ID and the fields that belong to it.
+fn merged(
+    mut sources: Vec<IntentionSource>,
+    mut new: IntentionSource,
+    updated_at: &str,
+) -> Vec<IntentionSource> {
+    let is_retained =
+        |old: &&IntentionSource| old.is_same_service(&new) && !old.legacy_id.is_empty();
     if let Some(old) = sources.iter().find(is_retained).filter(|_| new.legacy_id.is_empty()) {
         new.legacy_id.clone_from(&old.legacy_id);
         new.legacy_meta.clone_from(&old.legacy_meta);

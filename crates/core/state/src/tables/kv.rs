@@ -1,9 +1,11 @@
 //! KV entries and the tombstones of deleted ones.
 //!
-//! A tombstone prevents the index of a prefix from decreasing when a key under it is deleted. It is removed after some
-//! minutes. The index of the prefix may decrease then, which clients of blocking queries must handle anyway.
+//! A tombstone prevents the index of a prefix from decreasing when a key under it is deleted. It is
+//! removed after some minutes. The index of the prefix may decrease then, which clients of blocking
+//! queries must handle anyway.
 //!
-//! Entries with a TTL are additionally sorted by expiration time. The leader decides when they expire.
+//! Entries with a TTL are additionally sorted by expiration time. The leader decides when they
+//! expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,8 @@ impl Tables {
         self.kv.get(key).map_or_else(|| self.table_index(Table::Kv), |entry| entry.modify_index)
     }
 
-    /// Returns the entries that expire up to a given time, sorted by expiration time and limited to `max`.
+    /// Returns the entries that expire up to a given time, sorted by expiration time and limited to
+    /// `max`.
     pub(crate) fn due(&self, until: Timestamp, max: usize) -> impl Iterator<Item = &Arc<KvEntry>> {
         self.expiries.iter().take_while(move |entry| entry.expire_time <= until).take(max)
     }
@@ -41,8 +44,8 @@ impl Tables {
         }
         match (self.kv.max_stamp(prefix), self.tombstones.max_stamp(prefix)) {
             (0, 0) => self.table_index(Table::Kv),
-            // The keys may have been deleted together with a higher tree. Its tombstone prevents the index from
-            // decreasing.
+            // The keys may have been deleted together with a higher tree. Its tombstone prevents
+            // the index from decreasing.
             (0, tombstone_index) => tombstone_index.max(self.tombstones.max_stamp_above(prefix)),
             (live, tombstone_index) => live.max(tombstone_index),
         }
@@ -97,7 +100,9 @@ impl Draft {
         }
         let key = entry.key.clone();
         let replaced = self.tables.kv.insert(&key, Arc::clone(&entry), &mut self.changes);
-        if let Some(replaced) = replaced.filter(|replaced| replaced.expire_time != entry.expire_time) {
+        if let Some(replaced) =
+            replaced.filter(|replaced| replaced.expire_time != entry.expire_time)
+        {
             self.forget_expiry(&replaced);
         }
     }
@@ -108,7 +113,8 @@ impl Draft {
         }
     }
 
-    /// Deletes the entries that expire up to a given time, sorted by expiration time and limited to `max`.
+    /// Deletes the entries that expire up to a given time, sorted by expiration time and limited to
+    /// `max`.
     pub(crate) fn expire_keys(&mut self, index: u64, until: Timestamp, max: usize) {
         let due: Vec<Key> = self.tables.due(until, max).map(|entry| entry.key.clone()).collect();
         for key in &due {
@@ -126,11 +132,14 @@ impl Draft {
         }
     }
 
-    /// Deletes all keys under a prefix. A single tombstone for the prefix replaces one for each key.
+    /// Deletes all keys under a prefix. A single tombstone for the prefix replaces one for each
+    /// key.
     pub(crate) fn delete_keys(&mut self, index: u64, prefix: &Key) {
         let has_history = self.tables.history.limits.is_on();
-        let is_noted = |entry: &&Arc<KvEntry>| has_history || !entry.session.is_empty() || expires(entry);
-        let noted: Vec<Arc<KvEntry>> = self.tables.kv.prefix(prefix).filter(is_noted).cloned().collect();
+        let is_noted =
+            |entry: &&Arc<KvEntry>| has_history || !entry.session.is_empty() || expires(entry);
+        let noted: Vec<Arc<KvEntry>> =
+            self.tables.kv.prefix(prefix).filter(is_noted).cloned().collect();
         for entry in noted {
             self.release_lock(&entry);
             self.forget_expiry(&entry);
@@ -161,8 +170,9 @@ impl Draft {
     pub(crate) fn reap_tombstones(&mut self, up_to: u64) {
         let mut is_any = false;
         while let Some((index, key)) = self.graveyard.pop_front_if(|(index, _)| *index <= up_to) {
-            // If the key was deleted again later, the queue has another entry for it. The index below only depends on
-            // the tables, because a server that started from a snapshot has no outdated queue entries.
+            // If the key was deleted again later, the queue has another entry for it. The index
+            // below only depends on the tables, because a server that started from a snapshot has
+            // no outdated queue entries.
             if self.tables.tombstones.get(&key) == Some(&index) {
                 self.tables.tombstones.remove(&key, &mut self.changes);
                 is_any = true;

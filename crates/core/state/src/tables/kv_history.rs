@@ -1,9 +1,10 @@
-//! Previous versions of keys. They are stored when an entry is replaced or deleted, up to limits that are part of the
-//! state.
+//! Previous versions of keys. They are stored when an entry is replaced or deleted, up to limits
+//! that are part of the state.
 //!
-//! The versions of a key are sorted by index and have no gaps, because only the oldest ones are removed. The current
-//! entry is not included. If the total size is too large, the versions that were replaced first are removed, and the
-//! floor increases. Below the floor, the state of keys without an older version is unknown.
+//! The versions of a key are sorted by index and have no gaps, because only the oldest ones are
+//! removed. The current entry is not included. If the total size is too large, the versions that
+//! were replaced first are removed, and the floor increases. Below the floor, the state of keys
+//! without an older version is unknown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,10 +42,12 @@ impl Stamp for Arc<KeyHistory> {
     }
 }
 
-/// Data that only the writer needs: the end of each version, for finding the oldest one, and the total size.
+/// Data that only the writer needs: the end of each version, for finding the oldest one, and the
+/// total size.
 #[derive(Default)]
 pub(crate) struct HistoryIndex {
-    /// Index at which a version ended, with its key. One element can represent two versions of a key.
+    /// Index at which a version ended, with its key. One element can represent two versions of a
+    /// key.
     ends: BTreeSet<(u64, Key)>,
     bytes: u64,
 }
@@ -77,15 +80,17 @@ impl Tables {
         if let Some(entry) = now.filter(|entry| entry.modify_index <= index) {
             return HistoricValue::Entry(entry);
         }
-        if let Some(version) = past.and_then(|past| past.versions.iter().rfind(|version| version.index <= index)) {
+        if let Some(version) =
+            past.and_then(|past| past.versions.iter().rfind(|version| version.index <= index))
+        {
             return version.entry.as_ref().map_or(HistoricValue::Absent, HistoricValue::Entry);
         }
         let floor = past.map_or(0, |past| past.floor).max(self.history.floor);
         if index < floor { HistoricValue::UnknownBefore(floor) } else { HistoricValue::Absent }
     }
 
-    /// Returns the entries under a prefix as of an index, in key order. If they are unknown, returns the index from
-    /// which on they are known.
+    /// Returns the entries under a prefix as of an index, in key order. If they are unknown,
+    /// returns the index from which on they are known.
     pub(crate) fn keys_at(&self, prefix: &Key, index: u64) -> Result<Vec<Arc<KvEntry>>, u64> {
         if index < self.history.floor {
             return Err(self.history.floor);
@@ -112,12 +117,13 @@ impl Tables {
 }
 
 impl Draft {
-    /// Stores an entry that is about to be replaced. An entry that was written by the same command is not stored,
-    /// because it was never visible.
+    /// Stores an entry that is about to be replaced. An entry that was written by the same command
+    /// is not stored, because it was never visible.
     pub(crate) fn remember(&mut self, index: u64, entry: &Arc<KvEntry>) {
         if self.tables.history.limits.is_on() && entry.modify_index < index {
             let (time, from) = (entry.modify_time, entry.modify_index);
-            let version = KvVersion { index: from, until: index, time, entry: Some(Arc::clone(entry)) };
+            let version =
+                KvVersion { index: from, until: index, time, entry: Some(Arc::clone(entry)) };
             self.insert_version(index, &entry.key, version);
         }
     }
@@ -126,7 +132,11 @@ impl Draft {
     pub(crate) fn remember_deletion(&mut self, index: u64, entry: &Arc<KvEntry>) {
         if self.tables.history.limits.is_on() {
             self.remember(index, entry);
-            self.insert_version(index, &entry.key, KvVersion { index, until: index, time: self.time, entry: None });
+            self.insert_version(
+                index,
+                &entry.key,
+                KvVersion { index, until: index, time: self.time, entry: None },
+            );
         }
     }
 
@@ -158,10 +168,13 @@ impl Draft {
         while self.ledger.bytes > self.tables.history.limits.bytes {
             let Some((until, key)) = self.ledger.ends.pop_first() else { return };
             self.tables.history.floor = self.tables.history.floor.max(until);
-            let Some(mut history) = self.tables.key_history.get(&key).map(|history| KeyHistory::clone(history)) else {
+            let Some(mut history) =
+                self.tables.key_history.get(&key).map(|history| KeyHistory::clone(history))
+            else {
                 continue;
             };
-            let count = history.versions.iter().take_while(|version| version.until <= until).count();
+            let count =
+                history.versions.iter().take_while(|version| version.until <= until).count();
             self.drop_versions(&mut history, count);
             if history.versions.is_empty() {
                 self.tables.key_history.remove(&key, &mut self.changes);

@@ -27,7 +27,9 @@ impl Draft {
         ca.modify_index = index;
         ca.roots_index = existing.as_ref().map_or(index, |existing| existing.roots_index);
         for root in &mut ca.roots {
-            let before = existing.as_ref().and_then(|existing| existing.roots.iter().find(|other| other.id == root.id));
+            let before = existing
+                .as_ref()
+                .and_then(|existing| existing.roots.iter().find(|other| other.id == root.id));
             root.create_index = before.map_or(index, |before| before.create_index);
             root.modify_index = before.map_or(index, |before| before.modify_index);
             if before != Some(&*root) {

@@ -1,8 +1,8 @@
 //! Tables of the state. Cloning them takes constant time, and a clone is a consistent version.
 //!
-//! Rows are shared between the trees that index them by different keys. Derived data (all trees that are not in the
-//! snapshot) is kept consistent by the functions in the files of this module, which are the only ones that change the
-//! trees.
+//! Rows are shared between the trees that index them by different keys. Derived data (all trees
+//! that are not in the snapshot) is kept consistent by the functions in the files of this module,
+//! which are the only ones that change the trees.
 
 mod acl;
 mod autopilot;
@@ -25,8 +25,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use model::{
-    AutopilotConfig, ConfigEntry, DataId, HealthCheck, HeldLock, Key, KvEntry, LockDelay, MeshCa, Node, NodeCoordinate,
-    Peering, PreparedQuery, Session, Timestamp, VirtualIps,
+    AutopilotConfig, ConfigEntry, DataId, HealthCheck, HeldLock, Key, KvEntry, LockDelay, MeshCa,
+    Node, NodeCoordinate, Peering, PreparedQuery, Session, Timestamp, VirtualIps,
 };
 
 use crate::instance::Instance;
@@ -51,7 +51,8 @@ pub(crate) struct Tables {
     pub(crate) level: Level,
     /// Autopilot configuration.
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
-    /// Identities of the data of this datacenter and of the sources of its replication, by datacenter.
+    /// Identities of the data of this datacenter and of the sources of its replication, by
+    /// datacenter.
     pub(crate) data_ids: Arc<BTreeMap<String, DataId>>,
     /// Effect of restores on indexes.
     pub(crate) restored: Restored,
@@ -91,7 +92,8 @@ pub(crate) struct Tables {
     pub(crate) sessions: Tree<Arc<Session>>,
     /// Sessions by node and ID.
     pub(crate) node_sessions: Tree<Arc<Session>>,
-    /// Sessions by node, check ID and session ID, with one element for each check that the session is bound to.
+    /// Sessions by node, check ID and session ID, with one element for each check that the session
+    /// is bound to.
     pub(crate) session_checks: Tree<Arc<Session>>,
     /// Held locks by session and key.
     pub(crate) held_locks: Tree<Arc<HeldLock>>,
@@ -144,7 +146,8 @@ impl Draft {
 
     /// Like [`Self::scratch_copy`], for published tables.
     pub(crate) fn trial(tables: &Tables) -> Self {
-        let (changes, graveyard, ledger) = (Changes::ignored(), VecDeque::new(), HistoryIndex::default());
+        let (changes, graveyard, ledger) =
+            (Changes::ignored(), VecDeque::new(), HistoryIndex::default());
         Self { tables: tables.clone(), changes, graveyard, ledger, time: Timestamp::default() }
     }
 }
@@ -229,8 +232,13 @@ impl Draft {
 impl Tables {
     /// Returns the number of values in all trees that contain data.
     pub(crate) fn len(&self) -> usize {
-        let catalog = self.nodes.len() + self.services.len() + self.checks.len() + self.coordinates.len();
-        catalog + self.kv.len() + self.tombstones.len() + self.sessions.len() + self.held_locks.len()
+        let catalog =
+            self.nodes.len() + self.services.len() + self.checks.len() + self.coordinates.len();
+        catalog
+            + self.kv.len()
+            + self.tombstones.len()
+            + self.sessions.len()
+            + self.held_locks.len()
     }
 
     /// Triggers all watches, for tables that are about to be replaced completely.

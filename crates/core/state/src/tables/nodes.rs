@@ -13,7 +13,8 @@ use crate::source::Table;
 pub(crate) enum NodePlan {
     /// The node does not change.
     Keep,
-    /// The node is new or changed. `renamed_from` is its previous name if the name of its ID has changed.
+    /// The node is new or changed. `renamed_from` is its previous name if the name of its ID has
+    /// changed.
     Put { renamed_from: Option<NodeName> },
 }
 
@@ -29,7 +30,9 @@ impl Tables {
     /// Checks whether the node of a registration can be written, and returns its effect.
     pub(crate) fn plan_node(&self, registration: &Registration) -> Result<NodePlan, Rejection> {
         let by_name = self.node(&registration.node);
-        if by_name.is_some_and(|node| registration.skip_node_update || is_same_node(node, registration)) {
+        if by_name
+            .is_some_and(|node| registration.skip_node_update || is_same_node(node, registration))
+        {
             return Ok(NodePlan::Keep);
         }
         if registration.node.is_empty() {
@@ -45,23 +48,30 @@ impl Tables {
         {
             self.check_name_is_free(registration, holder, is_renamed)?;
         }
-        Ok(NodePlan::Put { renamed_from: by_id.filter(|_| is_renamed).map(|node| node.node.clone()) })
+        Ok(NodePlan::Put {
+            renamed_from: by_id.filter(|_| is_renamed).map(|node| node.node.clone()),
+        })
     }
 
-    /// Returns an error if a healthy node with another ID has the same name. A node without an ID gives up its name to
-    /// a new node with an ID, but not to one that is being renamed.
+    /// Returns an error if a healthy node with another ID has the same name. A node without an ID
+    /// gives up its name to a new node with an ID, but not to one that is being renamed.
     fn check_name_is_free(
         &self,
         registration: &Registration,
         holder: &Node,
         is_renamed: bool,
     ) -> Result<(), Rejection> {
-        let may_take_over = holder.id.eq_ignore_ascii_case(&registration.id) || (holder.id.is_empty() && !is_renamed);
-        let is_well = self.checks.get(&key([&holder.node, SERF_CHECK_ID])).is_some_and(|check| !check.is_critical());
+        let may_take_over = holder.id.eq_ignore_ascii_case(&registration.id)
+            || (holder.id.is_empty() && !is_renamed);
+        let is_well = self
+            .checks
+            .get(&key([&holder.node, SERF_CHECK_ID]))
+            .is_some_and(|check| !check.is_critical());
         if may_take_over || !is_well {
             return Ok(());
         }
-        let address = if is_renamed { format!(" ({})", registration.address) } else { String::new() };
+        let address =
+            if is_renamed { format!(" ({})", registration.address) } else { String::new() };
         Err(Rejection::Conflict(format!(
             "failed inserting node: Error while renaming Node ID: \"{}\"{address}: Node name {} is reserved by node {} \
              with name {} ({})",
@@ -82,7 +92,12 @@ fn is_same_node(node: &Node, registration: &Registration) -> bool {
 
 impl Draft {
     /// Writes the node of a registration according to its plan.
-    pub(crate) fn put_node(&mut self, index: u64, registration: &Registration, renamed_from: Option<&NodeName>) {
+    pub(crate) fn put_node(
+        &mut self,
+        index: u64,
+        registration: &Registration,
+        renamed_from: Option<&NodeName>,
+    ) {
         let mut create_index = index;
         if let Some(existing) = self.tables.node_by_id(&registration.id) {
             create_index = existing.create_index;

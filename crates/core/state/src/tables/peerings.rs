@@ -1,5 +1,5 @@
-//! Peerings by name, and imported services by peering and name. Imported services are in a separate table, so that they
-//! do not appear in queries about the local cluster.
+//! Peerings by name, and imported services by peering and name. Imported services are in a separate
+//! table, so that they do not appear in queries about the local cluster.
 
 use std::sync::Arc;
 
@@ -37,7 +37,9 @@ impl Stamp for Arc<Peering> {
 impl Imported {
     fn new(mut service: ImportedService) -> Self {
         let joined = |rows: Vec<CheckServiceNode>| {
-            rows.into_iter().map(|row| Arc::new(Instance::new(row.node, row.service, row.checks.into()))).collect()
+            rows.into_iter()
+                .map(|row| Arc::new(Instance::new(row.node, row.service, row.checks.into())))
+                .collect()
         };
         let instances = joined(std::mem::take(&mut service.instances));
         let mesh_instances = joined(std::mem::take(&mut service.mesh_instances));
@@ -46,7 +48,8 @@ impl Imported {
 
     /// Returns the service with its instances, for a snapshot.
     pub(crate) fn record(&self) -> ImportedService {
-        let rows = |instances: &[Arc<Instance>]| instances.iter().map(|instance| instance.row()).collect();
+        let rows =
+            |instances: &[Arc<Instance>]| instances.iter().map(|instance| instance.row()).collect();
         ImportedService {
             instances: rows(&self.instances),
             mesh_instances: rows(&self.mesh_instances),
@@ -62,9 +65,14 @@ impl Tables {
 }
 
 impl Draft {
-    /// Writes a peering. Returns false if it was changed concurrently. If the peering has ended, its imported services
-    /// are removed.
-    pub(crate) fn put_peering(&mut self, index: u64, mut peering: Peering, expected_index: u64) -> bool {
+    /// Writes a peering. Returns false if it was changed concurrently. If the peering has ended,
+    /// its imported services are removed.
+    pub(crate) fn put_peering(
+        &mut self,
+        index: u64,
+        mut peering: Peering,
+        expected_index: u64,
+    ) -> bool {
         let existing = self.tables.peering(&peering.name);
         if existing.map_or(0, |existing| existing.modify_index) != expected_index {
             return false;
@@ -85,8 +93,8 @@ impl Draft {
         self.tables.peerings.insert(&key, peering, &mut self.changes);
     }
 
-    /// Removes the peering with this name and ID, and all services that were imported over it. Unknown peerings are
-    /// ignored.
+    /// Removes the peering with this name and ID, and all services that were imported over it.
+    /// Unknown peerings are ignored.
     pub(crate) fn delete_peering(&mut self, index: u64, name: &str, id: &str) {
         if self.tables.peering(name).is_none_or(|peering| peering.id != id) {
             return;
@@ -96,7 +104,8 @@ impl Draft {
         self.bump(Table::Peerings, index);
     }
 
-    /// Updates and removes imported services. Returns false if the peering does not exist or has ended.
+    /// Updates and removes imported services. Returns false if the peering does not exist or has
+    /// ended.
     pub(crate) fn import_services(
         &mut self,
         index: u64,
@@ -105,7 +114,11 @@ impl Draft {
         services: Vec<ImportedService>,
         removed: &[ServiceName],
     ) -> bool {
-        if self.tables.peering(name).is_none_or(|peering| peering.id != id || peering.state.is_over()) {
+        if self
+            .tables
+            .peering(name)
+            .is_none_or(|peering| peering.id != id || peering.state.is_over())
+        {
             return false;
         }
         for service in removed {
@@ -125,7 +138,11 @@ impl Draft {
     /// Adds an imported service to its tree. Indexes do not change.
     pub(crate) fn insert_imported(&mut self, service: ImportedService) {
         let key = key([&service.peer, &service.service]);
-        self.tables.imported_services.insert(&key, Arc::new(Imported::new(service)), &mut self.changes);
+        self.tables.imported_services.insert(
+            &key,
+            Arc::new(Imported::new(service)),
+            &mut self.changes,
+        );
     }
 
     fn delete_imported(&mut self, index: u64, name: &str) {

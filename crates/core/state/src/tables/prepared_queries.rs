@@ -9,7 +9,8 @@ use crate::key::key;
 use crate::limits::TEMPLATE_NAME_BYTES_MAX;
 use crate::source::Table;
 
-/// Returns the key of a template. It has no end marker, because templates are found by the longest prefix of a name.
+/// Returns the key of a template. It has no end marker, because templates are found by the longest
+/// prefix of a name.
 fn template_key(name: &str) -> Vec<u8> {
     name.to_lowercase().into_bytes()
 }
@@ -18,7 +19,9 @@ impl Tables {
     /// Returns the template with the longest matching name prefix, ignoring case.
     pub(crate) fn template_for(&self, name: &str) -> Option<&Arc<PreparedQuery>> {
         let name = template_key(name);
-        (0..=name.len().min(TEMPLATE_NAME_BYTES_MAX)).rev().find_map(|length| self.query_templates.get(&name[..length]))
+        (0..=name.len().min(TEMPLATE_NAME_BYTES_MAX))
+            .rev()
+            .find_map(|length| self.query_templates.get(&name[..length]))
     }
 }
 
@@ -28,13 +31,25 @@ impl Draft {
         self.take_prepared_query(&query.id);
         let changes = &mut self.changes;
         if !query.name.is_empty() {
-            self.tables.prepared_query_names.insert(&key([&query.name]), Arc::clone(&query), changes);
+            self.tables.prepared_query_names.insert(
+                &key([&query.name]),
+                Arc::clone(&query),
+                changes,
+            );
         }
         if !query.session.is_empty() {
-            self.tables.session_queries.insert(&key([&query.session, &query.id]), Arc::clone(&query), changes);
+            self.tables.session_queries.insert(
+                &key([&query.session, &query.id]),
+                Arc::clone(&query),
+                changes,
+            );
         }
         if query.is_template() {
-            self.tables.query_templates.insert(&template_key(&query.name), Arc::clone(&query), changes);
+            self.tables.query_templates.insert(
+                &template_key(&query.name),
+                Arc::clone(&query),
+                changes,
+            );
         }
         self.tables.prepared_queries.insert(&key([&query.id]), query, changes);
     }
@@ -48,8 +63,12 @@ impl Draft {
 
     /// Removes the queries that are bound to a session.
     pub(crate) fn delete_prepared_queries_of(&mut self, index: u64, session: &str) {
-        let bound: Vec<String> =
-            self.tables.session_queries.prefix(&key([session])).map(|query| query.id.clone()).collect();
+        let bound: Vec<String> = self
+            .tables
+            .session_queries
+            .prefix(&key([session]))
+            .map(|query| query.id.clone())
+            .collect();
         for id in bound {
             self.delete_prepared_query(index, &id);
         }
@@ -57,7 +76,9 @@ impl Draft {
 
     fn take_prepared_query(&mut self, id: &str) -> bool {
         let changes = &mut self.changes;
-        let Some(query) = self.tables.prepared_queries.remove(&key([id]), changes) else { return false };
+        let Some(query) = self.tables.prepared_queries.remove(&key([id]), changes) else {
+            return false;
+        };
         if !query.name.is_empty() {
             self.tables.prepared_query_names.remove(&key([&query.name]), changes);
         }

@@ -27,9 +27,11 @@ impl Draft {
 
     /// Adds virtual addresses to the instances of a snapshot from an older version.
     pub(crate) fn add_missing_virtual_addresses(&mut self) {
-        let is_untagged =
-            |instance: &&Arc<Instance>| !instance.service.tagged_addresses.contains_key(VIRTUAL_ADDRESS_TAG);
-        let untagged: Vec<_> = self.tables.mesh_instances.iter().filter(is_untagged).cloned().collect();
+        let is_untagged = |instance: &&Arc<Instance>| {
+            !instance.service.tagged_addresses.contains_key(VIRTUAL_ADDRESS_TAG)
+        };
+        let untagged: Vec<_> =
+            self.tables.mesh_instances.iter().filter(is_untagged).cloned().collect();
         for instance in untagged {
             let mut service = NodeService::clone(&instance.service);
             self.add_virtual_address(self.tables.index, &mut service);
@@ -40,7 +42,8 @@ impl Draft {
     /// Adds or updates an instance on an existing node. An equal definition changes nothing.
     pub(crate) fn put_service(&mut self, index: u64, node: &str, mut service: NodeService) {
         self.add_virtual_address(index, &mut service);
-        let existing = self.tables.instance(node, &service.id).map(|instance| Arc::clone(&instance.service));
+        let existing =
+            self.tables.instance(node, &service.id).map(|instance| Arc::clone(&instance.service));
         if existing.as_ref().is_some_and(|existing| existing.is_same_definition(&service)) {
             return;
         }
@@ -50,20 +53,30 @@ impl Draft {
         if let Some(existing) = &existing
             && !existing.service.eq_ignore_ascii_case(&name)
         {
-            self.tables.instances.remove(&key([&existing.service, node, &existing.id]), &mut self.changes);
+            self.tables
+                .instances
+                .remove(&key([&existing.service, node, &existing.id]), &mut self.changes);
             self.update_service_index(&existing.service, index);
         }
         let destination = service.mesh_destination();
         if let Some(existing) = &existing
             && let Some(before) = existing.mesh_destination()
-            && destination.as_ref().is_none_or(|destination| !destination.eq_ignore_ascii_case(&before))
+            && destination
+                .as_ref()
+                .is_none_or(|destination| !destination.eq_ignore_ascii_case(&before))
         {
-            self.tables.mesh_instances.remove(&key([&before, node, &existing.id]), &mut self.changes);
+            self.tables
+                .mesh_instances
+                .remove(&key([&before, node, &existing.id]), &mut self.changes);
             self.update_mesh_index(&before, index);
         }
         let service = Arc::new(service);
         let is_known_name = existing.as_ref().is_some_and(|existing| existing.kind == service.kind)
-            || self.tables.instances.prefix(&key([&name])).any(|instance| instance.service.kind == service.kind);
+            || self
+                .tables
+                .instances
+                .prefix(&key([&name]))
+                .any(|instance| instance.service.kind == service.kind);
         self.insert_service(node, Arc::clone(&service));
         if !is_known_name {
             self.bump(Table::ServiceNames, index);
@@ -72,19 +85,24 @@ impl Draft {
         self.bump_instance(&service, index);
     }
 
-    /// Adds an instance to its trees and joins it with its node and checks. Indexes do not change. If the node does not
-    /// exist, nothing happens.
+    /// Adds an instance to its trees and joins it with its node and checks. Indexes do not change.
+    /// If the node does not exist, nothing happens.
     pub(crate) fn insert_service(&mut self, node: &str, service: Arc<NodeService>) {
         let Some(node) = self.tables.node(node).cloned() else { return };
         let of_node = self.checks_attached_to(&node.node, "");
         let checks = self.checks_with(&node.node, &service.id, of_node);
         let instance = Arc::new(Instance::new(node, service, checks));
         let (node, service) = (&instance.node.node, &instance.service);
-        let (by_node, by_name) = (key([node, &service.id]), key([&service.service, node, &service.id]));
+        let (by_node, by_name) =
+            (key([node, &service.id]), key([&service.service, node, &service.id]));
         self.tables.services.insert(&by_node, Arc::clone(&instance), &mut self.changes);
         if let Some(destination) = service.mesh_destination() {
             let by_destination = key([&destination, node, &service.id]);
-            self.tables.mesh_instances.insert(&by_destination, Arc::clone(&instance), &mut self.changes);
+            self.tables.mesh_instances.insert(
+                &by_destination,
+                Arc::clone(&instance),
+                &mut self.changes,
+            );
         }
         self.tables.instances.insert(&by_name, instance, &mut self.changes);
     }
@@ -102,15 +120,21 @@ impl Draft {
         self.bump(Table::Services, index);
         self.update_service_index(&service.service, index);
         if let Some(destination) = service.mesh_destination() {
-            self.tables.mesh_instances.remove(&key([&destination, node, service_id]), &mut self.changes);
+            self.tables
+                .mesh_instances
+                .remove(&key([&destination, node, service_id]), &mut self.changes);
             self.update_mesh_index(&destination, index);
         }
     }
 
     /// Updates all instances of a node, after the node or a node check has changed.
     pub(crate) fn join_node(&mut self, node: &str) {
-        let services: Vec<_> =
-            self.tables.services.prefix(&key([node])).map(|instance| Arc::clone(&instance.service)).collect();
+        let services: Vec<_> = self
+            .tables
+            .services
+            .prefix(&key([node]))
+            .map(|instance| Arc::clone(&instance.service))
+            .collect();
         for service in services {
             self.insert_service(node, service);
         }
@@ -118,7 +142,9 @@ impl Draft {
 
     /// Updates an instance after one of its checks has changed.
     pub(crate) fn join_instance(&mut self, node: &str, service_id: &str) {
-        if let Some(service) = self.tables.instance(node, service_id).map(|instance| Arc::clone(&instance.service)) {
+        if let Some(service) =
+            self.tables.instance(node, service_id).map(|instance| Arc::clone(&instance.service))
+        {
             self.insert_service(node, service);
         }
     }
@@ -127,7 +153,12 @@ impl Draft {
         self.tables.attached_checks.prefix(&key([node, service_id])).cloned().collect()
     }
 
-    fn checks_with(&self, node: &str, service_id: &str, mut checks: Vec<Arc<HealthCheck>>) -> Arc<[Arc<HealthCheck>]> {
+    fn checks_with(
+        &self,
+        node: &str,
+        service_id: &str,
+        mut checks: Vec<Arc<HealthCheck>>,
+    ) -> Arc<[Arc<HealthCheck>]> {
         if !service_id.is_empty() {
             checks.extend(self.tables.attached_checks.prefix(&key([node, service_id])).cloned());
         }

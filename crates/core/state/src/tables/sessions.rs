@@ -1,12 +1,15 @@
 //! Sessions, their held locks, and lock-delays.
 //!
-//! A session ends with its node, with any check that it is bound to, or when it is destroyed. For an expired session,
-//! the leader proposes its destruction. The state only contains the start of a lock-delay, and the leader determines
-//! when it has expired.
+//! A session ends with its node, with any check that it is bound to, or when it is destroyed. For
+//! an expired session, the leader proposes its destruction. The state only contains the start of a
+//! lock-delay, and the leader determines when it has expired.
 
 use std::sync::Arc;
 
-use model::{CheckId, HealthCheck, HeldLock, Key, KvEntry, LockDelay, Session, SessionBehavior, SessionId, Status};
+use model::{
+    CheckId, HealthCheck, HeldLock, Key, KvEntry, LockDelay, Session, SessionBehavior, SessionId,
+    Status,
+};
 
 use super::{Draft, Tables};
 use crate::key::{Bytes, key};
@@ -25,7 +28,8 @@ impl Tables {
         self.sessions.get(&key([id]))
     }
 
-    /// Returns the Raft index at which the current holder of an entry acquired the lock; 0 if it is not locked.
+    /// Returns the Raft index at which the current holder of an entry acquired the lock; 0 if it is
+    /// not locked.
     pub(crate) fn fencing_token(&self, entry: &KvEntry) -> u64 {
         if entry.session.is_empty() {
             return 0;
@@ -75,10 +79,12 @@ impl Draft {
         self.tables.lock_delays.insert(&at, Arc::new(delay), &mut self.changes);
     }
 
-    /// Destroys a session. Its keys are released or deleted, and cannot be locked during its lock-delay. Unknown
-    /// sessions are ignored.
+    /// Destroys a session. Its keys are released or deleted, and cannot be locked during its
+    /// lock-delay. Unknown sessions are ignored.
     pub(crate) fn invalidate_session(&mut self, index: u64, id: &SessionId) {
-        let Some(session) = self.tables.sessions.remove(&key([id]), &mut self.changes) else { return };
+        let Some(session) = self.tables.sessions.remove(&key([id]), &mut self.changes) else {
+            return;
+        };
         self.tables.node_sessions.remove(&key([&session.node, id]), &mut self.changes);
         for check in session.bound_checks() {
             self.tables.session_checks.remove(&key([&session.node, check, id]), &mut self.changes);
@@ -99,7 +105,8 @@ impl Draft {
         self.bump(Table::Sessions, index);
     }
 
-    /// Sets the status of the checks that follow a session: those of type `session` on its node that refer to it.
+    /// Sets the status of the checks that follow a session: those of type `session` on its node
+    /// that refer to it.
     fn refresh_session_checks(&mut self, index: u64, session: &Session, status: Status) {
         let follows = |check: &&Arc<HealthCheck>| {
             let named = check.definition.session_name.as_str();
@@ -120,7 +127,11 @@ impl Draft {
         match behavior {
             SessionBehavior::Release => {
                 self.release_lock(&entry);
-                let free = KvEntry { session: SessionId::default(), modify_index: index, ..KvEntry::clone(&entry) };
+                let free = KvEntry {
+                    session: SessionId::default(),
+                    modify_index: index,
+                    ..KvEntry::clone(&entry)
+                };
                 self.put_entry(index, free);
             }
             SessionBehavior::Delete => self.delete_key(index, locked),
@@ -129,8 +140,12 @@ impl Draft {
 
     /// Destroys all sessions on a node.
     pub(crate) fn invalidate_sessions_on(&mut self, index: u64, node: &str) {
-        let sessions: Vec<SessionId> =
-            self.tables.node_sessions.prefix(&key([node])).map(|session| session.id.clone()).collect();
+        let sessions: Vec<SessionId> = self
+            .tables
+            .node_sessions
+            .prefix(&key([node]))
+            .map(|session| session.id.clone())
+            .collect();
         for id in sessions {
             self.invalidate_session(index, &id);
         }
@@ -138,8 +153,12 @@ impl Draft {
 
     /// Destroys all sessions that are bound to a check.
     pub(crate) fn invalidate_sessions_bound_to(&mut self, index: u64, node: &str, check: &CheckId) {
-        let sessions: Vec<SessionId> =
-            self.tables.session_checks.prefix(&key([node, check])).map(|session| session.id.clone()).collect();
+        let sessions: Vec<SessionId> = self
+            .tables
+            .session_checks
+            .prefix(&key([node, check]))
+            .map(|session| session.id.clone())
+            .collect();
         for id in sessions {
             self.invalidate_session(index, &id);
         }

@@ -22,19 +22,29 @@ impl Tables {
     }
 
     /// Returns the other services to which some of these addresses are assigned.
-    pub(crate) fn holders(&self, service: &str, addresses: &BTreeSet<String>) -> BTreeSet<ServiceName> {
-        let others = self.virtual_ips.iter().filter(|other| !other.service.eq_ignore_ascii_case(service));
-        others.filter(|other| !other.manual.is_disjoint(addresses)).map(|other| other.service.clone()).collect()
+    pub(crate) fn holders(
+        &self,
+        service: &str,
+        addresses: &BTreeSet<String>,
+    ) -> BTreeSet<ServiceName> {
+        let others =
+            self.virtual_ips.iter().filter(|other| !other.service.eq_ignore_ascii_case(service));
+        others
+            .filter(|other| !other.manual.is_disjoint(addresses))
+            .map(|other| other.service.clone())
+            .collect()
     }
 }
 
-/// Returns the offset in the range at which the search for a free address starts. It only depends on the name, so a
-/// service has the same address in every datacenter and after it is registered again.
+/// Returns the offset in the range at which the search for a free address starts. It only depends
+/// on the name, so a service has the same address in every datacenter and after it is registered
+/// again.
 fn preferred(service: &str) -> u32 {
     const BASIS: u32 = 0x811c_9dc5;
     const PRIME: u32 = 0x0100_0193;
-    let hash =
-        service.bytes().fold(BASIS, |hash, byte| (hash ^ u32::from(byte.to_ascii_lowercase())).wrapping_mul(PRIME));
+    let hash = service.bytes().fold(BASIS, |hash, byte| {
+        (hash ^ u32::from(byte.to_ascii_lowercase())).wrapping_mul(PRIME)
+    });
     hash % COUNT
 }
 
@@ -46,7 +56,8 @@ impl Draft {
             return allocated;
         }
         let existing = existing.map(|existing| VirtualIps::clone(existing)).unwrap_or_default();
-        let candidates = (0..COUNT).map(|step| FIRST + preferred(service).wrapping_add(step) % COUNT);
+        let candidates =
+            (0..COUNT).map(|step| FIRST + preferred(service).wrapping_add(step) % COUNT);
         let is_taken = |address: &Ipv4Addr| {
             let text = address.to_string();
             self.tables
@@ -56,33 +67,43 @@ impl Draft {
         };
         let free = candidates.map(Ipv4Addr::from).find(|address| !is_taken(address));
         let address = free.unwrap_or(Ipv4Addr::from(FIRST));
-        self.insert_virtual_ips(VirtualIps { service: service.clone(), allocated: Some(address), ..existing });
+        self.insert_virtual_ips(VirtualIps {
+            service: service.clone(),
+            allocated: Some(address),
+            ..existing
+        });
         self.bump(Table::VirtualIps, index);
         address
     }
 
     /// Releases the allocated address of a service without mesh endpoints.
     pub(crate) fn release_virtual_ip(&mut self, index: u64, service: &str) {
-        let Some(existing) = self.tables.virtual_ips_of(service).map(|existing| VirtualIps::clone(existing)) else {
+        let Some(existing) =
+            self.tables.virtual_ips_of(service).map(|existing| VirtualIps::clone(existing))
+        else {
             return;
         };
         self.keep_or_remove(VirtualIps { allocated: None, ..existing });
         self.bump(Table::VirtualIps, index);
     }
 
-    /// Assigns addresses to a service. Returns false if this would remove them from other services than expected.
+    /// Assigns addresses to a service. Returns false if this would remove them from other services
+    /// than expected.
     pub(crate) fn assign_virtual_ips(&mut self, index: u64, change: VirtualIpChange) -> bool {
         let VirtualIpChange { service, addresses, taken_from } = change;
         if self.tables.holders(&service, &addresses) != taken_from {
             return false;
         }
         for other in &taken_from {
-            if let Some(other) = self.tables.virtual_ips_of(other).map(|other| VirtualIps::clone(other)) {
+            if let Some(other) =
+                self.tables.virtual_ips_of(other).map(|other| VirtualIps::clone(other))
+            {
                 let manual = other.manual.difference(&addresses).cloned().collect();
                 self.keep_or_remove(VirtualIps { manual, ..other });
             }
         }
-        let allocated = self.tables.virtual_ips_of(&service).and_then(|existing| existing.allocated);
+        let allocated =
+            self.tables.virtual_ips_of(&service).and_then(|existing| existing.allocated);
         self.keep_or_remove(VirtualIps { service, allocated, manual: addresses });
         self.bump(Table::VirtualIps, index);
         true
@@ -110,8 +131,10 @@ mod tests {
     #[test]
     fn each_service_has_a_unique_address_derived_from_its_name() {
         let mut draft = Draft::default();
-        let names: Vec<ServiceName> = (0..200).map(|number| ServiceName::from(format!("s{number}").as_str())).collect();
-        let addresses: BTreeSet<_> = names.iter().map(|name| draft.allocate_virtual_ip(1, name)).collect();
+        let names: Vec<ServiceName> =
+            (0..200).map(|number| ServiceName::from(format!("s{number}").as_str())).collect();
+        let addresses: BTreeSet<_> =
+            names.iter().map(|name| draft.allocate_virtual_ip(1, name)).collect();
         assert_eq!(addresses.len(), names.len());
         assert!(addresses.iter().all(|address| address.octets()[0] >= 240));
         let before = draft.allocate_virtual_ip(2, &names[7]);
@@ -131,8 +154,12 @@ mod tests {
         assert!(draft.assign_virtual_ips(1, change("one", &["1.1.1.1", "2.2.2.2"], &[])));
         assert!(!draft.assign_virtual_ips(2, change("two", &["2.2.2.2"], &[])));
         assert!(draft.assign_virtual_ips(3, change("two", &["2.2.2.2"], &["one"])));
-        let manual =
-            |name: &str| draft.tables.virtual_ips_of(name).map(|it| it.manual.iter().cloned().collect::<Vec<_>>());
+        let manual = |name: &str| {
+            draft
+                .tables
+                .virtual_ips_of(name)
+                .map(|it| it.manual.iter().cloned().collect::<Vec<_>>())
+        };
         assert_eq!(manual("one"), Some(vec!["1.1.1.1".to_owned()]));
         assert_eq!(manual("two"), Some(vec!["2.2.2.2".to_owned()]));
     }

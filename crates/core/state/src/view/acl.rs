@@ -25,10 +25,15 @@ impl View {
     /// Returns the record that a token, as it is in this view, may write these objects.
     #[must_use]
     pub fn authorization(&self, accessor: &str, objects: WriteSet) -> Authorization {
-        Authorization { accessor: accessor.to_owned(), version: self.permission_version(accessor), objects }
+        Authorization {
+            accessor: accessor.to_owned(),
+            version: self.permission_version(accessor),
+            objects,
+        }
     }
 
-    /// Returns the version of a token with its roles and policies. It is constant for tokens that are not stored here.
+    /// Returns the version of a token with its roles and policies. It is constant for tokens that
+    /// are not stored here.
     #[must_use]
     pub fn permission_version(&self, accessor: &str) -> PermissionVersion {
         self.tables.permission_version(accessor)

@@ -46,7 +46,8 @@ impl View {
             time: entry.modify_time,
             entry: Some(Arc::clone(entry)),
         });
-        let past = self.tables.key_history.get(key).map(|history| history.versions.iter().rev().cloned());
+        let past =
+            self.tables.key_history.get(key).map(|history| history.versions.iter().rev().cloned());
         Ok(now.into_iter().chain(past.into_iter().flatten()).collect())
     }
 
@@ -69,7 +70,9 @@ impl View {
     /// Returns an error if some of them are not available.
     pub fn kv_under_at(&self, prefix: &Key, index: u64) -> Result<Vec<Arc<KvEntry>>, HistoryError> {
         self.check_index(index)?;
-        self.tables.keys_at(prefix, index).map_err(|oldest| HistoryError::Forgotten { index, oldest })
+        self.tables
+            .keys_at(prefix, index)
+            .map_err(|oldest| HistoryError::Forgotten { index, oldest })
     }
 
     /// Returns the limits of the key history.

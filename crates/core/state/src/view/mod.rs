@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{
-    AutopilotConfig, ConfigEntry, DataId, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince, LockDelay, MeshCa,
-    Node, NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnRead, TxnResponse,
-    VirtualIps, WILDCARD,
+    AutopilotConfig, ConfigEntry, DataId, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince,
+    LockDelay, MeshCa, Node, NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session,
+    Timestamp, TxnRead, TxnResponse, VirtualIps, WILDCARD,
 };
 
 use crate::apply::{self, read_all};
@@ -17,13 +17,15 @@ use crate::instance::Instance;
 use crate::key::key;
 use crate::snapshot::Snapshot;
 use crate::source::{Source, Table};
-use crate::tables::{Draft, EXTINCTION, FORGOTTEN, Imported, MESH_EXTINCTION, Tables, mesh_key, service_key};
+use crate::tables::{
+    Draft, EXTINCTION, FORGOTTEN, Imported, MESH_EXTINCTION, Tables, mesh_key, service_key,
+};
 use crate::watch::Watches;
 
 pub use kv_history::HistoryError;
 
-/// Immutable version of the state. A view does not block the writer, but it keeps its memory allocated, so drop it
-/// before waiting.
+/// Immutable version of the state. A view does not block the writer, but it keeps its memory
+/// allocated, so drop it before waiting.
 pub struct View {
     pub(crate) tables: Tables,
 }
@@ -45,8 +47,8 @@ impl View {
         self.tables.level
     }
 
-    /// Returns the view after one more command, to preview its effect. Other readers do not see it, and nothing is
-    /// changed.
+    /// Returns the view after one more command, to preview its effect. Other readers do not see it,
+    /// and nothing is changed.
     #[must_use]
     pub fn after(&self, command: &[u8]) -> Self {
         let mut draft = Draft::trial(&self.tables);
@@ -97,8 +99,9 @@ impl View {
         self.tables.staged.as_ref().map(|staged| staged.id)
     }
 
-    /// Returns the index of results that depend on this source; 0 if there was never any data. It is at least the index
-    /// of the last restore, regardless of the restored objects, so that indexes never decrease.
+    /// Returns the index of results that depend on this source; 0 if there was never any data. It
+    /// is at least the index of the last restore, regardless of the restored objects, so that
+    /// indexes never decrease.
     #[must_use]
     pub fn index_of(&self, source: Source<'_>) -> u64 {
         self.index_by_tables(source).max(self.tables.restored.index)
@@ -122,7 +125,10 @@ impl View {
             Source::Session(_) | Source::NodeSessions(_) => tables.table_index(Table::Sessions),
             Source::Imported(peer, service) => {
                 let found = self.imported_service(peer, service);
-                found.map_or_else(|| tables.table_index(Table::ImportedServices), |found| found.service.modify_index)
+                found.map_or_else(
+                    || tables.table_index(Table::ImportedServices),
+                    |found| found.service.modify_index,
+                )
             }
         }
     }
@@ -149,8 +155,12 @@ impl View {
             Source::Gateway(_) => self.table_watches(GATEWAY_TABLES),
             Source::Node(_) => self.table_watches(NODE_TABLES),
             Source::Session(id) => Watches::one(tables.sessions.watch_key(&key([id]))),
-            Source::NodeSessions(node) => Watches::one(tables.node_sessions.watch_prefix(&key([node]))),
-            Source::Imported(peer, service) => Watches::one(tables.imported_services.watch_key(&key([peer, service]))),
+            Source::NodeSessions(node) => {
+                Watches::one(tables.node_sessions.watch_prefix(&key([node])))
+            }
+            Source::Imported(peer, service) => {
+                Watches::one(tables.imported_services.watch_key(&key([peer, service])))
+            }
         }
     }
 
@@ -170,14 +180,15 @@ impl View {
         watches
     }
 
-    /// Returns the index of the gateways of a kind that lead to a service, based on the config entries and the gateway
-    /// instances.
+    /// Returns the index of the gateways of a kind that lead to a service, based on the config
+    /// entries and the gateway instances.
     fn gateways_index(&self, kind: EntryKind, service: &str) -> u64 {
         if self.config_entries_of(kind).next().is_none() {
             return 0;
         }
         let instances = self.gateways_to(kind, service).into_iter();
-        let instances = instances.map(|gateway| self.named_index(&service_key(&gateway), EXTINCTION)).max();
+        let instances =
+            instances.map(|gateway| self.named_index(&service_key(&gateway), EXTINCTION)).max();
         self.tables.tables_index(GATEWAY_TABLES).max(instances.unwrap_or(0))
     }
 
@@ -234,7 +245,11 @@ impl View {
     }
 
     /// Returns the instances of the gateways of a kind that lead to a service.
-    pub fn gateway_instances(&self, kind: EntryKind, service: &str) -> impl Iterator<Item = &Arc<Instance>> {
+    pub fn gateway_instances(
+        &self,
+        kind: EntryKind,
+        service: &str,
+    ) -> impl Iterator<Item = &Arc<Instance>> {
         let gateways = self.gateways_to(kind, service).into_iter();
         gateways.flat_map(|gateway| self.tables.instances.prefix(&key([&gateway])))
     }
@@ -275,8 +290,10 @@ impl View {
     /// Returns the intentions for a destination service, including wildcard intentions.
     #[must_use]
     pub fn intentions_to(&self, destination: &str) -> Vec<Intention> {
-        let names = [destination, WILDCARD].into_iter().take(if destination == WILDCARD { 1 } else { 2 });
-        let entries = names.filter_map(|name| self.config_entry(EntryKind::ServiceIntentions, name));
+        let names =
+            [destination, WILDCARD].into_iter().take(if destination == WILDCARD { 1 } else { 2 });
+        let entries =
+            names.filter_map(|name| self.config_entry(EntryKind::ServiceIntentions, name));
         entries.flat_map(|entry| entry.intentions()).collect()
     }
 
@@ -288,7 +305,11 @@ impl View {
 
     /// Returns the other services to which some of these addresses are assigned.
     #[must_use]
-    pub fn virtual_ip_holders(&self, service: &str, addresses: &BTreeSet<String>) -> BTreeSet<ServiceName> {
+    pub fn virtual_ip_holders(
+        &self,
+        service: &str,
+        addresses: &BTreeSet<String>,
+    ) -> BTreeSet<ServiceName> {
         self.tables.holders(service, addresses)
     }
 
@@ -358,8 +379,8 @@ impl View {
         Watches::one(self.tables.expiries.watch_prefix(&[]))
     }
 
-    /// Returns the fencing token of an entry in this view: the Raft index at which its lock was acquired, or 0 if it is
-    /// not locked.
+    /// Returns the fencing token of an entry in this view: the Raft index at which its lock was
+    /// acquired, or 0 if it is not locked.
     #[must_use]
     pub fn fencing_token(&self, entry: &KvEntry) -> u64 {
         self.tables.fencing_token(entry)
@@ -406,7 +427,12 @@ impl View {
         let above = tables.tombstones.max_stamp_above(prefix);
         let tombstones = tables.tombstones.newer(prefix, since);
         KvSince {
-            entries: tables.kv.newer(prefix, since).into_iter().map(|(_, entry)| Arc::clone(entry)).collect(),
+            entries: tables
+                .kv
+                .newer(prefix, since)
+                .into_iter()
+                .map(|(_, entry)| Arc::clone(entry))
+                .collect(),
             deleted: tombstones.into_iter().map(|(key, index)| (Key::new(key), *index)).collect(),
             is_complete: since >= forgotten && above <= since,
             index: tables.index,
@@ -418,8 +444,8 @@ impl View {
         self.tables.coordinates.iter()
     }
 
-    /// Returns the coordinates of a node (ignoring case), sorted by segment. Agents only have one, in the empty
-    /// segment.
+    /// Returns the coordinates of a node (ignoring case), sorted by segment. Agents only have one,
+    /// in the empty segment.
     pub fn coordinates_of(&self, node: &str) -> impl Iterator<Item = &Arc<NodeCoordinate>> {
         self.tables.coordinates.prefix(&key([node]))
     }
@@ -435,7 +461,8 @@ impl View {
         self.tables.prepared_queries.get(&key([id]))
     }
 
-    /// Returns the prepared query with this name, ignoring case. A template is only found by its exact name.
+    /// Returns the prepared query with this name, ignoring case. A template is only found by its
+    /// exact name.
     #[must_use]
     pub fn prepared_query_named(&self, name: &str) -> Option<&Arc<PreparedQuery>> {
         self.tables.prepared_query_names.get(&key([name]))

@@ -1,17 +1,19 @@
-//! Tests of the command encoding: golden files, forward and backward compatibility, and arbitrary input.
+//! Tests of the command encoding: golden files, forward and backward compatibility, and arbitrary
+//! input.
 
 use model::{
-    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange, AutopilotConfig, Blob,
-    CaRoot, ConfigEntry, Coordinate, DataId, Deregistration, EntryKind, ExportVersion, HealthCheck, ImportedService,
-    Intention, Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeService,
-    ObjectVerb, Peering, PeeringState, PreparedQuery, QueryDns, Registration, ServiceCheck, ServiceQuery, Session,
+    AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange,
+    AutopilotConfig, Blob, CaRoot, ConfigEntry, Coordinate, DataId, Deregistration, EntryKind,
+    ExportVersion, HealthCheck, ImportedService, Intention, Key, KvChange, KvCopy, KvHistoryLimits,
+    KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeService, ObjectVerb, Peering,
+    PeeringState, PreparedQuery, QueryDns, Registration, ServiceCheck, ServiceQuery, Session,
     SessionBehavior, Timestamp, Token, TxnOp, TxnRead, VirtualIpChange, hex,
 };
 use proptest::prelude::*;
 use serde::Serialize;
 use state::{
-    AclCommand, Command, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, Outcome, PutConfigEntry,
-    PutDataId, PutMeshCa, PutPeering, RestoreChange, RestoreStep, Store,
+    AclCommand, Command, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices,
+    Outcome, PutConfigEntry, PutDataId, PutMeshCa, PutPeering, RestoreChange, RestoreStep, Store,
 };
 
 const GOLDEN: &str = "tests/golden/commands.txt";
@@ -56,7 +58,10 @@ fn session() -> Session {
         behavior: SessionBehavior::Delete,
         ttl: "10s".to_owned(),
         node_checks: Some(vec!["serfHealth".into()]),
-        service_checks: Some(vec![ServiceCheck { id: "alive".into(), namespace: "default".to_owned() }]),
+        service_checks: Some(vec![ServiceCheck {
+            id: "alive".into(),
+            namespace: "default".to_owned(),
+        }]),
         checks: vec!["old".into()],
         create_index: 0,
         modify_index: 0,
@@ -90,7 +95,10 @@ fn acl_token() -> AclToken {
         accessor_id: "11111111-2222-3333-4444-555555555555".to_owned(),
         secret_id: Token::new("11111111-2222-3333-4444-666666666666"),
         policies: vec![AclLink { id: "p".to_owned(), name: String::new() }],
-        node_identities: vec![NodeIdentity { node_name: "n1".to_owned(), datacenter: "dc1".to_owned() }],
+        node_identities: vec![NodeIdentity {
+            node_name: "n1".to_owned(),
+            datacenter: "dc1".to_owned(),
+        }],
         expiration_time: Some(Timestamp(1_800_000_000_000_000_000)),
         local: true,
         hash: Blob::new(&b"h"[..]),
@@ -114,7 +122,10 @@ fn role() -> AclRole {
         id: "44444444-2222-3333-4444-555555555555".to_owned(),
         name: "r".to_owned(),
         policies: vec![AclLink { id: policy().id, name: String::new() }],
-        node_identities: vec![NodeIdentity { node_name: "n1".to_owned(), datacenter: "dc1".to_owned() }],
+        node_identities: vec![NodeIdentity {
+            node_name: "n1".to_owned(),
+            datacenter: "dc1".to_owned(),
+        }],
         ..AclRole::default()
     }
 }
@@ -141,7 +152,8 @@ fn auth_method() -> AclAuthMethod {
 }
 
 fn mesh_ca() -> MeshCa {
-    let root = CaRoot { id: "aa:bb".to_owned(), serial_number: 9, active: true, ..CaRoot::default() };
+    let root =
+        CaRoot { id: "aa:bb".to_owned(), serial_number: 9, active: true, ..CaRoot::default() };
     MeshCa {
         cluster_id: "77777777-2222-3333-4444-555555555555".to_owned(),
         config: serde_json::json!({"Provider": "consul"}),
@@ -189,7 +201,11 @@ fn peering() -> Peering {
 }
 
 fn import() -> ImportServices {
-    let service = ImportedService { service: "web".into(), version: ExportVersion(9, 7), ..ImportedService::default() };
+    let service = ImportedService {
+        service: "web".into(),
+        version: ExportVersion(9, 7),
+        ..ImportedService::default()
+    };
     let (name, id) = ("west".to_owned(), PEERING.to_owned());
     ImportServices { name, id, services: vec![service], removed: vec!["db".into()] }
 }
@@ -198,7 +214,12 @@ fn transaction() -> Vec<TxnOp> {
     let key = Key::from("a");
     let node = || Node { node: "n1".into(), address: "10.0.0.1".into(), ..Node::default() };
     let set = KvChange { key: key.clone(), value: Blob::new(&b"v"[..]), ..KvChange::default() };
-    let service = NodeService { id: "web-1".into(), service: "web".into(), port: 80, ..NodeService::default() };
+    let service = NodeService {
+        id: "web-1".into(),
+        service: "web".into(),
+        port: 80,
+        ..NodeService::default()
+    };
     let check = HealthCheck { node: "n1".into(), check_id: "c".into(), ..HealthCheck::default() };
     vec![
         TxnOp::Kv(set),
@@ -226,11 +247,29 @@ fn samples() -> Vec<(&'static str, Command)> {
         index: 7,
         ..KvChange::default()
     };
-    let lock = KvChange { verb: KvVerb::Lock, key: Key::from("a/b"), session: SESSION.into(), ..KvChange::default() };
-    let expiring =
-        KvChange { key: Key::from("k"), ttl: 30_000_000_000, time: Timestamp(1 << 60), ..KvChange::default() };
-    let copy = KvCopy { from: Key::from("a/"), to: Key::from("b/"), is_move: true, time: Timestamp::default() };
-    let deregistration = Deregistration { node: "n1".into(), service_id: "web-1".into(), ..Deregistration::default() };
+    let lock = KvChange {
+        verb: KvVerb::Lock,
+        key: Key::from("a/b"),
+        session: SESSION.into(),
+        ..KvChange::default()
+    };
+    let expiring = KvChange {
+        key: Key::from("k"),
+        ttl: 30_000_000_000,
+        time: Timestamp(1 << 60),
+        ..KvChange::default()
+    };
+    let copy = KvCopy {
+        from: Key::from("a/"),
+        to: Key::from("b/"),
+        is_move: true,
+        time: Timestamp::default(),
+    };
+    let deregistration = Deregistration {
+        node: "n1".into(),
+        service_id: "web-1".into(),
+        ..Deregistration::default()
+    };
     let exact = DeleteIntention {
         source_name: "web".to_owned(),
         destination_name: "db".to_owned(),
@@ -248,12 +287,18 @@ fn samples() -> Vec<(&'static str, Command)> {
         ("register_all", Command::RegisterAll(vec![Registration::default(), registration()])),
         ("reap_tombstones", Command::ReapTombstones { index: 1 << 40 }),
         ("acl_put_token", Command::Acl(AclCommand::PutToken(Box::new(acl_token())))),
-        ("acl_delete_tokens", Command::Acl(AclCommand::DeleteTokens(vec!["a".to_owned(), "b".to_owned()]))),
+        (
+            "acl_delete_tokens",
+            Command::Acl(AclCommand::DeleteTokens(vec!["a".to_owned(), "b".to_owned()])),
+        ),
         ("acl_delete_policy", Command::Acl(AclCommand::DeletePolicy("p".to_owned()))),
         ("acl_delete_role", Command::Acl(AclCommand::DeleteRole("r".to_owned()))),
         ("acl_delete_binding_rule", Command::Acl(AclCommand::DeleteBindingRule("b".to_owned()))),
         ("acl_delete_auth_method", Command::Acl(AclCommand::DeleteAuthMethod("m".to_owned()))),
-        ("acl_bootstrap", Command::Acl(AclCommand::Bootstrap { token: Box::new(acl_token()), reset_index: 7 })),
+        (
+            "acl_bootstrap",
+            Command::Acl(AclCommand::Bootstrap { token: Box::new(acl_token()), reset_index: 7 }),
+        ),
         ("acl_server_secret", Command::Acl(AclCommand::ServerSecret(Token::new("s")))),
         ("session_create", Command::SessionCreate(session())),
         ("session_destroy", Command::SessionDestroy { id: SESSION.into() }),
@@ -261,9 +306,16 @@ fn samples() -> Vec<(&'static str, Command)> {
         ("reap_lock_delays", Command::ReapLockDelays { index: 1 << 33 }),
         (
             "autopilot",
-            Command::Autopilot(AutopilotChange { config: AutopilotConfig::initial(), cas: Some(7), is_initial: false }),
+            Command::Autopilot(AutopilotChange {
+                config: AutopilotConfig::initial(),
+                cas: Some(7),
+                is_initial: false,
+            }),
         ),
-        ("restore_begin", Command::Restore(RestoreChange { id: 1 << 60, step: RestoreStep::Begin })),
+        (
+            "restore_begin",
+            Command::Restore(RestoreChange { id: 1 << 60, step: RestoreStep::Begin }),
+        ),
         (
             "restore_chunk",
             Command::Restore(RestoreChange {
@@ -276,14 +328,20 @@ fn samples() -> Vec<(&'static str, Command)> {
         ("kv_expiring", Command::KvChange(expiring)),
         ("kv_copy", Command::KvCopy(copy.clone())),
         ("kv_copy_dated", Command::KvCopy(KvCopy { time: Timestamp(1 << 60), ..copy })),
-        ("acl_put_binding_rule", Command::Acl(AclCommand::PutBindingRule(Box::new(binding_rule())))),
+        (
+            "acl_put_binding_rule",
+            Command::Acl(AclCommand::PutBindingRule(Box::new(binding_rule()))),
+        ),
         ("acl_put_auth_method", Command::Acl(AclCommand::PutAuthMethod(Box::new(auth_method())))),
         ("put_mesh_ca", Command::PutMeshCa(PutMeshCa { ca: mesh_ca(), expected_index: 7 })),
         ("kv_history", Command::KvHistory(KvHistoryLimits { versions: 10, bytes: 1 << 26 })),
         ("txn", Command::Txn(transaction())),
         ("acl_put_policy", Command::Acl(AclCommand::PutPolicy(Box::new(policy())))),
         ("acl_put_role", Command::Acl(AclCommand::PutRole(Box::new(role())))),
-        ("put_config_entry", Command::PutConfigEntry(PutConfigEntry { entry: entry(), cas: Some(0) })),
+        (
+            "put_config_entry",
+            Command::PutConfigEntry(PutConfigEntry { entry: entry(), cas: Some(0) }),
+        ),
         (
             "delete_config_entry",
             Command::DeleteConfigEntry(DeleteConfigEntry {
@@ -295,7 +353,10 @@ fn samples() -> Vec<(&'static str, Command)> {
         ("put_intention", Command::PutIntention(intention())),
         (
             "delete_intention",
-            Command::DeleteIntention(DeleteIntention { id: intention().id, ..DeleteIntention::default() }),
+            Command::DeleteIntention(DeleteIntention {
+                id: intention().id,
+                ..DeleteIntention::default()
+            }),
         ),
         ("delete_exact_intention", Command::DeleteIntention(exact)),
         ("assign_virtual_ips", Command::AssignVirtualIps(addresses)),
@@ -304,26 +365,48 @@ fn samples() -> Vec<(&'static str, Command)> {
         ("prepared_query", Command::PreparedQuery(query())),
         ("prepared_query_deletion", Command::PreparedQueryDeletion { id: query().id }),
         ("put_peering", Command::PutPeering(PutPeering { peering: peering(), expected_index: 7 })),
-        ("delete_peering", Command::DeletePeering(DeletePeering { name: "west".to_owned(), id: PEERING.to_owned() })),
+        (
+            "delete_peering",
+            Command::DeletePeering(DeletePeering {
+                name: "west".to_owned(),
+                id: PEERING.to_owned(),
+            }),
+        ),
         ("import_services", Command::ImportServices(import())),
         (
             "put_data_id",
-            Command::PutDataId(PutDataId { datacenter: "dc1".to_owned(), id: DataId(7), expected: DataId(3) }),
+            Command::PutDataId(PutDataId {
+                datacenter: "dc1".to_owned(),
+                id: DataId(7),
+                expected: DataId(3),
+            }),
         ),
-        ("migration", Command::Migration(state::MigrationStep::Update { staged: 1, version: 2, source_index: 3 })),
+        (
+            "migration",
+            Command::Migration(state::MigrationStep::Update {
+                staged: 1,
+                version: 2,
+                source_index: 3,
+            }),
+        ),
     ]
 }
 
 fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hexadecimal")).collect()
+    (0..text.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hexadecimal"))
+        .collect()
 }
 
-/// The encoding of existing commands never changes, so that old logs stay readable. `UPDATE_GOLDEN=1` writes the golden
-/// files of new commands.
+/// The encoding of existing commands never changes, so that old logs stay readable.
+/// `UPDATE_GOLDEN=1` writes the golden files of new commands.
 #[test]
 fn commands_have_their_golden_bytes() {
-    let lines: Vec<String> =
-        samples().iter().map(|(name, command)| format!("{name} {}\n", hex(command.encode()))).collect();
+    let lines: Vec<String> = samples()
+        .iter()
+        .map(|(name, command)| format!("{name} {}\n", hex(command.encode())))
+        .collect();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(GOLDEN, lines.concat()).expect("the golden file is written");
     }
@@ -342,7 +425,8 @@ fn an_entry_that_was_stored_with_fewer_fields_is_the_same_entry() {
         "50726f746f636f6ca468747470ab4d6573684761746577617981a44d6f6465a56c6f63616cab437265617465496e64657800",
         "ab4d6f64696679496e64657800a363617300",
     );
-    let (_, expected) = samples().into_iter().find(|(name, _)| *name == "put_config_entry").unwrap();
+    let (_, expected) =
+        samples().into_iter().find(|(name, _)| *name == "put_config_entry").unwrap();
     assert_eq!(Command::decode(&unhex(stored)).unwrap(), expected);
 }
 
@@ -358,10 +442,17 @@ struct Older {}
 #[test]
 fn added_fields_are_forward_and_backward_compatible() {
     let reap = |body: Vec<u8>| [vec![1, 5], body].concat();
-    let newer = rmp_serde::to_vec_named(&Newer { index: 9, added_later: vec!["x"] }).expect("it encodes");
-    assert_eq!(Command::decode(&reap(newer)).expect("it decodes"), Command::ReapTombstones { index: 9 });
+    let newer =
+        rmp_serde::to_vec_named(&Newer { index: 9, added_later: vec!["x"] }).expect("it encodes");
+    assert_eq!(
+        Command::decode(&reap(newer)).expect("it decodes"),
+        Command::ReapTombstones { index: 9 }
+    );
     let older = rmp_serde::to_vec_named(&Older {}).expect("it encodes");
-    assert_eq!(Command::decode(&reap(older)).expect("it decodes"), Command::ReapTombstones { index: 0 });
+    assert_eq!(
+        Command::decode(&reap(older)).expect("it decodes"),
+        Command::ReapTombstones { index: 0 }
+    );
 }
 
 #[test]
@@ -369,7 +460,9 @@ fn unknown_commands_are_skipped_or_rejected_and_change_nothing() {
     let mut store = Store::new();
     let mut apply = |bytes: &[u8]| store.apply(1, bytes);
     assert_eq!(apply(&[1, 0x80 | 50, 1, 2, 3]), Outcome::Skipped);
-    let text = |outcome| if let Outcome::Error(text) = outcome { text } else { panic!("not refused: {outcome:?}") };
+    let text = |outcome| {
+        if let Outcome::Error(text) = outcome { text } else { panic!("not refused: {outcome:?}") }
+    };
     assert_eq!(text(apply(&[1, 50])), "unknown command type 50: upgrade this server");
     assert_eq!(text(apply(&[9, 1])), "unknown command version 9: upgrade this server");
     assert_eq!(text(apply(&[1])), "the command is cut off");
@@ -381,12 +474,20 @@ fn unknown_commands_are_skipped_or_rejected_and_change_nothing() {
 #[test]
 fn deep_nesting_and_invalid_lengths_are_rejected() {
     let mut store = Store::new();
-    let nested =
-        [vec![1, 1, 0x81, 0xa7], b"Service".to_vec(), vec![0x81, 0xa5], b"Proxy".to_vec(), vec![0x91; 1_000_000]];
+    let nested = [
+        vec![1, 1, 0x81, 0xa7],
+        b"Service".to_vec(),
+        vec![0x81, 0xa5],
+        b"Proxy".to_vec(),
+        vec![0x91; 1_000_000],
+    ];
     assert!(matches!(store.apply(1, &nested.concat()), Outcome::Error(_)));
     for length in [0xdc_u8, 0xdd, 0xde, 0xdf, 0xc4, 0xc6, 0xd9, 0xdb] {
         for kind in [1, 2, 3, 4, 5, 10, 11, 12] {
-            assert!(matches!(store.apply(2, &[1, kind, length, 0xff, 0xff, 0xff, 0xff]), Outcome::Error(_)));
+            assert!(matches!(
+                store.apply(2, &[1, kind, length, 0xff, 0xff, 0xff, 0xff]),
+                Outcome::Error(_)
+            ));
         }
     }
 }

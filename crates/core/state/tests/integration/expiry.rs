@@ -1,4 +1,5 @@
-//! Tests of key timestamps and TTLs: they are stored, copied, deleted and restored with the entries.
+//! Tests of key timestamps and TTLs: they are stored, copied, deleted and restored with the
+//! entries.
 
 use model::{Blob, Key, KvChange, KvCopy, KvEntry, KvVerb, Timestamp};
 use state::{Command, Outcome, Store};
@@ -22,7 +23,14 @@ impl Scenario {
 
     fn change(&mut self, second: u64, verb: KvVerb, key: &str, ttl: u64) -> Outcome {
         let (key, value) = (Key::from(key), Blob::new(&b"x"[..]));
-        let change = KvChange { verb, key, value, ttl: ttl * SECOND, time: at(second), ..KvChange::default() };
+        let change = KvChange {
+            verb,
+            key,
+            value,
+            ttl: ttl * SECOND,
+            time: at(second),
+            ..KvChange::default()
+        };
         self.apply(second, &Command::KvChange(change))
     }
 
@@ -31,13 +39,19 @@ impl Scenario {
     }
 
     fn expire(&mut self, second: u64, until: u64, max: u32) -> String {
-        assert_eq!(self.apply(second, &Command::KvExpire { until: at(until), max }), Outcome::Bool(true));
+        assert_eq!(
+            self.apply(second, &Command::KvExpire { until: at(until), max }),
+            Outcome::Bool(true)
+        );
         self.keys()
     }
 
     fn keys(&self) -> String {
         let view = self.0.reader().view();
-        view.kv_under(&Key::default()).map(|entry| entry.key.to_string()).collect::<Vec<_>>().join(" ")
+        view.kv_under(&Key::default())
+            .map(|entry| entry.key.to_string())
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     fn next(&self) -> Option<u64> {
@@ -46,7 +60,8 @@ impl Scenario {
 
     /// Returns the seconds of creation, last change and expiration.
     fn times(&self, key: &str) -> [u64; 3] {
-        let entry = KvEntry::clone(self.0.reader().view().kv(&Key::from(key)).expect("it is there"));
+        let entry =
+            KvEntry::clone(self.0.reader().view().kv(&Key::from(key)).expect("it is there"));
         [entry.create_time, entry.modify_time, entry.expire_time].map(|time| time.0 / SECOND)
     }
 }
@@ -110,12 +125,15 @@ fn snapshots_contain_times_and_expirations() {
     let mut other = Scenario(Store::new());
     other.put(1, "gone", 3);
     other.0.restore(&*bytes).expect("it is whole");
-    assert_eq!((other.times("k"), other.times("stays"), other.next()), ([1, 1, 11], [2, 2, 0], Some(11)));
+    assert_eq!(
+        (other.times("k"), other.times("stays"), other.next()),
+        ([1, 1, 11], [2, 2, 0], Some(11))
+    );
     assert_eq!(other.expire(3, 11, 9), "stays");
 }
 
-/// Entries from versions without timestamps can be read, and entries without timestamps are still written in that
-/// format.
+/// Entries from versions without timestamps can be read, and entries without timestamps are still
+/// written in that format.
 #[test]
 fn entries_without_times_have_their_golden_bytes() {
     let golden =
@@ -131,8 +149,13 @@ fn entries_without_times_have_their_golden_bytes() {
     };
     assert_eq!(rmp_serde::to_vec_named(&entry).expect("it encodes"), golden);
     assert_eq!(rmp_serde::from_slice::<KvEntry>(golden).expect("it decodes"), entry);
-    let timed =
-        KvEntry { create_time: at(5), modify_time: at(6), expire_time: at(7), session: SESSION.into(), ..entry };
+    let timed = KvEntry {
+        create_time: at(5),
+        modify_time: at(6),
+        expire_time: at(7),
+        session: SESSION.into(),
+        ..entry
+    };
     let bytes = rmp_serde::to_vec_named(&timed).expect("it encodes");
     assert_eq!(rmp_serde::from_slice::<KvEntry>(&bytes).expect("it decodes"), timed);
 }

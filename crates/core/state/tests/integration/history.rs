@@ -1,8 +1,12 @@
-//! Tests of the key history: its content, its limits, and the correctness of the versions that are still available.
+//! Tests of the key history: its content, its limits, and the correctness of the versions that are
+//! still available.
 
 use std::collections::BTreeMap;
 
-use model::{Blob, Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, Session, SessionBehavior, Timestamp, TxnOp};
+use model::{
+    Blob, Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, Session, SessionBehavior, Timestamp,
+    TxnOp,
+};
 use proptest::prelude::*;
 use state::{Command, HistoryError, Outcome, Store, View};
 
@@ -46,7 +50,11 @@ impl Scenario {
         let versions = view.kv_history(&Key::from(key)).expect("it is kept");
         let text = |entry: &model::KvEntry| String::from_utf8_lossy(&entry.value.0).into_owned();
         let lines = versions.iter().map(|version| {
-            format!("{}:{}", version.index, version.entry.as_ref().map_or(String::new(), |entry| text(entry)))
+            format!(
+                "{}:{}",
+                version.index,
+                version.entry.as_ref().map_or(String::new(), |entry| text(entry))
+            )
         });
         lines.collect::<Vec<_>>().join(" ")
     }
@@ -90,7 +98,8 @@ fn every_way_to_change_a_key_is_in_its_history() {
     assert_eq!(story.versions("k"), "7: 6:6 5: 4:4 2:2");
     let operations = ["8a", "8b"].map(|value| TxnOp::Kv(change(KvVerb::Set, "k", value, 1)));
     story.apply(&Command::Txn(operations.to_vec()));
-    let copy = KvCopy { from: Key::from("k"), to: Key::from("moved"), is_move: true, time: Timestamp(9) };
+    let copy =
+        KvCopy { from: Key::from("k"), to: Key::from("moved"), is_move: true, time: Timestamp(9) };
     story.apply(&Command::KvCopy(copy));
     assert_eq!(story.versions("k"), "9: 8:8b 7: 6:6 5: 4:4 2:2");
     assert_eq!(story.versions("moved"), "9:8b");
@@ -117,7 +126,9 @@ fn locks_that_a_session_loses_are_in_the_history() {
         address: "10.0.0.1".to_owned(),
         ..model::Registration::default()
     }));
-    for (behavior, end) in [(SessionBehavior::Release, "6:v 5:v"), (SessionBehavior::Delete, "9: 8:v")] {
+    for (behavior, end) in
+        [(SessionBehavior::Release, "6:v 5:v"), (SessionBehavior::Delete, "9: 8:v")]
+    {
         story.apply(&Command::SessionCreate(Session {
             id: SESSION.into(),
             node: "n".into(),
@@ -125,14 +136,22 @@ fn locks_that_a_session_loses_are_in_the_history() {
             node_checks: Some(Vec::new()),
             ..Session::default()
         }));
-        let lock = KvChange { session: SESSION.into(), index: u64::MAX, ..change(KvVerb::Lock, "l", "v", 1) };
+        let lock = KvChange {
+            session: SESSION.into(),
+            index: u64::MAX,
+            ..change(KvVerb::Lock, "l", "v", 1)
+        };
         let taken = story.apply(&Command::KvChange(lock));
         assert!(matches!(taken, Outcome::Locked { .. }), "{taken:?}");
         story.apply(&Command::SessionDestroy { id: SESSION.into() });
         let versions = story.versions("l");
-        let [first, second] = [versions.split(' ').next(), versions.split(' ').nth(1)].map(Option::unwrap_or_default);
+        let [first, second] =
+            [versions.split(' ').next(), versions.split(' ').nth(1)].map(Option::unwrap_or_default);
         let (deleted, held) = (end.starts_with("9"), format!("{}:v", story.index - 1));
-        assert_eq!(first, if deleted { format!("{}:", story.index) } else { format!("{}:v", story.index) });
+        assert_eq!(
+            first,
+            if deleted { format!("{}:", story.index) } else { format!("{}:v", story.index) }
+        );
         assert_eq!(second, held);
     }
 }
@@ -158,7 +177,11 @@ fn the_versions_per_key_and_the_total_size_are_limited() {
     assert_eq!(story.versions("a"), "8:small", "and the second oldest");
     assert_eq!(story.versions("c"), format!("12:small 11:{big}"));
     assert_eq!(story.at("a", 7), Err(HistoryError::Forgotten { index: 7, oldest: 8 }));
-    assert_eq!(story.at("k", 5), Ok(Some("5".to_owned())), "what is there now is known since it is there");
+    assert_eq!(
+        story.at("k", 5),
+        Ok(Some("5".to_owned())),
+        "what is there now is known since it is there"
+    );
     let again = story.reread();
     assert_eq!(again.at("a", 7), Err(HistoryError::Forgotten { index: 7, oldest: 8 }));
     story.limit(0, 0);
@@ -197,7 +220,8 @@ fn run(story: &mut Scenario, act: &Act) {
         Act::DeleteTree(key) => drop(story.change(KvVerb::DeleteTree, KEYS[*key], "")),
         Act::Twice(key) => {
             let operations = [(KvVerb::Set, "t"), (KvVerb::Delete, ""), (KvVerb::Set, "u")];
-            let operations = operations.map(|(verb, value)| TxnOp::Kv(change(verb, KEYS[*key], value, 1)));
+            let operations =
+                operations.map(|(verb, value)| TxnOp::Kv(change(verb, KEYS[*key], value, 1)));
             drop(story.apply(&Command::Txn(operations.to_vec())));
         }
         Act::Limit(versions, bytes) => story.limit(*versions, *bytes),

@@ -1,5 +1,5 @@
-//! Tests of restores through the log: atomicity, increasing indexes, woken readers, and servers that receive a Raft
-//! snapshot during a restore.
+//! Tests of restores through the log: atomicity, increasing indexes, woken readers, and servers
+//! that receive a Raft snapshot during a restore.
 
 use model::{Blob, Key, KvChange, KvVerb};
 use proptest::prelude::*;
@@ -44,8 +44,12 @@ fn a_restore_replaces_everything_and_indexes_increase() {
         put(&mut store, 10, "new");
         store.publish();
         let view = store.reader().view();
-        let watches = [Source::Key(&Key::from("new")), Source::Key(&Key::from("none")), Source::Tables(&[Table::Kv])]
-            .map(|source| view.watches(source));
+        let watches = [
+            Source::Key(&Key::from("new")),
+            Source::Key(&Key::from("none")),
+            Source::Tables(&[Table::Kv]),
+        ]
+        .map(|source| view.watches(source));
         let (first, rest) = bytes.split_at(7);
         assert_eq!(step(&mut store, 11, 1, RestoreStep::Begin), Outcome::Bool(true));
         assert_eq!(step(&mut store, 12, 1, chunk(0, first)), Outcome::Bool(true));
@@ -62,8 +66,11 @@ fn a_restore_replaces_everything_and_indexes_increase() {
         assert!(now >= 15 && now > foreign, "{now}");
         // `ModifyIndex` values stay the same, but the indexes for blocking queries are new.
         assert_eq!(view.kv(&Key::from("old")).expect("restored").modify_index, foreign);
-        for source in [Source::Key(&Key::from("old")), Source::Key(&Key::from("none")), Source::Tables(&[Table::Nodes])]
-        {
+        for source in [
+            Source::Key(&Key::from("old")),
+            Source::Key(&Key::from("none")),
+            Source::Tables(&[Table::Nodes]),
+        ] {
             assert_eq!(view.index_of(source), now);
         }
         put(&mut store, 16, "later");
@@ -135,7 +142,9 @@ fn a_raft_snapshot_during_a_restore_includes_its_chunks() {
     }
 }
 
-fn no_entries(_: &model::Json) -> Result<model::ConfigEntry, Box<dyn std::error::Error + Send + Sync>> {
+fn no_entries(
+    _: &model::Json,
+) -> Result<model::ConfigEntry, Box<dyn std::error::Error + Send + Sync>> {
     Err("none here".into())
 }
 

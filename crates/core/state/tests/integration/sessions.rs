@@ -1,6 +1,10 @@
-//! Tests of sessions and locks in the state: checks and nodes that end a session, and the effect on its keys.
+//! Tests of sessions and locks in the state: checks and nodes that end a session, and the effect on
+//! its keys.
 
-use model::{Blob, Deregistration, HealthCheck, Key, KvChange, KvVerb, Registration, Session, SessionBehavior};
+use model::{
+    Blob, Deregistration, HealthCheck, Key, KvChange, KvVerb, Registration, Session,
+    SessionBehavior,
+};
 use state::{Command, Outcome, Source, Store, Table, View};
 
 const SESSION: &str = "11111111-2222-3333-4444-55555555555a";
@@ -26,8 +30,12 @@ impl Fixture {
     }
 
     fn check(&mut self, node: &str, id: &str, status: &str) {
-        let check =
-            HealthCheck { node: node.into(), check_id: id.into(), status: status.into(), ..HealthCheck::default() };
+        let check = HealthCheck {
+            node: node.into(),
+            check_id: id.into(),
+            status: status.into(),
+            ..HealthCheck::default()
+        };
         let registration = Registration {
             node: node.into(),
             address: "10.0.0.1".to_owned(),
@@ -43,8 +51,14 @@ impl Fixture {
 
     fn kv(&mut self, verb: KvVerb, key: &str, value: &str, session: &str, index: u64) -> Outcome {
         let value = Blob::new(value.as_bytes().to_vec());
-        let change =
-            KvChange { verb, key: Key::from(key), value, index, session: session.into(), ..KvChange::default() };
+        let change = KvChange {
+            verb,
+            key: Key::from(key),
+            value,
+            index,
+            session: session.into(),
+            ..KvChange::default()
+        };
         self.apply(&Command::KvChange(change))
     }
 
@@ -118,7 +132,8 @@ fn a_lock_has_one_holder_and_an_increasing_fencing_token() {
     assert_eq!(fixture.kv(KvVerb::Unlock, "none", "v", SESSION, 0), Outcome::Bool(false));
     assert_eq!(fixture.kv(KvVerb::Unlock, "k", "out", SESSION, 0), Outcome::Bool(true));
     assert_eq!(fixture.holder("k"), Some((String::new(), 1)));
-    // The fencing token increases even if the key was deleted in between, although its lock index restarts.
+    // The fencing token increases even if the key was deleted in between, although its lock index
+    // restarts.
     fixture.kv(KvVerb::Delete, "k", "", "", 0);
     let second = fixture.index + 1;
     assert_eq!(fixture.lock("k", OTHER), Outcome::Locked { token: second });
@@ -140,7 +155,8 @@ fn destroying_a_session_only_releases_or_deletes_its_keys() {
         fixture.lock("gone", SESSION);
         fixture.kv(KvVerb::DeleteTree, "go", "", "", 0);
         fixture.apply(&Command::SessionDestroy { id: SESSION.into() });
-        let left = if behavior == SessionBehavior::Release { Some((String::new(), 1)) } else { None };
+        let left =
+            if behavior == SessionBehavior::Release { Some((String::new(), 1)) } else { None };
         assert_eq!(fixture.holder("a"), left);
         assert_eq!(fixture.holder("b/c"), left);
         assert_eq!(fixture.holder("other"), Some((OTHER.to_owned(), 1)));
@@ -150,7 +166,11 @@ fn destroying_a_session_only_releases_or_deletes_its_keys() {
         assert_eq!(delayed, ["a", "b/c"], "a key that was deleted before is not delayed");
         let before = fixture.index;
         fixture.apply(&Command::SessionDestroy { id: SESSION.into() });
-        assert_eq!(fixture.view().index_of(Source::Tables(&[Table::Sessions])), before, "nothing is left to end");
+        assert_eq!(
+            fixture.view().index_of(Source::Tables(&[Table::Sessions])),
+            before,
+            "nothing is left to end"
+        );
     }
 }
 
@@ -160,9 +180,12 @@ fn a_session_ends_with_its_node_and_checks() {
     let critical: End = |fixture| fixture.check("n1", "alive", "critical");
     let no_check: End = |fixture| deregister(fixture, "alive");
     let no_node: End = |fixture| deregister(fixture, "");
-    for (end, ends) in
-        [(critical, true), (no_check, true), (no_node, true), (|it| it.check("n1", "alive", "warning"), false)]
-    {
+    for (end, ends) in [
+        (critical, true),
+        (no_check, true),
+        (no_node, true),
+        (|it| it.check("n1", "alive", "warning"), false),
+    ] {
         let mut fixture = Fixture::new();
         fixture.create(session(SESSION));
         fixture.lock("k", SESSION);
@@ -174,7 +197,8 @@ fn a_session_ends_with_its_node_and_checks() {
 }
 
 fn deregister(fixture: &mut Fixture, check: &str) {
-    let deregistration = Deregistration { node: "n1".into(), check_id: check.into(), ..Deregistration::default() };
+    let deregistration =
+        Deregistration { node: "n1".into(), check_id: check.into(), ..Deregistration::default() };
     fixture.apply(&Command::Deregister(deregistration));
 }
 
@@ -192,8 +216,8 @@ fn a_lock_delay_that_the_leader_has_not_seen_holds() {
     assert_eq!(fixture.kv(KvVerb::Lock, "k", "v", OTHER, before), Outcome::Bool(false));
     assert!(matches!(fixture.kv(KvVerb::Lock, "k", "v", OTHER, ended), Outcome::Locked { .. }));
     assert!(fixture.view().lock_delay(&Key::from("k")).is_none());
-    // Without a lock-delay, the key can be locked immediately. Releasing a lock voluntarily causes no lock-delay
-    // either.
+    // Without a lock-delay, the key can be locked immediately. Releasing a lock voluntarily causes
+    // no lock-delay either.
     fixture.kv(KvVerb::Unlock, "k", "v", OTHER, 0);
     let id = "11111111-2222-3333-4444-55555555555c";
     fixture.create(Session { lock_delay: -1, ..session(id) });
@@ -221,7 +245,11 @@ fn checks_of_type_session_follow_the_session_that_they_name() {
     fixture.apply(&Command::Register(registration));
     let status = |fixture: &Fixture| {
         let view = fixture.view();
-        view.checks_on("n1").find(|check| *check.check_id == *"leader").expect("registered").status.clone()
+        view.checks_on("n1")
+            .find(|check| *check.check_id == *"leader")
+            .expect("registered")
+            .status
+            .clone()
     };
     assert_eq!(status(&fixture), model::Status::Critical);
     let session = |id: &str, name: &str| Session {

@@ -3,8 +3,8 @@
 use std::io::{self, Read, Write};
 
 use model::{
-    Blob, Coordinate, HealthCheck, Key, KvChange, KvVerb, NodeCoordinate, NodeService, PreparedQuery, QueryTemplate,
-    Registration, Session, SessionId,
+    Blob, Coordinate, HealthCheck, Key, KvChange, KvVerb, NodeCoordinate, NodeService,
+    PreparedQuery, QueryTemplate, Registration, Session, SessionId,
 };
 use proptest::prelude::*;
 use state::{Command, SnapshotError, Source, Store, Table, View};
@@ -33,7 +33,8 @@ fn register(store: &mut Store, index: u64, node: &str, service: &str) {
         service_id: service.into(),
         ..HealthCheck::default()
     };
-    let service_of = NodeService { id: service.into(), service: service.into(), ..NodeService::default() };
+    let service_of =
+        NodeService { id: service.into(), service: service.into(), ..NodeService::default() };
     let registration = Registration {
         node: node.into(),
         address: "10.0.0.1".to_owned(),
@@ -47,10 +48,16 @@ fn register(store: &mut Store, index: u64, node: &str, service: &str) {
 fn lock(store: &mut Store, index: u64, session: &str, key: &str) {
     let session = SessionId::new(format!("11111111-2222-3333-4444-55555555555{session}"));
     let checks = Some(vec!["node".into()]);
-    let create =
-        Session { id: session.clone(), node: "n1".into(), node_checks: checks, lock_delay: 7, ..Session::default() };
+    let create = Session {
+        id: session.clone(),
+        node: "n1".into(),
+        node_checks: checks,
+        lock_delay: 7,
+        ..Session::default()
+    };
     store.apply(index, &Command::SessionCreate(create).encode());
-    let change = KvChange { verb: KvVerb::Lock, key: Key::from(key), session, index, ..KvChange::default() };
+    let change =
+        KvChange { verb: KvVerb::Lock, key: Key::from(key), session, index, ..KvChange::default() };
     store.apply(index + 1, &Command::KvChange(change).encode());
 }
 
@@ -61,10 +68,20 @@ fn destroy(store: &mut Store, index: u64, session: &str) {
 
 /// Returns the content of a view as text.
 fn dump(view: &View) -> String {
-    let tables = [Table::Nodes, Table::Services, Table::Checks, Table::Kv, Table::Sessions, Table::LockDelays];
-    let sources =
-        [Source::Service(&"web".into()), Source::Service(&"none".into()), Source::Prefix(&Key::from("gone/"))]
-            .map(|source| view.index_of(source));
+    let tables = [
+        Table::Nodes,
+        Table::Services,
+        Table::Checks,
+        Table::Kv,
+        Table::Sessions,
+        Table::LockDelays,
+    ];
+    let sources = [
+        Source::Service(&"web".into()),
+        Source::Service(&"none".into()),
+        Source::Prefix(&Key::from("gone/")),
+    ]
+    .map(|source| view.index_of(source));
     format!(
         "{} {:?} {sources:?} {:?}\n{:#?}\n{:#?}\n{:#?}\n{:#?}\n{:#?}\n{:#?}",
         view.index(),
@@ -76,7 +93,9 @@ fn dump(view: &View) -> String {
         view.checks().collect::<Vec<_>>(),
         (view.checks_of("web").collect::<Vec<_>>(), view.checks_in("passing").collect::<Vec<_>>()),
         (
-            view.kv_under(&Key::from("")).map(|entry| (entry, view.fencing_token(entry))).collect::<Vec<_>>(),
+            view.kv_under(&Key::from(""))
+                .map(|entry| (entry, view.fencing_token(entry)))
+                .collect::<Vec<_>>(),
             view.sessions().collect::<Vec<_>>(),
             view.sessions_on("n1").collect::<Vec<_>>(),
             view.lock_delays().collect::<Vec<_>>(),
@@ -99,10 +118,20 @@ fn full_store() -> Store {
     put(&mut store, 5, "gone/x", b"x");
     delete(&mut store, 6, "gone/");
     let coord = Coordinate { height: 0.25, ..Coordinate::default() };
-    let coordinate = |node: &str| NodeCoordinate { node: node.into(), segment: String::new(), coord: coord.clone() };
+    let coordinate = |node: &str| NodeCoordinate {
+        node: node.into(),
+        segment: String::new(),
+        coord: coord.clone(),
+    };
     store.apply(7, &Command::Coordinates(vec![coordinate("n1"), coordinate("unknown")]).encode());
-    let template = QueryTemplate { kind: "name_prefix_match".to_owned(), ..QueryTemplate::default() };
-    let query = PreparedQuery { id: "q".to_owned(), name: "geo-".to_owned(), template, ..PreparedQuery::default() };
+    let template =
+        QueryTemplate { kind: "name_prefix_match".to_owned(), ..QueryTemplate::default() };
+    let query = PreparedQuery {
+        id: "q".to_owned(),
+        name: "geo-".to_owned(),
+        template,
+        ..PreparedQuery::default()
+    };
     store.apply(8, &Command::PreparedQuery(query).encode());
     store.advance(9);
     store.publish();
@@ -233,7 +262,10 @@ impl Read for Slow<'_> {
 #[test]
 fn writer_errors_are_returned_and_slow_input_is_supported() {
     let store = full_store();
-    assert_eq!(store.snapshot().write_to(&mut Full).expect_err("it is full").kind(), io::ErrorKind::StorageFull);
+    assert_eq!(
+        store.snapshot().write_to(&mut Full).expect_err("it is full").kind(),
+        io::ErrorKind::StorageFull
+    );
     let mut restored = Store::new();
     restored.restore(Slow(&written(&store))).expect("the snapshot is whole");
     assert_eq!(dump(&restored.reader().view()), dump(&store.reader().view()));

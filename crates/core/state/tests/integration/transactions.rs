@@ -1,7 +1,8 @@
 //! Tests of transactions: atomicity, visibility and watches.
 
 use model::{
-    Blob, HealthCheck, Key, KvChange, KvCopy, KvVerb, Node, NodeService, ObjectVerb, TxnOp, TxnRead, TxnResponse,
+    Blob, HealthCheck, Key, KvChange, KvCopy, KvVerb, Node, NodeService, ObjectVerb, TxnOp,
+    TxnRead, TxnResponse,
 };
 use state::{Command, Outcome, Source, Store};
 
@@ -31,7 +32,11 @@ fn value(store: &Store, key: &str) -> Option<Vec<u8>> {
 #[test]
 fn a_failed_transaction_changes_nothing_and_fires_no_watch() {
     let mut store = Store::new();
-    apply(&mut store, 1, vec![key(KvVerb::Set, "a/1", "one", 0), key(KvVerb::Set, "a/2", "two", 0)]);
+    apply(
+        &mut store,
+        1,
+        vec![key(KvVerb::Set, "a/1", "one", 0), key(KvVerb::Set, "a/2", "two", 0)],
+    );
     let (prefix, one) = (Key::from("a/"), Key::from("a/1"));
     let view = store.reader().view();
     let watches = [Source::Prefix(&prefix), Source::Key(&one)].map(|source| view.watches(source));
@@ -48,7 +53,10 @@ fn a_failed_transaction_changes_nothing_and_fires_no_watch() {
     assert_eq!((positions, response.results.len()), (vec![3, 4], 0));
     assert_eq!(value(&store, "a/1").as_deref(), Some(&b"one"[..]));
     assert!(store.reader().view().node("n").is_none());
-    assert!(watches.iter().all(|watches| watches.are_fresh()), "what was undone must not wake anybody");
+    assert!(
+        watches.iter().all(|watches| watches.are_fresh()),
+        "what was undone must not wake anybody"
+    );
     assert_eq!(store.reader().view().index_of(Source::Prefix(&prefix)), 1);
 
     // The rolled-back transaction did not use up the watches, so they fire for later changes.
@@ -78,8 +86,12 @@ fn operations_see_the_effects_of_previous_ones() {
 fn failed_index_checks_report_the_current_index() {
     let mut store = Store::new();
     apply(&mut store, 4, vec![key(KvVerb::Set, "k", "v", 0)]);
-    let response = store.reader().view().read_txn(&[TxnRead::KvIndex { key: Key::from("k"), index: 9 }]);
-    assert_eq!(response.errors[0].what, "failed index check for key \"k\", current modify index 4 != 9");
+    let response =
+        store.reader().view().read_txn(&[TxnRead::KvIndex { key: Key::from("k"), index: 9 }]);
+    assert_eq!(
+        response.errors[0].what,
+        "failed index check for key \"k\", current modify index 4 != 9"
+    );
 }
 
 #[test]
@@ -102,7 +114,10 @@ fn a_node_its_service_and_its_check_are_registered_together() {
     ];
     assert_eq!(apply(&mut store, 1, operations).errors, []);
     let view = store.reader().view();
-    assert!(view.instances_of("web").all(|instance| instance.checks.len() == 1 && instance.is_passing()));
+    assert!(
+        view.instances_of("web")
+            .all(|instance| instance.checks.len() == 1 && instance.is_passing())
+    );
     let again = apply(&mut store, 2, vec![TxnOp::Service { verb, node: "n".into(), service }]);
     assert_eq!(again.errors[0].what, "failed to set service \"w\" on node \"n\", index is stale");
 }
@@ -110,21 +125,36 @@ fn a_node_its_service_and_its_check_are_registered_together() {
 #[test]
 fn trees_are_copied_and_moved_as_one_change() {
     let mut store = Store::new();
-    apply(&mut store, 1, vec![key(KvVerb::Set, "a/1", "one", 0), key(KvVerb::Set, "a/b/2", "two", 0)]);
+    apply(
+        &mut store,
+        1,
+        vec![key(KvVerb::Set, "a/1", "one", 0), key(KvVerb::Set, "a/b/2", "two", 0)],
+    );
     let mut copy = |index: u64, from: &str, to: &str, is_move: bool| {
-        let copy = KvCopy { from: Key::from(from), to: Key::from(to), is_move, ..KvCopy::default() };
+        let copy =
+            KvCopy { from: Key::from(from), to: Key::from(to), is_move, ..KvCopy::default() };
         let outcome = store.apply(index, &Command::KvCopy(copy).encode());
         store.publish();
         let view = store.reader().view();
-        let keys: Vec<String> = view.kv_under(&Key::default()).map(|entry| entry.key.to_string()).collect();
+        let keys: Vec<String> =
+            view.kv_under(&Key::default()).map(|entry| entry.key.to_string()).collect();
         (outcome, keys.join(" "))
     };
     assert_eq!(copy(2, "a/", "c/", false), (Outcome::Bool(true), "a/1 a/b/2 c/1 c/b/2".to_owned()));
     assert_eq!(copy(3, "c/b/", "a/", true), (Outcome::Bool(true), "a/1 a/2 a/b/2 c/1".to_owned()));
-    assert_eq!(copy(4, "a/b/", "a/b/c/", false), (Outcome::Bool(true), "a/1 a/2 a/b/2 a/b/c/2 c/1".to_owned()));
+    assert_eq!(
+        copy(4, "a/b/", "a/b/c/", false),
+        (Outcome::Bool(true), "a/1 a/2 a/b/2 a/b/c/2 c/1".to_owned())
+    );
     assert_eq!(copy(5, "none/", "x/", true).0, Outcome::Bool(false));
     let (refused, keys) = copy(6, "a/", "a/b/", true);
-    assert_eq!(refused, Outcome::Error("cannot move \"a/\" to \"a/b/\", which is a part of it".to_owned()));
+    assert_eq!(
+        refused,
+        Outcome::Error("cannot move \"a/\" to \"a/b/\", which is a part of it".to_owned())
+    );
     assert_eq!(keys, "a/1 a/2 a/b/2 a/b/c/2 c/1");
-    assert_eq!(copy(7, "c/1", "", true).0, Outcome::Error("the key \"c/1\" would have no name".to_owned()));
+    assert_eq!(
+        copy(7, "c/1", "", true).0,
+        Outcome::Error("the key \"c/1\" would have no name".to_owned())
+    );
 }

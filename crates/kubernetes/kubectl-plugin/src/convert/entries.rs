@@ -40,17 +40,24 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
         Err(error) => return conversion.lose(input, error, true),
     };
     let (kind, name, fields) = (parsed.entry.kind(), &parsed.entry.name, &parsed.entry.body);
-    if let Some(refusal) = parsed.refusal().or_else(|| model::protection::entry_refusal(&parsed.entry)) {
+    if let Some(refusal) =
+        parsed.refusal().or_else(|| model::protection::entry_refusal(&parsed.entry))
+    {
         return conversion.lose(input, refusal, true);
     }
     let own_name = resource_name(&parsed.entry);
     if conversion.resources.iter().any(|other| other["metadata"]["name"] == own_name) {
-        return conversion.lose(input, format!("another resource also declares {kind}/{name}; merge them"), true);
+        return conversion.lose(
+            input,
+            format!("another resource also declares {kind}/{name}; merge them"),
+            true,
+        );
     }
     if let Some(warning) = parsed.warning() {
         conversion.lose(format!("a part of {input}"), warning, false);
     }
-    let spec = json!({"cluster": {"name": cluster}, "kind": kind.as_str(), "name": name, "entry": fields});
+    let spec =
+        json!({"cluster": {"name": cluster}, "kind": kind.as_str(), "name": name, "entry": fields});
     conversion.add("ConsulConfigEntry", &own_name, &spec);
 }
 
@@ -61,7 +68,10 @@ fn read(resource: &Value, kind: EntryKind) -> Result<config::ParsedEntry, String
         let Some(Value::Object(mut destination)) = body.remove("destination") else {
             return Err("spec.destination is missing".to_owned());
         };
-        name = destination.remove("name").filter(|name| name != "").ok_or("spec.destination.name is missing")?;
+        name = destination
+            .remove("name")
+            .filter(|name| name != "")
+            .ok_or("spec.destination.name is missing")?;
         // The namespace and the partition are checked with the entry.
         body.extend(destination);
     }
@@ -74,6 +84,7 @@ fn resource_name(entry: &ConfigEntry) -> String {
     if entry.name == "*" {
         return format!("{}.all.services", entry.kind());
     }
-    let name = entry.name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+    let name =
+        entry.name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     format!("{}.{}", entry.kind(), name.trim_matches('-'))
 }

@@ -1,4 +1,5 @@
-//! `kubectl consul convert`: turns the Helm values and the resources of consul-k8s into those of Concord. Pure functions.
+//! `kubectl consul convert`: turns the Helm values and the resources of consul-k8s into those of
+//! Concord. Pure functions.
 //!
 //! Each input is either converted or reported as a [`Loss`].
 
@@ -33,8 +34,7 @@ struct Conversion {
 
 impl Conversion {
     fn add(&mut self, kind: &str, name: &str, spec: &Value) {
-        let resource =
-            json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+        let resource = json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         self.resources.push(resource);
     }
 
@@ -43,12 +43,17 @@ impl Conversion {
     }
 }
 
-/// Converts YAML files, given by name and text. Several files of values are merged in order, as in Helm. Returns the
-/// resources as YAML, after comments that list what was not converted.
+/// Converts YAML files, given by name and text. Several files of values are merged in order, as in
+/// Helm. Returns the resources as YAML, after comments that list what was not converted.
 ///
 /// # Errors
-/// Fails when a file is invalid, or, unless `is_partial`, when a setting that protects the cluster cannot be converted.
-pub fn convert(files: &[(String, String)], cluster: Option<&str>, is_partial: bool) -> Result<String> {
+/// Fails when a file is invalid, or, unless `is_partial`, when a setting that protects the cluster
+/// cannot be converted.
+pub fn convert(
+    files: &[(String, String)],
+    cluster: Option<&str>,
+    is_partial: bool,
+) -> Result<String> {
     let (mut helm_values, mut resources) = (None, Vec::new());
     for (name, text) in files {
         for document in serde_yaml::Deserializer::from_str(text) {
@@ -57,7 +62,9 @@ pub fn convert(files: &[(String, String)], cluster: Option<&str>, is_partial: bo
                 _ if document.is_null() => {}
                 (Value::String(_), Value::Array(items)) => resources.extend(items.iter().cloned()),
                 (Value::String(_), _) => resources.push(document),
-                _ if document.is_object() => merge(helm_values.get_or_insert(Value::Null), document),
+                _ if document.is_object() => {
+                    merge(helm_values.get_or_insert(Value::Null), document)
+                }
                 _ => bail!("{name} contains neither Helm values nor Kubernetes resources"),
             }
         }
@@ -83,7 +90,9 @@ fn parse(document: serde_yaml::Deserializer<'_>) -> Result<Value> {
 fn merge(target: &mut Value, value: Value) {
     match (target, value) {
         (Value::Object(target), Value::Object(fields)) => {
-            fields.into_iter().for_each(|(name, value)| merge(target.entry(name).or_insert(Value::Null), value));
+            fields
+                .into_iter()
+                .for_each(|(name, value)| merge(target.entry(name).or_insert(Value::Null), value));
         }
         (target, value) => *target = value,
     }
@@ -92,7 +101,8 @@ fn merge(target: &mut Value, value: Value) {
 fn render(conversion: &Conversion, is_partial: bool) -> Result<String> {
     let list = |prefix: &str, is_protective: bool| {
         let losses = conversion.losses.iter().filter(|loss| loss.is_protective == is_protective);
-        let lines = losses.map(|loss| format!("{}: {}", loss.input, loss.advice).replace(char::is_control, " "));
+        let lines = losses
+            .map(|loss| format!("{}: {}", loss.input, loss.advice).replace(char::is_control, " "));
         lines.map(|line| format!("{prefix}{line}\n")).collect::<Vec<_>>().concat()
     };
     let protective = list("  ", true);

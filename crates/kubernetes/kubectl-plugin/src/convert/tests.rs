@@ -5,17 +5,21 @@ use operator_api::{ConsulCatalogSync, ConsulCluster, ConsulConfigEntry};
 use super::*;
 
 fn run(texts: &[&str], is_partial: bool) -> Result<String> {
-    let files: Vec<_> = texts.iter().map(|text| ("input.yaml".to_owned(), (*text).to_owned())).collect();
+    let files: Vec<_> =
+        texts.iter().map(|text| ("input.yaml".to_owned(), (*text).to_owned())).collect();
     convert(&files, None, is_partial)
 }
 
 fn resources(output: &str) -> Vec<Value> {
-    let documents = serde_yaml::Deserializer::from_str(output).map(|document| parse(document).unwrap());
+    let documents =
+        serde_yaml::Deserializer::from_str(output).map(|document| parse(document).unwrap());
     documents.filter(|document| !document.is_null()).collect()
 }
 
 fn resource(kind: &str, spec: &str) -> String {
-    format!("apiVersion: consul.hashicorp.com/v1alpha1\nkind: {kind}\nmetadata: {{name: web}}\nspec: {spec}\n")
+    format!(
+        "apiVersion: consul.hashicorp.com/v1alpha1\nkind: {kind}\nmetadata: {{name: web}}\nspec: {spec}\n"
+    )
 }
 
 #[test]
@@ -36,7 +40,8 @@ server:
 meshGateway: {enabled: false, replicas: 2}
 syncCatalog: {enabled: true, toK8S: false, k8sAllowNamespaces: [shop, kube-system]}
 "#;
-    let output = run(&[values, "server: {replicas: 5}\nunknown: {password: hunter2}"], false).unwrap();
+    let output =
+        run(&[values, "server: {replicas: 5}\nunknown: {password: hunter2}"], false).unwrap();
     let [cluster, sync] = &resources(&output)[..] else { panic!("{output}") };
     let expected = json!({
         "acl": {"enabled": true},
@@ -63,9 +68,9 @@ syncCatalog: {enabled: true, toK8S: false, k8sAllowNamespaces: [shop, kube-syste
 
 #[test]
 fn intentions_keep_their_destination_and_their_rules() {
-    let spec =
-        "{destination: {name: '*'}, sources: [{name: web, permissions: [{action: deny, http: {pathPrefix: /admin}}]}]}";
-    let item: Value = serde_yaml::from_str(&resource("ServiceIntentions", &spec.replace("'*'", "Db_1"))).unwrap();
+    let spec = "{destination: {name: '*'}, sources: [{name: web, permissions: [{action: deny, http: {pathPrefix: /admin}}]}]}";
+    let item: Value =
+        serde_yaml::from_str(&resource("ServiceIntentions", &spec.replace("'*'", "Db_1"))).unwrap();
     let output = run(&[&json!({"kind": "List", "items": [item]}).to_string()], false).unwrap();
     let [entry] = &resources(&output)[..] else { panic!("{output}") };
     assert_eq!(
@@ -73,7 +78,10 @@ fn intentions_keep_their_destination_and_their_rules() {
         (&json!("service-intentions.db-1"), &json!("Db_1"))
     );
     let permission = &entry["spec"]["entry"]["Sources"][0]["Permissions"][0];
-    assert_eq!((&permission["Action"], &permission["HTTP"]["PathPrefix"]), (&json!("deny"), &json!("/admin")));
+    assert_eq!(
+        (&permission["Action"], &permission["HTTP"]["PathPrefix"]),
+        (&json!("deny"), &json!("/admin"))
+    );
     serde_json::from_value::<ConsulConfigEntry>(entry.clone()).unwrap();
 }
 
@@ -85,21 +93,42 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
         ("global: {enableConsulNamespaces: true}".to_owned(), "no namespaces"),
         ("server: {extraConfig: '{\"acl\": {\"enabled\": true}}'}".to_owned(), "extraConfig.acl"),
         ("connectInject: {default: true}".to_owned(), "connectInject.default"),
-        ("syncCatalog: {enabled: true, k8sDenyNamespaces: [secret]}".to_owned(), "k8sDenyNamespaces"),
+        (
+            "syncCatalog: {enabled: true, k8sDenyNamespaces: [secret]}".to_owned(),
+            "k8sDenyNamespaces",
+        ),
         (resource("TrafficPermissions", "{}"), "no such resource"),
-        (resource("ServiceIntentions", "{destination: {name: db, namespace: other}}"), "ServiceIntentions web"),
-        (resource("ServiceIntentions", "{destination: {name: db}, sources: [{name: a, acton: deny}]}"), "acton"),
+        (
+            resource("ServiceIntentions", "{destination: {name: db, namespace: other}}"),
+            "ServiceIntentions web",
+        ),
+        (
+            resource(
+                "ServiceIntentions",
+                "{destination: {name: db}, sources: [{name: a, acton: deny}]}",
+            ),
+            "acton",
+        ),
         (format!("{defaults}---\n{defaults}"), "merge them"),
     ] {
         let error = run(&[&input], false).expect_err(&input).to_string();
         assert!(error.contains(cause) && error.contains("--partial"), "{error}");
-        assert!(run(&[&input], true).unwrap().starts_with("# NOT CONVERTED, SECURITY: "), "{input}");
+        assert!(
+            run(&[&input], true).unwrap().starts_with("# NOT CONVERTED, SECURITY: "),
+            "{input}"
+        );
     }
 }
 
 #[test]
 fn invalid_input_is_refused() {
-    for input in ["a: [", "- 1", "consul: {global: {}}", "server: {enabled: false}", "server: {replicas: many}"] {
+    for input in [
+        "a: [",
+        "- 1",
+        "consul: {global: {}}",
+        "server: {enabled: false}",
+        "server: {replicas: many}",
+    ] {
         assert!(run(&[input], true).is_err(), "{input}");
     }
 }

@@ -1,4 +1,5 @@
-//! Helm values of consul-k8s. Each converted value is removed from the input, and the rest is reported.
+//! Helm values of consul-k8s. Each converted value is removed from the input, and the rest is
+//! reported.
 
 use anyhow::{Context as _, Result, bail};
 use operator_api::ConsulClusterSpec;
@@ -60,12 +61,17 @@ const UNNEEDED: &[&str] = &[
     "ui.enabled",
 ];
 
-/// Advice for other values by the start of their path, and whether their loss is dangerous. The first match applies.
+/// Advice for other values by the start of their path, and whether their loss is dangerous. The
+/// first match applies.
 const ADVICE: &[(&str, &str, bool)] = &[
     ("global.image", "Concord has its own image; see spec.image", false),
     ("server.image", "Concord has its own image; see spec.image", false),
     ("client.image", "Concord has its own image; see spec.image", false),
-    ("global.acls.bootstrapToken", "store the token in the Secret <name>-bootstrap-acl-token", false),
+    (
+        "global.acls.bootstrapToken",
+        "store the token in the Secret <name>-bootstrap-acl-token",
+        false,
+    ),
     ("global.acls", "the operator manages the ACLs; see spec.acl", true),
     ("global.tls", "the operator issues its own certificates; see spec.tls", true),
     ("server.serverCert", "see spec.tls.secrets", true),
@@ -75,8 +81,16 @@ const ADVICE: &[(&str, &str, bool)] = &[
     ("global.federation", "see spec.federation, which needs no mesh gateways", false),
     ("server.auditLogs", "set audit in spec.server.extraConfig", true),
     ("server.limits", "set limits in spec.server.extraConfig", true),
-    ("server.extraVolumes", "use spec.server.podTemplate; configuration in these volumes is not loaded", true),
-    ("client.extraVolumes", "use spec.client.podTemplate; configuration in these volumes is not loaded", true),
+    (
+        "server.extraVolumes",
+        "use spec.server.podTemplate; configuration in these volumes is not loaded",
+        true,
+    ),
+    (
+        "client.extraVolumes",
+        "use spec.client.podTemplate; configuration in these volumes is not loaded",
+        true,
+    ),
     ("server.snapshotAgent", "create a ConsulBackupSchedule", false),
     ("server.exposeService", "see spec.services.http", false),
     ("server.affinity", "see spec.server.spread, or use spec.server.podTemplate", false),
@@ -90,7 +104,8 @@ const ADVICE: &[(&str, &str, bool)] = &[
 struct Input(Value);
 
 impl Input {
-    /// Removes a value. Returns `None` if it is missing, empty, or `-`, with which the chart selects a default.
+    /// Removes a value. Returns `None` if it is missing, empty, or `-`, with which the chart
+    /// selects a default.
     fn take(&mut self, path: &str) -> Option<Value> {
         let value = self.0.pointer_mut(&format!("/{}", path.replace('.', "/")))?.take();
         Some(value).filter(|value| !is_empty(value) && value != "-")
@@ -105,7 +120,8 @@ impl Input {
         }
     }
 
-    /// Returns whether a section is enabled. The values of a disabled one have no effect and are removed.
+    /// Returns whether a section is enabled. The values of a disabled one have no effect and are
+    /// removed.
     fn is_enabled(&mut self, section: &str, default: bool) -> Result<bool> {
         let is_enabled = self.flag(&format!("{section}.enabled"))?.unwrap_or(default);
         if !is_enabled {
@@ -129,7 +145,9 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
         .iter()
         .any(|it| values[it].is_object())
     {
-        bail!("these are not values of consul-k8s; if they belong to a parent chart, pass only the part for Consul");
+        bail!(
+            "these are not values of consul-k8s; if they belong to a parent chart, pass only the part for Consul"
+        );
     }
     let mut input = Input(values);
     let is_default_on = input.flag("global.enabled")?.unwrap_or(true);
@@ -137,12 +155,15 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
         bail!("these values run no servers; a ConsulCluster always has its own");
     }
     let mut spec = json!({});
-    // The default of Concord stays unless the values disable the client agents, because its mesh needs them.
+    // The default of Concord stays unless the values disable the client agents, because its mesh
+    // needs them.
     let has_mesh = input.is_enabled("connectInject", is_default_on)?;
     if !input.is_enabled("client", true)? && !has_mesh {
         set(&mut spec, "client.enabled", json!(false));
     }
-    for (section, field) in [("dns", "dns.service.enabled"), ("server.disruptionBudget", "disruption.enabled")] {
+    for (section, field) in
+        [("dns", "dns.service.enabled"), ("server.disruptionBudget", "disruption.enabled")]
+    {
         if !input.is_enabled(section, true)? {
             set(&mut spec, field, json!(false));
         }
@@ -150,14 +171,19 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
     if input.is_enabled("global.tls", false)? {
         set(&mut spec, "tls.http", json!("Both"));
         if input.flag("global.tls.httpsOnly")?.unwrap_or(true) {
-            conversion.lose("global.tls.httpsOnly, true by default", "the API also stays available without TLS", true);
+            conversion.lose(
+                "global.tls.httpsOnly, true by default",
+                "the API also stays available without TLS",
+                true,
+            );
         }
     }
     if has_mesh {
         mesh(&mut input, &mut spec, conversion)?;
     }
     move_values(&mut input, &mut spec, conversion)?;
-    serde_json::from_value::<ConsulClusterSpec>(spec.clone()).context("a value has the wrong type or format")?;
+    serde_json::from_value::<ConsulClusterSpec>(spec.clone())
+        .context("a value has the wrong type or format")?;
     conversion.add("ConsulCluster", cluster, &spec);
     if input.is_enabled("syncCatalog", false)? {
         catalog_sync(&mut input, cluster, conversion)?;
@@ -180,7 +206,11 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
             }
             Some(Value::String(text)) => {
                 let value = serde_json::from_str(&text).or_else(|_| serde_yaml::from_str(&text));
-                set(spec, to, value.ok().with_context(|| format!("{from} contains neither JSON nor YAML"))?);
+                set(
+                    spec,
+                    to,
+                    value.ok().with_context(|| format!("{from} contains neither JSON nor YAML"))?,
+                );
             }
             Some(value) => set(spec, to, value),
             None => {}
@@ -190,19 +220,29 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
         spec["logLevel"] = json!(level.to_lowercase());
     }
     for agents in ["server", "client"] {
-        let Some(Value::Object(config)) = spec.pointer_mut(&format!("/{agents}/extraConfig")) else { continue };
+        let Some(Value::Object(config)) = spec.pointer_mut(&format!("/{agents}/extraConfig"))
+        else {
+            continue;
+        };
         for (key, _) in RESERVED.iter().filter(|(key, _)| config.remove(*key).is_some()) {
             let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(key);
-            conversion.lose(format!("{agents}.extraConfig.{key}"), "the operator manages this setting", is_protective);
+            conversion.lose(
+                format!("{agents}.extraConfig.{key}"),
+                "the operator manages this setting",
+                is_protective,
+            );
         }
     }
     Ok(())
 }
 
-/// Enables the mesh. With transparent proxies, the default of the chart, pods accept no callers from outside of it.
+/// Enables the mesh. With transparent proxies, the default of the chart, pods accept no callers
+/// from outside of it.
 fn mesh(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) -> Result<()> {
-    let is_transparent = input.flag("connectInject.transparentProxy.defaultEnabled")?.unwrap_or(true);
-    spec["mesh"] = json!({"enabled": true, "plaintext": if is_transparent { "Refused" } else { "Allowed" }});
+    let is_transparent =
+        input.flag("connectInject.transparentProxy.defaultEnabled")?.unwrap_or(true);
+    spec["mesh"] =
+        json!({"enabled": true, "plaintext": if is_transparent { "Refused" } else { "Allowed" }});
     input.take("connectInject.cni.enabled");
     let joins_all = input.flag("connectInject.default")?.unwrap_or(false);
     let advice = "pods only join the mesh in namespaces with the label concord.dev/mesh=enabled";
@@ -215,7 +255,9 @@ fn mesh(input: &mut Input, spec: &mut Value, conversion: &mut Conversion) -> Res
 }
 
 fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -> Result<()> {
-    let mut flag = |name: &str| Ok::<_, anyhow::Error>(input.flag(&format!("syncCatalog.{name}"))?.unwrap_or(true));
+    let mut flag = |name: &str| {
+        Ok::<_, anyhow::Error>(input.flag(&format!("syncCatalog.{name}"))?.unwrap_or(true))
+    };
     let mut spec = json!({
         "cluster": {"name": cluster},
         "toConsul": {
@@ -226,7 +268,9 @@ fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -
         "toKubernetes": {"enabled": flag("toK8S")?},
     });
     let mut allowed = input.take("syncCatalog.k8sAllowNamespaces").unwrap_or(json!(["*"]));
-    let denied = input.take("syncCatalog.k8sDenyNamespaces").unwrap_or(json!(["kube-system", "kube-public"]));
+    let denied = input
+        .take("syncCatalog.k8sDenyNamespaces")
+        .unwrap_or(json!(["kube-system", "kube-public"]));
     let (Some(names), Some(denied)) = (allowed.as_array_mut(), denied.as_array()) else {
         bail!("syncCatalog.k8sAllowNamespaces and k8sDenyNamespaces must be lists");
     };
@@ -240,7 +284,11 @@ fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -
         set(&mut spec, "toConsul.enabled", json!(false));
     }
     set(&mut spec, "toConsul.namespaces", allowed);
-    set(&mut spec, "toConsul.tags", json!([input.take("syncCatalog.k8sTag").unwrap_or(json!("k8s"))]));
+    set(
+        &mut spec,
+        "toConsul.tags",
+        json!([input.take("syncCatalog.k8sTag").unwrap_or(json!("k8s"))]),
+    );
     if let Some(prefix) = input.take("syncCatalog.k8sPrefix") {
         set(&mut spec, "toKubernetes.prefix", prefix);
     }
@@ -254,11 +302,14 @@ fn report(value: &Value, path: &str, conversion: &mut Conversion) {
         _ if is_empty(value) || value["enabled"] == false => {}
         Value::Object(fields) => {
             let prefix = if path.is_empty() { String::new() } else { format!("{path}.") };
-            fields.iter().for_each(|(name, value)| report(value, &format!("{prefix}{name}"), conversion));
+            fields
+                .iter()
+                .for_each(|(name, value)| report(value, &format!("{prefix}{name}"), conversion));
         }
         _ => {
             let found = ADVICE.iter().find(|(start, ..)| path.starts_with(start));
-            let (_, advice, is_protective) = found.unwrap_or(&("", "Concord has no such setting", false));
+            let (_, advice, is_protective) =
+                found.unwrap_or(&("", "Concord has no such setting", false));
             conversion.lose(path, *advice, *is_protective && *value != false);
         }
     }

@@ -32,8 +32,8 @@ impl Installation {
         Self { directories, is_current: Mutex::default() }
     }
 
-    /// Installs the plugin, changes its settings, or restores it after the network of the node was configured again. Without
-    /// namespaces, it is removed.
+    /// Installs the plugin, changes its settings, or restores it after the network of the node was
+    /// configured again. Without namespaces, it is removed.
     pub(crate) fn set(&self, settings: &PluginConfig) -> io::Result<()> {
         let mut is_current = self.is_current.lock().unwrap_or_else(PoisonError::into_inner);
         let Directories { programs, configuration } = &self.directories;
@@ -62,13 +62,13 @@ impl Installation {
     }
 }
 
-/// Returns whether the container runtime needs the plugins with which a pod was started until the pod ends. CRI-O does, containerd
-/// uses the current configuration.
+/// Returns whether the container runtime needs the plugins with which a pod was started until the
+/// pod ends. CRI-O does, containerd uses the current configuration.
 fn needs_former_programs() -> bool {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes
-        .into_iter()
-        .any(|process| fs::read_to_string(process.path().join("comm")).is_ok_and(|name| name == "crio\n"))
+    processes.into_iter().any(|process| {
+        fs::read_to_string(process.path().join("comm")).is_ok_and(|name| name == "crio\n")
+    })
 }
 
 /// Removes a file, if it exists.
@@ -79,8 +79,8 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Checks that the other plugins of a configuration are in the directory. If the runtime uses another one, it would not find this
-/// plugin, and no pod could start.
+/// Checks that the other plugins of a configuration are in the directory. If the runtime uses
+/// another one, it would not find this plugin, and no pod could start.
 fn check_programs(configuration: &Path, programs: &Path) -> io::Result<()> {
     let configuration: Json = serde_json::from_str(&fs::read_to_string(configuration)?)?;
     let plugins = configuration["plugins"].as_array().into_iter().flatten();
@@ -94,7 +94,8 @@ fn check_programs(configuration: &Path, programs: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a file at once, because pods may start in the meantime, and so that it is complete after a power failure.
+/// Replaces a file at once, because pods may start in the meantime, and so that it is complete
+/// after a power failure.
 fn replace(file: &Path, copy: &Path, permissions: fs::Permissions) -> io::Result<()> {
     fs::set_permissions(copy, permissions)?;
     fs::File::open(copy)?.sync_all()?;
@@ -103,9 +104,12 @@ fn replace(file: &Path, copy: &Path, permissions: fs::Permissions) -> io::Result
 
 /// Returns the network configurations. The first one is in use, as in containerd and CRI-O.
 fn configurations(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files: Vec<PathBuf> = fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
+    let mut files: Vec<PathBuf> =
+        fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| {
-        file.extension().is_some_and(|extension| ["conf", "conflist", "json"].iter().any(|known| extension == *known))
+        file.extension().is_some_and(|extension| {
+            ["conf", "conflist", "json"].iter().any(|known| extension == *known)
+        })
     });
     files.sort();
     Ok(files)
@@ -121,14 +125,17 @@ fn change(file: &Path, settings: Option<&PluginConfig>) -> io::Result<()> {
     replace(file, &copy, fs::metadata(file)?.permissions())
 }
 
-/// Adds the plugin to a list of plugins, replaces it, or removes it. Returns `None` if nothing changes.
+/// Adds the plugin to a list of plugins, replaces it, or removes it. Returns `None` if nothing
+/// changes.
 fn chain(configuration: &str, settings: Option<&PluginConfig>) -> Result<Option<String>, String> {
-    let mut configuration: Json = serde_json::from_str(configuration).map_err(|error| error.to_string())?;
+    let mut configuration: Json =
+        serde_json::from_str(configuration).map_err(|error| error.to_string())?;
     let Some(plugins) = configuration["plugins"].as_array_mut() else {
         let reason = "this is not a list of plugins, so pods join the mesh only after their start";
         return if settings.is_some() { Err(reason.to_owned()) } else { Ok(None) };
     };
-    let mut changed: Vec<Json> = plugins.iter().filter(|plugin| plugin["type"] != NAME).cloned().collect();
+    let mut changed: Vec<Json> =
+        plugins.iter().filter(|plugin| plugin["type"] != NAME).cloned().collect();
     changed.extend(settings.map(|settings| json!(settings)));
     if changed == *plugins {
         return Ok(None);
@@ -141,7 +148,8 @@ fn chain(configuration: &str, settings: Option<&PluginConfig>) -> Result<Option<
 mod tests {
     use super::*;
 
-    const BRIDGE: &str = r#"{"cniVersion": "1.0.0", "name": "net", "plugins": [{"type": "bridge"}]}"#;
+    const BRIDGE: &str =
+        r#"{"cniVersion": "1.0.0", "name": "net", "plugins": [{"type": "bridge"}]}"#;
 
     fn settings(namespaces: &[&str]) -> PluginConfig {
         let namespaces = namespaces.iter().map(|name| (*name).to_owned()).collect();
@@ -155,7 +163,8 @@ mod tests {
         assert_eq!(read["plugins"][0]["type"], "bridge");
         assert_eq!(read["plugins"][1]["namespaces"], json!(["shop"]));
         assert_eq!(chain(&chained, Some(&settings(&["shop"]))), Ok(None));
-        let changed = chain(&chained, Some(&settings(&["a", "b"]))).expect("a list").expect("a change");
+        let changed =
+            chain(&chained, Some(&settings(&["a", "b"]))).expect("a list").expect("a change");
         let removed = chain(&changed, None).expect("a list").expect("a change");
         assert_eq!(serde_json::from_str::<Json>(&removed).ok(), serde_json::from_str(BRIDGE).ok());
         assert!(chain(r#"{"type": "bridge"}"#, Some(&settings(&["a"]))).is_err());
@@ -168,18 +177,27 @@ mod tests {
         for name in ["20-other.conflist", "10-net.conflist", "00-note.txt"] {
             fs::write(dir.path().join(name), BRIDGE).expect("a file");
         }
-        let directories = Directories { programs: dir.path().into(), configuration: dir.path().into() };
+        let directories =
+            Directories { programs: dir.path().into(), configuration: dir.path().into() };
         let installation = Installation::new(directories);
         let text = |name: &str| fs::read_to_string(dir.path().join(name)).expect("a file");
-        let error = installation.set(&settings(&["shop"])).expect_err("another directory has the plugins");
-        assert!(error.to_string().contains("does not contain the network plugin bridge"), "{error}");
+        let error =
+            installation.set(&settings(&["shop"])).expect_err("another directory has the plugins");
+        assert!(
+            error.to_string().contains("does not contain the network plugin bridge"),
+            "{error}"
+        );
         assert!(!text("10-net.conflist").contains(NAME));
         fs::write(dir.path().join("bridge"), "").expect("a file");
         installation.set(&settings(&["shop"])).expect("installed");
         fs::remove_file(dir.path().join(NAME)).expect("removed");
         installation.set(&settings(&["shop"])).expect("installed again");
         assert!(text("10-net.conflist").contains(NAME));
-        assert!([text("20-other.conflist"), text("00-note.txt")].iter().all(|text| !text.contains(NAME)));
+        assert!(
+            [text("20-other.conflist"), text("00-note.txt")]
+                .iter()
+                .all(|text| !text.contains(NAME))
+        );
         assert!(dir.path().join(NAME).exists());
         installation.set(&settings(&[])).expect("removed");
         assert!(!text("10-net.conflist").contains(NAME));

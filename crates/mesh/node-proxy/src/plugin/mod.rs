@@ -1,8 +1,9 @@
-//! Network plugin: lets a pod of the mesh start when its connections are redirected, so that even its first call goes through the
-//! mesh. It follows version 1.1 of the Container Network Interface (CNI), and is chained after the network plugins of the node.
+//! Network plugin: lets a pod of the mesh start when its connections are redirected, so that even
+//! its first call goes through the mesh. It follows version 1.1 of the Container Network Interface
+//! (CNI), and is chained after the network plugins of the node.
 //!
-//! `program` is run by the container runtime for each pod, `install` is the part of the helper that puts it in place, and
-//! `requests` is the part of the proxy that answers it.
+//! `program` is run by the container runtime for each pod, `install` is the part of the helper that
+//! puts it in place, and `requests` is the part of the proxy that answers it.
 
 pub mod install;
 pub mod program;
@@ -30,7 +31,8 @@ pub struct PluginConfig {
     pub socket: String,
     /// Namespaces whose pods wait for the mesh.
     pub namespaces: Vec<String>,
-    /// The `ConsulCluster` to which the proxy belongs, as `NAMESPACE/NAME`. Its own pods never wait.
+    /// The `ConsulCluster` to which the proxy belongs, as `NAMESPACE/NAME`. Its own pods never
+    /// wait.
     pub cluster: String,
     /// Pods never start without a proxy, because they would accept plain connections.
     #[serde(rename = "alwaysWaits", skip_serializing_if = "std::ops::Not::not")]
@@ -43,7 +45,9 @@ impl PluginConfig {
         let is_own = self.cluster.split_once('/').is_some_and(|(own, cluster)| {
             own == namespace && pod.strip_prefix(cluster).is_some_and(|rest| rest.starts_with('-'))
         });
-        !is_own && namespace != SYSTEM && self.namespaces.iter().any(|included| included == namespace)
+        !is_own
+            && namespace != SYSTEM
+            && self.namespaces.iter().any(|included| included == namespace)
     }
 }
 

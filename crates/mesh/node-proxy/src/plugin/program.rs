@@ -1,5 +1,5 @@
-//! The program that the container runtime runs for each pod. It asks the proxy of the node for pods of the mesh, and does nothing
-//! for others.
+//! The program that the container runtime runs for each pod. It asks the proxy of the node for pods
+//! of the mesh, and does nothing for others.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -48,9 +48,15 @@ pub fn run() -> ExitCode {
     let input = serde_json::from_slice::<Input>(&input);
     let version = input.as_ref().map(|input| input.cni_version.clone()).unwrap_or_default();
     let result = match (variable("CNI_COMMAND").as_str(), read, input) {
-        ("VERSION", ..) => Ok(json!({"cniVersion": VERSIONS[VERSIONS.len() - 1], "supportedVersions": VERSIONS})),
-        ("ADD", Err(error), _) => Err((INVALID_CONFIGURATION, format!("cannot read the configuration: {error}"))),
-        ("ADD", _, Err(error)) => Err((INVALID_CONFIGURATION, format!("the configuration is invalid: {error}"))),
+        ("VERSION", ..) => {
+            Ok(json!({"cniVersion": VERSIONS[VERSIONS.len() - 1], "supportedVersions": VERSIONS}))
+        }
+        ("ADD", Err(error), _) => {
+            Err((INVALID_CONFIGURATION, format!("cannot read the configuration: {error}")))
+        }
+        ("ADD", _, Err(error)) => {
+            Err((INVALID_CONFIGURATION, format!("the configuration is invalid: {error}")))
+        }
         ("ADD", _, Ok(input)) => add(input, &variable("CNI_ARGS"), &variable("CNI_NETNS")),
         // The proxy follows the catalog, so there is nothing to do when a pod ends.
         _ => Ok(Json::Null),
@@ -71,7 +77,10 @@ pub fn run() -> ExitCode {
 /// Waits until the proxy serves a new pod, and returns the result of the plugins before this one.
 fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> {
     if input.prev_result.is_null() {
-        return Err((INVALID_CONFIGURATION, "this plugin works only after others, in a list of plugins".to_owned()));
+        return Err((
+            INVALID_CONFIGURATION,
+            "this plugin works only after others, in a list of plugins".to_owned(),
+        ));
     }
     let argument = |name: &str| {
         let pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
@@ -79,7 +88,9 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
     };
     let (uid, settings) = (argument("K8S_POD_UID"), &input.settings);
     if is_uid(uid) && settings.includes(argument("K8S_POD_NAMESPACE"), argument("K8S_POD_NAME")) {
-        let wrong = |error| (INVALID_ENVIRONMENT, format!("cannot open the network namespace {namespace}: {error}"));
+        let wrong = |error| {
+            (INVALID_ENVIRONMENT, format!("cannot open the network namespace {namespace}: {error}"))
+        };
         let namespace = File::open(namespace).map_err(wrong)?.into();
         wait_for_proxy(settings, &format!("{uid} {}", argument("K8S_POD_NAMESPACE")), namespace).map_err(|error| {
             let cluster = &settings.cluster;
@@ -93,8 +104,9 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
     Ok(input.prev_result)
 }
 
-/// Asks the proxy to serve a pod, which is named by its UID and Kubernetes namespace. Tries again while no proxy runs, unless
-/// there has been none for a long time and plain connections are allowed.
+/// Asks the proxy to serve a pod, which is named by its UID and Kubernetes namespace. Tries again
+/// while no proxy runs, unless there has been none for a long time and plain connections are
+/// allowed.
 fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io::Result<()> {
     let (start, socket) = (Instant::now(), Path::new(&settings.socket));
     let (namespace, mut reason) = ([namespace], None);
@@ -121,7 +133,8 @@ fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io:
     }
 }
 
-/// Returns the time since the last sign of a proxy, or since the start of the node. Proxies set the time of the socket.
+/// Returns the time since the last sign of a proxy, or since the start of the node. Proxies set the
+/// time of the socket.
 fn absence(socket: &Path) -> Duration {
     let modified = fs::metadata(socket).and_then(|metadata| metadata.modified());
     let since_sign = modified.ok().and_then(|time| time.elapsed().ok());
@@ -144,7 +157,8 @@ mod tests {
         let long_ago = SystemTime::now() - 2 * PROXY_ABSENCE_MAX;
         file.set_modified(long_ago).expect("a changed time");
         assert!(absence(&socket) > PROXY_ABSENCE_MAX);
-        let settings = PluginConfig { socket: socket.display().to_string(), ..PluginConfig::default() };
+        let settings =
+            PluginConfig { socket: socket.display().to_string(), ..PluginConfig::default() };
         wait_for_proxy(&settings, UID, file.into()).expect("the pod starts");
         let file = File::open(&socket).expect("a file");
         file.set_modified(SystemTime::now()).expect("a changed time");
@@ -152,15 +166,18 @@ mod tests {
     }
 
     fn input(previous: Json) -> Input {
-        let settings = PluginConfig { namespaces: vec!["shop".to_owned()], ..PluginConfig::default() };
+        let settings =
+            PluginConfig { namespaces: vec!["shop".to_owned()], ..PluginConfig::default() };
         Input { cni_version: "1.0.0".to_owned(), prev_result: previous, settings }
     }
 
     #[test]
     fn pods_outside_of_the_mesh_start_at_once() {
         let previous = json!({"cniVersion": "1.0.0", "ips": [{"address": "10.0.0.2/24"}]});
-        let other = format!("IgnoreUnknown=1;K8S_POD_NAMESPACE=other;K8S_POD_NAME=web;K8S_POD_UID={UID}");
-        let of_the_node = "K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web;K8S_POD_UID=0f1e2d3c0f1e2d3c0f1e2d3c0f1e2d3c";
+        let other =
+            format!("IgnoreUnknown=1;K8S_POD_NAMESPACE=other;K8S_POD_NAME=web;K8S_POD_UID={UID}");
+        let of_the_node =
+            "K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web;K8S_POD_UID=0f1e2d3c0f1e2d3c0f1e2d3c0f1e2d3c";
         for arguments in [&other, of_the_node, ""] {
             assert_eq!(add(input(previous.clone()), arguments, "/none"), Ok(previous.clone()));
         }
@@ -172,6 +189,9 @@ mod tests {
         let (code, message) = add(input(json!({})), pod, "/none").expect_err("no such namespace");
         assert_eq!(code, INVALID_ENVIRONMENT);
         assert!(message.contains("/none"), "{message}");
-        assert_eq!(add(input(Json::Null), pod, "/none").expect_err("no plugin before").0, INVALID_CONFIGURATION);
+        assert_eq!(
+            add(input(Json::Null), pod, "/none").expect_err("no plugin before").0,
+            INVALID_CONFIGURATION
+        );
     }
 }

@@ -23,13 +23,15 @@ struct Request {
     connection: OwnedFd,
 }
 
-/// Installs the plugin for the pods of these namespaces, and answers its requests. Ends only if there is no plugin.
+/// Installs the plugin for the pods of these namespaces, and answers its requests. Ends only if
+/// there is no plugin.
 pub(crate) async fn serve(
     sockets: &Sockets,
     serving: &Arc<Serving>,
     mut namespaces: watch::Receiver<BTreeSet<String>>,
 ) {
-    // Without namespaces, the pods may belong to the mesh of another cluster, whose proxies have the plugin.
+    // Without namespaces, the pods may belong to the mesh of another cluster, whose proxies have
+    // the plugin.
     if namespaces.wait_for(|names| !names.is_empty()).await.is_err() {
         return;
     }
@@ -48,7 +50,8 @@ pub(crate) async fn serve(
     tokio::join!(install(sockets, namespaces), handle(accept(listener), serving));
 }
 
-/// Keeps the plugin installed and its namespaces current. Other programs may configure the network of the node again.
+/// Keeps the plugin installed and its namespaces current. Other programs may configure the network
+/// of the node again.
 async fn install(sockets: &Sockets, mut namespaces: watch::Receiver<BTreeSet<String>>) {
     let mut failures = 0;
     loop {
@@ -87,9 +90,13 @@ fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
     let (sender, requests) = mpsc::channel(1);
     std::thread::spawn(move || {
         while let Ok(connection) = accept_with(&listener, SocketFlags::CLOEXEC) {
-            let received = sockopt::set_socket_timeout(&connection, sockopt::Timeout::Recv, Some(HELPER_TIMEOUT))
-                .map_err(Into::into)
-                .and_then(|()| receive(&connection));
+            let received = sockopt::set_socket_timeout(
+                &connection,
+                sockopt::Timeout::Recv,
+                Some(HELPER_TIMEOUT),
+            )
+            .map_err(Into::into)
+            .and_then(|()| receive(&connection));
             let Ok((text, mut networks)) = received else { continue };
             let Some(network) = networks.pop() else { continue };
             // The plugin of an older version only sends the UID.

@@ -1,11 +1,14 @@
 //! One delta discovery stream as a state machine: requests of a proxy in, responses out.
 //!
-//! It remembers names and versions, never the resources themselves, which are computed when a response needs them.
-//! See <https://www.envoyproxy.io/docs/envoy/latest/api-docs/xds_protocol#incremental-xds>.
+//! It remembers names and versions, never the resources themselves, which are computed when a
+//! response needs them. See
+//! <https://www.envoyproxy.io/docs/envoy/latest/api-docs/xds_protocol#incremental-xds>.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::discovery::{AnyMessage, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveredResource};
+use crate::discovery::{
+    AnyMessage, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveredResource,
+};
 use crate::limits::NAMES_MAX;
 use crate::resource::{Kind, OnRejection, Resource, Version};
 
@@ -41,13 +44,15 @@ pub struct Session {
 struct Subscription {
     wants_all: bool,
     names: BTreeSet<String>,
-    /// Resources that the proxy has, or was sent. `None` if it was notified that the resource does not exist.
+    /// Resources that the proxy has, or was sent. `None` if it was notified that the resource does
+    /// not exist.
     known: HashMap<String, Option<Version>>,
     /// Response that is not acknowledged yet, with the names in it.
     pending: Option<(String, Vec<String>)>,
     /// Rejections of the current version of a resource, and then of its replacements.
     rejected: BTreeMap<String, Vec<Rejection>>,
-    /// Resources of a rejected response, which are sent again one at a time to find the invalid one.
+    /// Resources of a rejected response, which are sent again one at a time to find the invalid
+    /// one.
     suspects: BTreeSet<String>,
     /// Something may have changed since the last response.
     is_outdated: bool,
@@ -62,12 +67,15 @@ impl Subscription {
 }
 
 impl Session {
-    /// Handles a request: a subscription, an acknowledgment, a rejection, or several of them at once. Returns the new
-    /// rejections. Call [`Session::respond`] afterwards.
+    /// Handles a request: a subscription, an acknowledgment, a rejection, or several of them at
+    /// once. Returns the new rejections. Call [`Session::respond`] afterwards.
     ///
     /// # Errors
     /// Fails when the request exceeds a limit; the stream must end then.
-    pub fn handle(&mut self, request: DeltaDiscoveryRequest) -> Result<Vec<(Kind, String, Rejection)>, SessionError> {
+    pub fn handle(
+        &mut self,
+        request: DeltaDiscoveryRequest,
+    ) -> Result<Vec<(Kind, String, Rejection)>, SessionError> {
         // Types that Concord does not serve have no resources, and Envoy waits for none of them.
         let Some(kind) = Kind::of(&request.type_url) else { return Ok(Vec::new()) };
         let is_first = !self.subscriptions.contains_key(&kind);
@@ -75,9 +83,11 @@ impl Session {
         let rejections = subscription.acknowledge(kind, &request);
         if is_first {
             subscription.wants_all = request.resource_names_subscribe.is_empty();
-            subscription.awaits_first = kind == Kind::Cluster && request.initial_resource_versions.is_empty();
+            subscription.awaits_first =
+                kind == Kind::Cluster && request.initial_resource_versions.is_empty();
             let versions = request.initial_resource_versions.into_iter();
-            subscription.known = versions.map(|(name, version)| (name, Version::parse(&version))).collect();
+            subscription.known =
+                versions.map(|(name, version)| (name, Version::parse(&version))).collect();
         }
         for name in request.resource_names_unsubscribe {
             subscription.known.remove(&name);
@@ -104,7 +114,9 @@ impl Session {
 
     /// Marks kinds whose resources may have changed.
     pub fn outdate(&mut self, kinds: &[Kind]) {
-        for (_, subscription) in self.subscriptions.iter_mut().filter(|(kind, _)| kinds.contains(kind)) {
+        for (_, subscription) in
+            self.subscriptions.iter_mut().filter(|(kind, _)| kinds.contains(kind))
+        {
             subscription.is_outdated = true;
         }
     }
@@ -115,26 +127,41 @@ impl Session {
         Kind::ALL.into_iter().any(|kind| self.is_due(kind))
     }
 
-    /// Returns whether a kind may have changed and need not wait. Envoy uses listeners and routes at once, so they wait
-    /// for their clusters, which Envoy acknowledges when they have their endpoints and certificates.
+    /// Returns whether a kind may have changed and need not wait. Envoy uses listeners and routes
+    /// at once, so they wait for their clusters, which Envoy acknowledges when they have their
+    /// endpoints and certificates.
     fn is_due(&self, kind: Kind) -> bool {
-        let is_pending = |kind| self.subscriptions.get(&kind).is_some_and(|it| it.pending.is_some());
-        let awaits_clusters = matches!(kind, Kind::Listener | Kind::Routes) && is_pending(Kind::Cluster);
-        self.subscriptions.get(&kind).is_some_and(|it| it.is_outdated) && !is_pending(kind) && !awaits_clusters
+        let is_pending =
+            |kind| self.subscriptions.get(&kind).is_some_and(|it| it.pending.is_some());
+        let awaits_clusters =
+            matches!(kind, Kind::Listener | Kind::Routes) && is_pending(Kind::Cluster);
+        self.subscriptions.get(&kind).is_some_and(|it| it.is_outdated)
+            && !is_pending(kind)
+            && !awaits_clusters
     }
 
-    /// Returns the responses that can be sent now. `resources` computes all resources of a kind, and is only called where
-    /// something may have changed. A kind waits while its last response is not acknowledged.
-    pub fn respond(&mut self, mut resources: impl FnMut(Kind) -> Vec<Resource>) -> Vec<DeltaDiscoveryResponse> {
+    /// Returns the responses that can be sent now. `resources` computes all resources of a kind,
+    /// and is only called where something may have changed. A kind waits while its last response is
+    /// not acknowledged.
+    pub fn respond(
+        &mut self,
+        mut resources: impl FnMut(Kind) -> Vec<Resource>,
+    ) -> Vec<DeltaDiscoveryResponse> {
         let mut responses = Vec::new();
         for kind in Kind::ALL {
             // Clusters are removed only when no listener or route refers to them any more.
             let others = self.subscriptions.iter().filter(|(other, _)| **other != kind);
-            let may_remove = kind != Kind::Cluster || others.into_iter().all(|(_, other)| other.is_settled());
+            let may_remove =
+                kind != Kind::Cluster || others.into_iter().all(|(_, other)| other.is_settled());
             let is_due = self.is_due(kind);
-            let Some(subscription) = self.subscriptions.get_mut(&kind).filter(|_| is_due) else { continue };
+            let Some(subscription) = self.subscriptions.get_mut(&kind).filter(|_| is_due) else {
+                continue;
+            };
             let (changed, removed) = subscription.update(resources(kind), may_remove);
-            if !std::mem::take(&mut subscription.awaits_first) && changed.is_empty() && removed.is_empty() {
+            if !std::mem::take(&mut subscription.awaits_first)
+                && changed.is_empty()
+                && removed.is_empty()
+            {
                 continue;
             }
             self.responses += 1;
@@ -145,13 +172,20 @@ impl Session {
                 self.resend_endpoints(&changed);
             }
             let type_url = kind.type_url();
-            let resources = changed.into_iter().map(|(resource, _)| discovered(resource, &type_url)).collect();
-            responses.push(DeltaDiscoveryResponse { resources, type_url, nonce, removed_resources: removed });
+            let resources =
+                changed.into_iter().map(|(resource, _)| discovered(resource, &type_url)).collect();
+            responses.push(DeltaDiscoveryResponse {
+                resources,
+                type_url,
+                nonce,
+                removed_resources: removed,
+            });
         }
         responses
     }
 
-    /// Resends the endpoints of a changed cluster, because Envoy waits for them without subscribing again.
+    /// Resends the endpoints of a changed cluster, because Envoy waits for them without subscribing
+    /// again.
     fn resend_endpoints(&mut self, clusters: &[(Resource, bool)]) {
         let Some(endpoints) = self.subscriptions.get_mut(&Kind::Endpoints) else { return };
         for (cluster, _) in clusters.iter().filter(|(_, is_update)| *is_update) {
@@ -170,7 +204,11 @@ impl Session {
 
 fn discovered(resource: Resource, type_url: &str) -> DiscoveredResource {
     let value = AnyMessage { type_url: type_url.to_owned(), value: resource.bytes };
-    DiscoveredResource { version: resource.version.to_string(), resource: Some(value), name: resource.name }
+    DiscoveredResource {
+        version: resource.version.to_string(),
+        resource: Some(value),
+        name: resource.name,
+    }
 }
 
 impl Subscription {
@@ -179,7 +217,11 @@ impl Subscription {
     }
 
     /// Handles the part of a request that is about the last response. Returns what was rejected.
-    fn acknowledge(&mut self, kind: Kind, request: &DeltaDiscoveryRequest) -> Vec<(String, Rejection)> {
+    fn acknowledge(
+        &mut self,
+        kind: Kind,
+        request: &DeltaDiscoveryRequest,
+    ) -> Vec<(String, Rejection)> {
         let is_about = |(nonce, _): &mut (String, Vec<String>)| *nonce == request.response_nonce;
         let Some((_, sent)) = self.pending.take_if(is_about) else { return Vec::new() };
         let Some(error) = &request.error_detail else { return Vec::new() };
@@ -190,7 +232,8 @@ impl Subscription {
             return Vec::new();
         }
         // Envoy uses the valid resources of a response and names the others in the error.
-        let named: Vec<&String> = sent.iter().filter(|name| error.message.contains(name.as_str())).collect();
+        let named: Vec<&String> =
+            sent.iter().filter(|name| error.message.contains(name.as_str())).collect();
         let rejected = if named.is_empty() { sent.iter().collect() } else { named };
         let mut rejections = Vec::new();
         for name in rejected {
@@ -203,7 +246,8 @@ impl Subscription {
         rejections
     }
 
-    /// Returns what the proxy gets for a resource: the resource itself, or a replacement if the proxy has rejected it.
+    /// Returns what the proxy gets for a resource: the resource itself, or a replacement if the
+    /// proxy has rejected it.
     fn accepted_form(&self, mut resource: Resource) -> Option<Resource> {
         let rejected = self.rejected.get(&resource.name).map(Vec::as_slice).unwrap_or_default();
         while rejected.iter().any(|rejection| rejection.version == resource.version) {
@@ -216,21 +260,31 @@ impl Subscription {
         Some(resource)
     }
 
-    /// Compares what the proxy has with the current resources. Returns the changed ones, each with whether the proxy had
-    /// another version, and the names of removed ones.
-    fn update(&mut self, current: Vec<Resource>, may_remove: bool) -> (Vec<(Resource, bool)>, Vec<String>) {
+    /// Compares what the proxy has with the current resources. Returns the changed ones, each with
+    /// whether the proxy had another version, and the names of removed ones.
+    fn update(
+        &mut self,
+        current: Vec<Resource>,
+        may_remove: bool,
+    ) -> (Vec<(Resource, bool)>, Vec<String>) {
         self.rejected.retain(|name, rejections| {
             let version = rejections.first().map(|rejection| rejection.version);
-            current.iter().any(|resource| resource.name == *name && Some(resource.version) == version)
+            current
+                .iter()
+                .any(|resource| resource.name == *name && Some(resource.version) == version)
         });
-        let current: Vec<Resource> = current.into_iter().filter_map(|resource| self.accepted_form(resource)).collect();
+        let current: Vec<Resource> =
+            current.into_iter().filter_map(|resource| self.accepted_form(resource)).collect();
         while let Some(name) = self.suspects.pop_first() {
-            if let Some(resource) = current.iter().find(|resource| resource.name == name && self.wants(&name)) {
+            if let Some(resource) =
+                current.iter().find(|resource| resource.name == name && self.wants(&name))
+            {
                 self.known.insert(name, Some(resource.version));
                 return (vec![(resource.clone(), true)], Vec::new());
             }
         }
-        let names: BTreeSet<String> = current.iter().map(|resource| resource.name.clone()).collect();
+        let names: BTreeSet<String> =
+            current.iter().map(|resource| resource.name.clone()).collect();
         let mut changed = Vec::new();
         for resource in current {
             if !self.wants(&resource.name) {
@@ -241,15 +295,24 @@ impl Subscription {
                 changed.push((resource, before.is_some()));
             }
         }
-        let is_gone = |(name, version): (&String, &Option<Version>)| version.is_some() && !names.contains(name);
-        let mut removed: Vec<String> =
-            self.known.iter().filter(|known| is_gone(*known)).map(|(name, _)| name.clone()).collect();
+        let is_gone = |(name, version): (&String, &Option<Version>)| {
+            version.is_some() && !names.contains(name)
+        };
+        let mut removed: Vec<String> = self
+            .known
+            .iter()
+            .filter(|known| is_gone(*known))
+            .map(|(name, _)| name.clone())
+            .collect();
         self.is_outdated = !removed.is_empty() && !may_remove;
         if self.is_outdated {
             removed.clear();
         }
         // Without an answer, Envoy would wait for a resource that does not exist.
-        let unknown = self.names.iter().filter(|name| !names.contains(*name) && !self.known.contains_key(*name));
+        let unknown = self
+            .names
+            .iter()
+            .filter(|name| !names.contains(*name) && !self.known.contains_key(*name));
         removed.extend(unknown.cloned().collect::<Vec<_>>());
         removed.sort_unstable();
         for name in &removed {

@@ -18,14 +18,16 @@ struct Stream {
 /// Creates a resource whose content depends on `content`.
 fn resource(kind: Kind, name: &str, content: &str) -> Resource {
     let field = if kind == Kind::Endpoints { "cluster_name" } else { "name" };
-    let mut resource = Resource::new(kind, name, &json!({ field: format!("{name}{content}") })).unwrap();
+    let mut resource =
+        Resource::new(kind, name, &json!({ field: format!("{name}{content}") })).unwrap();
     name.clone_into(&mut resource.name);
     resource
 }
 
 impl Stream {
     fn set(&mut self, kind: Kind, resources: &[(&str, &str)]) {
-        let resources = resources.iter().map(|(name, content)| resource(kind, name, content)).collect();
+        let resources =
+            resources.iter().map(|(name, content)| resource(kind, name, content)).collect();
         self.resources.insert(kind, resources);
         self.session.outdate(&[kind]);
     }
@@ -33,7 +35,8 @@ impl Stream {
     /// Returns the responses as `kind +changed -removed`.
     fn respond(&mut self) -> Vec<String> {
         let resources = RefCell::new(&self.resources);
-        let responses = self.session.respond(|kind| resources.borrow().get(&kind).cloned().unwrap_or_default());
+        let responses =
+            self.session.respond(|kind| resources.borrow().get(&kind).cloned().unwrap_or_default());
         let rendered = |response: DeltaDiscoveryResponse| {
             let changed = response.resources.iter().map(|resource| format!(" +{}", resource.name));
             let removed = response.removed_resources.iter().map(|name| format!(" -{name}"));
@@ -54,7 +57,9 @@ impl Stream {
     fn acknowledge(&mut self, kind: Kind, error: Option<&str>) -> Vec<String> {
         let nonce = self.session.subscriptions[&kind].pending.as_ref().unwrap().0.clone();
         let error_detail = error.map(|message| Status { code: 13, message: message.to_owned() });
-        self.session.handle(DeltaDiscoveryRequest { response_nonce: nonce, error_detail, ..request(kind) }).unwrap();
+        self.session
+            .handle(DeltaDiscoveryRequest { response_nonce: nonce, error_detail, ..request(kind) })
+            .unwrap();
         self.respond()
     }
 }
@@ -81,8 +86,13 @@ fn a_rejected_resource_is_sent_once_and_the_others_are_used() {
     let mut stream = Stream::default();
     stream.set(Kind::Listener, &[("good", "1"), ("bad", "1")]);
     stream.subscribe(Kind::Listener, &[]);
-    assert!(stream.acknowledge(Kind::Listener, Some("Error adding/updating listener(s) bad: x")).is_empty());
-    let rejected: Vec<_> = stream.session.rejections().map(|(_, name, _)| name.to_owned()).collect();
+    assert!(
+        stream
+            .acknowledge(Kind::Listener, Some("Error adding/updating listener(s) bad: x"))
+            .is_empty()
+    );
+    let rejected: Vec<_> =
+        stream.session.rejections().map(|(_, name, _)| name.to_owned()).collect();
     assert_eq!(rejected, ["bad"]);
     stream.set(Kind::Listener, &[("good", "2"), ("bad", "1")]);
     assert_eq!(stream.respond(), ["listener +good"]);
@@ -127,7 +137,11 @@ fn a_proxy_that_reconnects_gets_only_the_difference() {
     let mut stream = Stream::default();
     stream.set(Kind::Cluster, &[("same", ""), ("changed", "2")]);
     let version = |name, content| resource(Kind::Cluster, name, content).version.to_string();
-    let had = [("same", version("same", "")), ("changed", version("changed", "1")), ("gone", "0".to_owned())];
+    let had = [
+        ("same", version("same", "")),
+        ("changed", version("changed", "1")),
+        ("gone", "0".to_owned()),
+    ];
     let initial_resource_versions: HashMap<_, _> =
         had.into_iter().map(|(name, version)| (name.to_owned(), version)).collect();
     let first = DeltaDiscoveryRequest { initial_resource_versions, ..request(Kind::Cluster) };
@@ -138,17 +152,24 @@ fn a_proxy_that_reconnects_gets_only_the_difference() {
 #[test]
 fn a_flood_of_names_ends_the_stream() {
     let names = (0..100_000).map(|number| number.to_string()).collect();
-    let flood = DeltaDiscoveryRequest { resource_names_subscribe: names, ..request(Kind::Endpoints) };
+    let flood =
+        DeltaDiscoveryRequest { resource_names_subscribe: names, ..request(Kind::Endpoints) };
     assert_eq!(Session::default().handle(flood), Err(SessionError::TooManyNames));
-    let other = DeltaDiscoveryRequest { type_url: "x".to_owned(), ..DeltaDiscoveryRequest::default() };
+    let other =
+        DeltaDiscoveryRequest { type_url: "x".to_owned(), ..DeltaDiscoveryRequest::default() };
     assert_eq!(Session::default().handle(other), Ok(Vec::new()));
 }
 
 #[test]
 fn only_the_invalid_filter_of_a_rejected_response_is_replaced() {
     let mut stream = Stream::default();
-    let filter = |name, content, on_rejection| Resource { on_rejection, ..resource(Kind::Filter, name, content) };
-    let replaceable = |name| filter(name, "1", OnRejection::Replace(Box::new(filter(name, "2", OnRejection::Remove))));
+    let filter = |name, content, on_rejection| Resource {
+        on_rejection,
+        ..resource(Kind::Filter, name, content)
+    };
+    let replaceable = |name| {
+        filter(name, "1", OnRejection::Replace(Box::new(filter(name, "2", OnRejection::Remove))))
+    };
     stream.resources.insert(Kind::Filter, vec![replaceable("a"), replaceable("b")]);
     assert_eq!(stream.subscribe(Kind::Filter, &["a", "b"]), ["filter +a +b"]);
     assert_eq!(stream.acknowledge(Kind::Filter, Some("invalid")), ["filter +a"]);
@@ -164,7 +185,10 @@ fn a_proxy_without_clusters_gets_an_empty_response_once() {
     let mut stream = Stream::default();
     assert_eq!(stream.subscribe(Kind::Cluster, &[]), ["cluster"]);
     let nonce = stream.session.responses.to_string();
-    stream.session.handle(DeltaDiscoveryRequest { response_nonce: nonce, ..request(Kind::Cluster) }).unwrap();
+    stream
+        .session
+        .handle(DeltaDiscoveryRequest { response_nonce: nonce, ..request(Kind::Cluster) })
+        .unwrap();
     stream.set(Kind::Cluster, &[]);
     assert_eq!(stream.respond(), [""; 0]);
 }

@@ -75,7 +75,8 @@ fn bootstrap(parsed: &Parsed) -> Outcome {
         more => return Err(Failure::usage_error(too_many("1", more.len()))),
     };
     with_agent(parsed, async |client| {
-        let created = client.acl_put(&["bootstrap"], &body, &query_options(parsed).datacenter).await;
+        let created =
+            client.acl_put(&["bootstrap"], &body, &query_options(parsed).datacenter).await;
         Ok(render(parsed, &created.map_err(failed("Failed ACL bootstrapping"))?, show::token))
     })
 }
@@ -88,7 +89,9 @@ fn set_agent_token(parsed: &Parsed) -> Outcome {
         )));
     };
     let name = match kind.as_str() {
-        "default" | "agent" | "replication" | "config_file_service_registration" | "dns" => kind.as_str(),
+        "default" | "agent" | "replication" | "config_file_service_registration" | "dns" => {
+            kind.as_str()
+        }
         "master" => "agent_master",
         "recovery" => "agent_recovery",
         _ => return Err(Failure::new("Unknown token type")),

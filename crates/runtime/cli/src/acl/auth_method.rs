@@ -3,7 +3,10 @@
 use model::Json;
 use serde_json::json;
 
-use super::{DESCRIPTION, FORMAT, META, NAME, NO_MERGE, failed, found, group, render, required, rows, set, show};
+use super::{
+    DESCRIPTION, FORMAT, META, NAME, NO_MERGE, failed, found, group, render, required, rows, set,
+    show,
+};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -11,13 +14,22 @@ use crate::input::data;
 
 const TYPE: Flag = Flag::new("type", ValueKind::Text("string"), "jwt, kubernetes or oidc.");
 const DISPLAY_NAME: Flag = Flag::new("display-name", ValueKind::Text("string"), "Display name.");
-const MAX_TTL: Flag = Flag::new("max-token-ttl", ValueKind::Text("duration"), "Maximum lifetime of the tokens.");
-const LOCALITY: Flag =
-    Flag::new("token-locality", ValueKind::Text("string"), "Kind of tokens to create: local or global.");
-const CONFIG: Flag = Flag::new("config", ValueKind::Text("string"), "Settings as JSON, @FILE, or - for stdin.");
-const HOST: Flag = Flag::new("kubernetes-host", ValueKind::Text("string"), "URL of the Kubernetes API server.");
-const CA: Flag =
-    Flag::new("kubernetes-ca-cert", ValueKind::Text("string"), "CA certificate of that server as PEM text, or @FILE.");
+const MAX_TTL: Flag =
+    Flag::new("max-token-ttl", ValueKind::Text("duration"), "Maximum lifetime of the tokens.");
+const LOCALITY: Flag = Flag::new(
+    "token-locality",
+    ValueKind::Text("string"),
+    "Kind of tokens to create: local or global.",
+);
+const CONFIG: Flag =
+    Flag::new("config", ValueKind::Text("string"), "Settings as JSON, @FILE, or - for stdin.");
+const HOST: Flag =
+    Flag::new("kubernetes-host", ValueKind::Text("string"), "URL of the Kubernetes API server.");
+const CA: Flag = Flag::new(
+    "kubernetes-ca-cert",
+    ValueKind::Text("string"),
+    "CA certificate of that server as PEM text, or @FILE.",
+);
 const JWT: Flag = Flag::new(
     "kubernetes-service-account-jwt",
     ValueKind::Text("string"),
@@ -25,8 +37,11 @@ const JWT: Flag = Flag::new(
 );
 
 /// The row of the group.
-pub const COMMAND: Command =
-    group("acl auth-method", "Manage Consul's ACL auth methods", "Shows and changes ways to log in.");
+pub const COMMAND: Command = group(
+    "acl auth-method",
+    "Manage Consul's ACL auth methods",
+    "Shows and changes ways to log in.",
+);
 
 commands! { "acl auth-method";
     CREATE "create" "Create an ACL auth method"
@@ -40,7 +55,8 @@ commands! { "acl auth-method";
 
 /// Returns a value, or the contents of the file that it names.
 fn value_of(parsed: &Parsed, flag: &str) -> Result<Option<String>, Failure> {
-    let read = |argument: &str| data(argument).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let read =
+        |argument: &str| data(argument).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     parsed.text(flag).map(read).transpose().map_err(Failure::new)
 }
 
@@ -50,8 +66,9 @@ fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
     set(body, "MaxTokenTTL", parsed.text("max-token-ttl"));
     set(body, "TokenLocality", parsed.text("token-locality"));
     if let Some(config) = value_of(parsed, "config")? {
-        body["Config"] = serde_json::from_str(&config)
-            .map_err(|error| Failure::new(format!("Error parsing JSON for auth method config: {error}")))?;
+        body["Config"] = serde_json::from_str(&config).map_err(|error| {
+            Failure::new(format!("Error parsing JSON for auth method config: {error}"))
+        })?;
     }
     if body["Type"] == "kubernetes" {
         for (flag, key) in [
@@ -78,8 +95,13 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"Name": name, "Type": kind});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
-        let saved = client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(parsed, &saved.map_err(failed("Failed to create new auth method"))?, show::auth_method))
+        let saved =
+            client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(
+            parsed,
+            &saved.map_err(failed("Failed to create new auth method"))?,
+            show::auth_method,
+        ))
     })
 }
 
@@ -88,7 +110,9 @@ fn missing(name: &str) -> String {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else { return Err(Failure::new("Must specify the -name parameter")) };
+    let Some(name) = parsed.text("name") else {
+        return Err(Failure::new("Must specify the -name parameter"));
+    };
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
         let method = found(read, missing(name), &format!("Error reading auth method {name:?}"))?;
@@ -98,23 +122,33 @@ fn read(parsed: &Parsed) -> Outcome {
 
 fn update(parsed: &Parsed) -> Outcome {
     let Some(name) = parsed.text("name") else {
-        return Err(Failure::new("Cannot update an auth method without specifying the -name parameter"));
+        return Err(Failure::new(
+            "Cannot update an auth method without specifying the -name parameter",
+        ));
     };
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
         let old = found(read, missing(name), "Error when retrieving current auth method")?;
-        let mut body = if parsed.is_set("no-merge") { json!({"Name": name, "Type": old["Type"]}) } else { old };
+        let mut body = if parsed.is_set("no-merge") {
+            json!({"Name": name, "Type": old["Type"]})
+        } else {
+            old
+        };
         fill(&mut body, parsed)?;
-        let saved = client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
+        let saved =
+            client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
         let saved = saved.map_err(failed(&format!("Error updating auth method {name:?}")))?;
         Ok(render(parsed, &saved, show::auth_method))
     })
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else { return Err(Failure::new("Must specify the -name parameter")) };
+    let Some(name) = parsed.text("name") else {
+        return Err(Failure::new("Must specify the -name parameter"));
+    };
     with_agent(parsed, async |client| {
-        let gone = client.acl_delete(&["auth-method", name], &query_options(parsed).datacenter).await;
+        let gone =
+            client.acl_delete(&["auth-method", name], &query_options(parsed).datacenter).await;
         gone.map_err(failed(&format!("Error deleting auth method {name:?}")))?;
         Ok(Report::line(format!("Auth method {name:?} deleted successfully")))
     })

@@ -5,8 +5,8 @@ use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, failed, found, full_id, group, render, required, rows, set,
-    show,
+    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, failed, found, full_id, group, render,
+    required, rows, set, show,
 };
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -28,11 +28,15 @@ const BIND_VARS: Flag = Flag::new(
     ValueKind::Text("value"),
     "Variable of a templated policy, such as name=${...}. May be repeated.",
 );
-const SELECTOR: Flag = Flag::new("selector", ValueKind::Text("string"), "Expression that selects identities.");
+const SELECTOR: Flag =
+    Flag::new("selector", ValueKind::Text("string"), "Expression that selects identities.");
 
 /// The row of the group.
-pub const COMMAND: Command =
-    group("acl binding-rule", "Manage Consul's ACL binding rules", "Shows and changes what those who log in get.");
+pub const COMMAND: Command = group(
+    "acl binding-rule",
+    "Manage Consul's ACL binding rules",
+    "Shows and changes what those who log in get.",
+);
 
 commands! { "acl binding-rule";
     CREATE "create" "Create an ACL binding rule"
@@ -45,16 +49,25 @@ commands! { "acl binding-rule";
 }
 
 async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String, Failure> {
-    let found = full_id(client, parsed, ObjectKind { list: "binding-rules", noun: "rule", id_field: "ID" }, id).await;
+    let found = full_id(
+        client,
+        parsed,
+        ObjectKind { list: "binding-rules", noun: "rule", id_field: "ID" },
+        id,
+    )
+    .await;
     found.map_err(|reason| Failure::new(format!("Error determining binding rule ID: {reason}")))
 }
 
 fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
     for text in parsed.values("bind-vars") {
-        let wrong = || Failure::new(format!("invalid value {text:?} for flag -bind-vars: use name=VALUE"));
+        let wrong =
+            || Failure::new(format!("invalid value {text:?} for flag -bind-vars: use name=VALUE"));
         let (name, value) = text.split_once('=').ok_or_else(wrong)?;
         if !name.eq_ignore_ascii_case("name") {
-            return Err(Failure::new(format!("unknown variable {name:?}: templated policies have only name")));
+            return Err(Failure::new(format!(
+                "unknown variable {name:?}: templated policies have only name"
+            )));
         }
         body["BindVars"] = json!({"Name": value});
     }
@@ -71,8 +84,13 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"AuthMethod": method, "BindType": "service"});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
-        let saved = client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(parsed, &saved.map_err(failed("Failed to create new binding rule"))?, show::binding_rule))
+        let saved =
+            client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(
+            parsed,
+            &saved.map_err(failed("Failed to create new binding rule"))?,
+            show::binding_rule,
+        ))
     })
 }
 
@@ -81,7 +99,9 @@ fn missing(id: &str) -> String {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let Some(id) = parsed.text("id") else { return Err(Failure::new("Must specify the -id parameter.")) };
+    let Some(id) = parsed.text("id") else {
+        return Err(Failure::new("Must specify the -id parameter."));
+    };
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
         let read = client.acl_read(&["binding-rule", &id], &[], &query_options(parsed)).await;
@@ -92,7 +112,9 @@ fn read(parsed: &Parsed) -> Outcome {
 
 fn update(parsed: &Parsed) -> Outcome {
     let Some(id) = parsed.text("id") else {
-        return Err(Failure::new("Cannot update a binding rule without specifying the -id parameter"));
+        return Err(Failure::new(
+            "Cannot update a binding rule without specifying the -id parameter",
+        ));
     };
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
@@ -104,17 +126,21 @@ fn update(parsed: &Parsed) -> Outcome {
             body = json!({"ID": id, "AuthMethod": body["AuthMethod"], "BindType": "service"});
         }
         fill(&mut body, parsed)?;
-        let saved = client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
+        let saved =
+            client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
         let saved = saved.map_err(failed(&format!("Error updating binding rule {id:?}")))?;
         Ok(render(parsed, &saved, show::binding_rule))
     })
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let Some(id) = parsed.text("id") else { return Err(Failure::new("Must specify the -id parameter")) };
+    let Some(id) = parsed.text("id") else {
+        return Err(Failure::new("Must specify the -id parameter"));
+    };
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, id).await?;
-        let gone = client.acl_delete(&["binding-rule", &id], &query_options(parsed).datacenter).await;
+        let gone =
+            client.acl_delete(&["binding-rule", &id], &query_options(parsed).datacenter).await;
         gone.map_err(failed(&format!("Error deleting binding rule {id:?}")))?;
         Ok(Report::line(format!("Binding rule {id:?} deleted successfully")))
     })
@@ -123,7 +149,9 @@ fn delete(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     let method = parsed.text("method").unwrap_or_default();
     with_agent(parsed, async |client| {
-        let all = client.acl_read(&["binding-rules"], &[("authmethod", method)], &query_options(parsed)).await;
+        let all = client
+            .acl_read(&["binding-rules"], &[("authmethod", method)], &query_options(parsed))
+            .await;
         let all = all.map_err(failed("Failed to retrieve the binding rule list"))?;
         Ok(render(parsed, &all, |all, meta| {
             rows(all).map(|one| show::listed_binding_rule(one, meta)).collect::<String>() + "\n"

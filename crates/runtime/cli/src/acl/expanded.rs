@@ -23,8 +23,10 @@ type Rules = BTreeMap<Templated, (String, String)>;
 
 /// Returns the templated policies of a token or role, including those of its identities.
 fn templated(holder: &Json) -> Vec<Templated> {
-    let service = rows(&holder["ServiceIdentities"]).map(|it| (SERVICE.to_owned(), text(it, "ServiceName").to_owned()));
-    let node = rows(&holder["NodeIdentities"]).map(|it| (NODE.to_owned(), text(it, "NodeName").to_owned()));
+    let service = rows(&holder["ServiceIdentities"])
+        .map(|it| (SERVICE.to_owned(), text(it, "ServiceName").to_owned()));
+    let node = rows(&holder["NodeIdentities"])
+        .map(|it| (NODE.to_owned(), text(it, "NodeName").to_owned()));
     service.chain(node).chain(rows(&holder["TemplatedPolicies"]).map(of_policy)).collect()
 }
 
@@ -75,7 +77,10 @@ impl Page {
             self.line(depth, "Policies:");
         }
         for link in all {
-            let Some(policy) = rows(&token["ExpandedPolicies"]).find(|it| it["ID"] == link["ID"]) else { continue };
+            let Some(policy) = rows(&token["ExpandedPolicies"]).find(|it| it["ID"] == link["ID"])
+            else {
+                continue;
+            };
             self.line(depth + 1, &format!("Policy Name: {}", text(policy, "Name")));
             self.line(depth + 2, &format!("ID: {}", text(policy, "ID")));
             self.rules(depth + 2, text(policy, "Description"), text(policy, "Rules"));
@@ -97,9 +102,19 @@ impl Page {
             lines.push(format!("\tDatacenters: {}", datacenters(it)));
             (lines, (template, name))
         };
-        self.templated(depth, "Service Identities:", rows(&holder["ServiceIdentities"]).map(service), rules);
+        self.templated(
+            depth,
+            "Service Identities:",
+            rows(&holder["ServiceIdentities"]).map(service),
+            rules,
+        );
         self.templated(depth, "Node Identities:", rows(&holder["NodeIdentities"]).map(node), rules);
-        self.templated(depth, "Templated Policies:", rows(&holder["TemplatedPolicies"]).map(templated), rules);
+        self.templated(
+            depth,
+            "Templated Policies:",
+            rows(&holder["TemplatedPolicies"]).map(templated),
+            rules,
+        );
     }
 
     fn templated(
@@ -114,14 +129,17 @@ impl Page {
                 self.line(depth, heading);
             }
             lines.iter().for_each(|line| self.line(depth + 1, line));
-            let (description, rules) = rules.get(&of_one).map_or(("", ""), |(one, other)| (one, other));
+            let (description, rules) =
+                rules.get(&of_one).map_or(("", ""), |(one, other)| (one, other));
             self.rules(depth + 2, description, rules);
         }
     }
 }
 
 fn datacenters(of_one: &Json) -> String {
-    Some(texts(&of_one["Datacenters"])).filter(|names| !names.is_empty()).unwrap_or_else(|| "all".to_owned())
+    Some(texts(&of_one["Datacenters"]))
+        .filter(|names| !names.is_empty())
+        .unwrap_or_else(|| "all".to_owned())
 }
 
 /// Formats an expanded token: its own rules, followed by the defaults of the agent.
@@ -170,7 +188,10 @@ mod tests {
         });
         let of_one = |template: &str, name: &str| (template.to_owned(), name.to_owned());
         let rules = Rules::from([
-            (of_one(NODE, "n1"), ("of a node".to_owned(), "node \"n1\" { policy = \"write\" }\n".to_owned())),
+            (
+                of_one(NODE, "n1"),
+                ("of a node".to_owned(), "node \"n1\" { policy = \"write\" }\n".to_owned()),
+            ),
             (
                 of_one(SERVICE, "web"),
                 ("of a service".to_owned(), "service \"web\" { policy = \"write\" }\n".to_owned()),

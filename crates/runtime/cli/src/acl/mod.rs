@@ -38,7 +38,8 @@ use super::flags::{Flag, Parsed, ValueKind};
 use super::output::pretty_json;
 
 /// The row of the group.
-pub const COMMAND: Command = group("acl", "Interact with Consul's ACLs", "Shows and changes who may do what.");
+pub const COMMAND: Command =
+    group("acl", "Interact with Consul's ACLs", "Shows and changes who may do what.");
 
 const fn group(name: &'static str, synopsis: &'static str, about: &'static str) -> Command {
     Command {
@@ -52,30 +53,49 @@ const fn group(name: &'static str, synopsis: &'static str, about: &'static str) 
     }
 }
 
-const FORMAT: Flag = Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
+const FORMAT: Flag =
+    Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
 const META: Flag = Flag::new("meta", ValueKind::Bool, "Also show hashes and Raft indexes.");
 const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the object.");
 const ID: Flag = Flag::new("id", ValueKind::Text("string"), "UUID, or a unique prefix of it.");
 const DESCRIPTION: Flag = Flag::new("description", ValueKind::Text("string"), "Description.");
-const NO_MERGE: Flag =
-    Flag::new("no-merge", ValueKind::Bool, "Replace the whole object instead of merging the given fields.");
-const POLICY_ID: Flag = Flag::new("policy-id", ValueKind::Text("value"), "UUID of a policy. May be repeated.");
-const POLICY_NAME: Flag = Flag::new("policy-name", ValueKind::Text("value"), "Name of a policy. May be repeated.");
-const SERVICE_IDENTITY: Flag =
-    Flag::new("service-identity", ValueKind::Text("value"), "SERVICE or SERVICE:DC1,DC2,... May be repeated.");
-const NODE_IDENTITY: Flag = Flag::new("node-identity", ValueKind::Text("value"), "NODE:DC. May be repeated.");
+const NO_MERGE: Flag = Flag::new(
+    "no-merge",
+    ValueKind::Bool,
+    "Replace the whole object instead of merging the given fields.",
+);
+const POLICY_ID: Flag =
+    Flag::new("policy-id", ValueKind::Text("value"), "UUID of a policy. May be repeated.");
+const POLICY_NAME: Flag =
+    Flag::new("policy-name", ValueKind::Text("value"), "Name of a policy. May be repeated.");
+const SERVICE_IDENTITY: Flag = Flag::new(
+    "service-identity",
+    ValueKind::Text("value"),
+    "SERVICE or SERVICE:DC1,DC2,... May be repeated.",
+);
+const NODE_IDENTITY: Flag =
+    Flag::new("node-identity", ValueKind::Text("value"), "NODE:DC. May be repeated.");
 
-const DRY_RUN: Flag =
-    Flag::new("dry-run", ValueKind::Bool, "Change nothing; list the tokens whose permissions would change.");
-const TEMPLATED_POLICY: Flag =
-    Flag::new("templated-policy", ValueKind::Text("string"), "Name of a templated policy, such as builtin/service.");
+const DRY_RUN: Flag = Flag::new(
+    "dry-run",
+    ValueKind::Bool,
+    "Change nothing; list the tokens whose permissions would change.",
+);
+const TEMPLATED_POLICY: Flag = Flag::new(
+    "templated-policy",
+    ValueKind::Text("string"),
+    "Name of a templated policy, such as builtin/service.",
+);
 const TEMPLATED_POLICY_FILE: Flag = Flag::new(
     "templated-policy-file",
     ValueKind::Text("string"),
     "File with templated policies, such as TemplatedPolicy \"builtin/service\" { Name = \"web\" }.",
 );
-const VARIABLE: Flag =
-    Flag::new("var", ValueKind::Text("value"), "Variable of the templated policy, such as name:web.");
+const VARIABLE: Flag = Flag::new(
+    "var",
+    ValueKind::Text("value"),
+    "Variable of the templated policy, such as name:web.",
+);
 
 /// Creates or replaces an object and prints it. With `-dry-run`, only prints the effects.
 async fn put(
@@ -88,7 +108,8 @@ async fn put(
 ) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set("dry-run") {
-        let effect = client.acl_dry_run(below, Some(body), &datacenter).await.map_err(failed(wrong))?;
+        let effect =
+            client.acl_dry_run(below, Some(body), &datacenter).await.map_err(failed(wrong))?;
         return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
     let saved = client.acl_put(below, body, &datacenter).await.map_err(failed(wrong))?;
@@ -96,7 +117,13 @@ async fn put(
 }
 
 /// Deletes an object. With `-dry-run`, only prints the effects.
-async fn delete(client: &Client, parsed: &Parsed, below: &[&str], wrong: &str, done: String) -> Outcome {
+async fn delete(
+    client: &Client,
+    parsed: &Parsed,
+    below: &[&str],
+    wrong: &str,
+    done: String,
+) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set("dry-run") {
         let effect = client.acl_dry_run(below, None, &datacenter).await.map_err(failed(wrong))?;
@@ -110,10 +137,16 @@ async fn delete(client: &Client, parsed: &Parsed, below: &[&str], wrong: &str, d
 fn variables(parsed: &Parsed) -> Result<Json, Failure> {
     let mut variables = json!({});
     for text in parsed.values("var") {
-        let wrong = || Failure::new(format!("Malformed -var argument: {text:?}: it must be NAME:VALUE, as name:web"));
+        let wrong = || {
+            Failure::new(format!(
+                "Malformed -var argument: {text:?}: it must be NAME:VALUE, as name:web"
+            ))
+        };
         let (name, value) = text.split_once(':').ok_or_else(wrong)?;
         if !name.eq_ignore_ascii_case("name") {
-            return Err(Failure::new(format!("unknown variable {name:?}: templated policies have only name")));
+            return Err(Failure::new(format!(
+                "unknown variable {name:?}: templated policies have only name"
+            )));
         }
         variables["Name"] = json!(value);
     }
@@ -126,27 +159,37 @@ fn templated_policies(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
 }
 
 /// Returns the templated policies from a name flag with `-var`, or from a file flag.
-fn templated_policies_of(parsed: &Parsed, name_flag: &str, file_flag: &str) -> Result<Vec<Json>, Failure> {
+fn templated_policies_of(
+    parsed: &Parsed,
+    name_flag: &str,
+    file_flag: &str,
+) -> Result<Vec<Json>, Failure> {
     let variables = variables(parsed)?;
     match (parsed.text(name_flag), parsed.text(file_flag)) {
         (Some(_), Some(_)) => Err(Failure::new(format!(
             "Cannot combine -{name_flag} with -{file_flag}; use the file alone for several templated policies"
         ))),
-        (Some(name), None) => Ok(vec![json!({"TemplateName": name, "TemplateVariables": variables})]),
+        (Some(name), None) => {
+            Ok(vec![json!({"TemplateName": name, "TemplateVariables": variables})])
+        }
         (None, _) if variables != json!({}) => {
             Err(Failure::new(format!("Cannot specify variables without specifying -{name_flag}")))
         }
         (None, Some(path)) => {
             let text = std::fs::read_to_string(path);
-            let text = text.map_err(|error| format!("open {path}: {}", client::os_error_text(&error)));
+            let text =
+                text.map_err(|error| format!("open {path}: {}", client::os_error_text(&error)));
             let policies = text.and_then(|text| templated_policies_in(&text));
-            policies.map_err(|reason| Failure::new(format!("Error reading templated policies: {reason}")))
+            policies.map_err(|reason| {
+                Failure::new(format!("Error reading templated policies: {reason}"))
+            })
         }
         (None, None) => Ok(Vec::new()),
     }
 }
 
-/// Parses templated policies in HCL or JSON: blocks such as `TemplatedPolicy "NAME" { Name = "web" }`.
+/// Parses templated policies in HCL or JSON: blocks such as
+/// `TemplatedPolicy "NAME" { Name = "web" }`.
 fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
     let document = config::parse_document(text)?;
     let mut policies = Vec::new();
@@ -162,7 +205,11 @@ fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
             }
         }
     }
-    if policies.is_empty() { Err("the file has no TemplatedPolicy".to_owned()) } else { Ok(policies) }
+    if policies.is_empty() {
+        Err("the file has no TemplatedPolicy".to_owned())
+    } else {
+        Ok(policies)
+    }
 }
 
 /// Kind of ACL object.
@@ -177,12 +224,20 @@ struct ObjectKind {
 }
 
 /// Expands an ID prefix to the full ID.
-async fn full_id(client: &Client, parsed: &Parsed, kind: ObjectKind, prefix: &str) -> Result<String, String> {
+async fn full_id(
+    client: &Client,
+    parsed: &Parsed,
+    kind: ObjectKind,
+    prefix: &str,
+) -> Result<String, String> {
     let ObjectKind { list, noun, id_field } = kind;
     if prefix.len() == 36 {
         return Ok(prefix.to_owned());
     }
-    let rows = client.acl_read(&[list], &[], &query_options(parsed)).await.map_err(|error| error.to_string())?;
+    let rows = client
+        .acl_read(&[list], &[], &query_options(parsed))
+        .await
+        .map_err(|error| error.to_string())?;
     let ids = rows.as_array().into_iter().flatten().filter_map(|row| row[id_field].as_str());
     let found: Vec<&str> = ids.filter(|id| id.starts_with(prefix)).collect();
     match found.as_slice() {
@@ -229,7 +284,9 @@ fn service_identities(parsed: &Parsed) -> Vec<Json> {
 fn node_identities(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     let identity = |text: &str| match text.split_once(':') {
         Some((node, datacenter)) => Ok(json!({"NodeName": node, "Datacenter": datacenter})),
-        None => Err(Failure::new(format!("Malformed -node-identity argument: {text:?}: it must be NODE:DC"))),
+        None => Err(Failure::new(format!(
+            "Malformed -node-identity argument: {text:?}: it must be NODE:DC"
+        ))),
     };
     parsed.values("node-identity").map(identity).collect()
 }
@@ -238,7 +295,8 @@ fn node_identities(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
 fn joined(old: &Json, key: &str, more: Vec<Json>) -> Json {
     let mut all: Vec<Json> = old[key].as_array().cloned().unwrap_or_default();
     let same = |one: &Json, other: &Json| {
-        ["ID", "Name"].iter().any(|key| one[*key].is_string() && one[*key] == other[*key]) || one == other
+        ["ID", "Name"].iter().any(|key| one[*key].is_string() && one[*key] == other[*key])
+            || one == other
     };
     for one in more {
         if !all.iter().any(|other| same(&one, other)) {
@@ -268,7 +326,9 @@ fn failed(what: &str) -> impl Fn(Error) -> Failure + use<> {
 
 /// Returns the value of a required flag.
 fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    parsed.text(name).ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
+    parsed
+        .text(name)
+        .ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
 }
 
 /// Returns an object, or an error if it does not exist.
@@ -293,10 +353,16 @@ mod tests {
     fn files_hold_several_templated_policies() {
         let text = "TemplatedPolicy \"builtin/service\" { Name = \"web\" }\nTemplatedPolicy \"builtin/dns\" {}";
         let policy = |name: &str, variables: Json| json!({"TemplateName": name, "TemplateVariables": variables});
-        let wanted = [policy("builtin/service", json!({"Name": "web"})), policy("builtin/dns", json!({}))];
+        let wanted =
+            [policy("builtin/service", json!({"Name": "web"})), policy("builtin/dns", json!({}))];
         assert_eq!(templated_policies_in(text).as_deref(), Ok(&wanted[..]));
-        for (text, part) in [("", "no TemplatedPolicy"), ("policy = 1", "it must be TemplatedPolicy"), ("{", "")] {
-            assert!(templated_policies_in(text).is_err_and(|reason| reason.contains(part)), "{text}");
+        for (text, part) in
+            [("", "no TemplatedPolicy"), ("policy = 1", "it must be TemplatedPolicy"), ("{", "")]
+        {
+            assert!(
+                templated_policies_in(text).is_err_and(|reason| reason.contains(part)),
+                "{text}"
+            );
         }
     }
 }

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, failed, group, id_of, put, render, rows, set,
-    show,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, failed, group, id_of, put,
+    render, rows, set, show,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -12,13 +12,15 @@ use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 
 const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy", id_field: "ID" };
-const RULES: Flag = Flag::new("rules", ValueKind::Text("string"), "Rules as text, @FILE, or - for stdin.");
+const RULES: Flag =
+    Flag::new("rules", ValueKind::Text("string"), "Rules as text, @FILE, or - for stdin.");
 const FROM_TOKEN: Flag = Flag::new(
     "from-token",
     ValueKind::Text("string"),
     "Legacy token to copy rules from. Not supported: there are no legacy tokens.",
 );
-const TOKEN_SECRET: Flag = Flag::new("token-secret", ValueKind::Bool, "The value of -from-token is a secret ID.");
+const TOKEN_SECRET: Flag =
+    Flag::new("token-secret", ValueKind::Bool, "The value of -from-token is a secret ID.");
 const DATACENTER: Flag = Flag::new(
     "valid-datacenter",
     ValueKind::Text("value"),
@@ -26,7 +28,8 @@ const DATACENTER: Flag = Flag::new(
 );
 
 /// The row of the group.
-pub const COMMAND: Command = group("acl policy", "Manage Consul's ACL policies", "Shows and changes policies.");
+pub const COMMAND: Command =
+    group("acl policy", "Manage Consul's ACL policies", "Shows and changes policies.");
 
 commands! { "acl policy";
     CREATE "create" "Create an ACL policy"
@@ -40,14 +43,19 @@ commands! { "acl policy";
 
 fn rules(parsed: &Parsed) -> Result<Option<String>, Failure> {
     let Some(argument) = parsed.value("rules") else { return Ok(None) };
-    let bytes = data(argument).map_err(|reason| Failure::new(format!("Error loading rules: {reason}")))?;
+    let bytes =
+        data(argument).map_err(|reason| Failure::new(format!("Error loading rules: {reason}")))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else { return Err(Failure::usage_error("Missing require '-name' flag")) };
+    let Some(name) = parsed.text("name") else {
+        return Err(Failure::usage_error("Missing require '-name' flag"));
+    };
     if parsed.text("from-token").is_some() {
-        return Err(Failure::new("There are no legacy tokens, so there are no rules to take from one; give -rules."));
+        return Err(Failure::new(
+            "There are no legacy tokens, so there are no rules to take from one; give -rules.",
+        ));
     }
     let datacenters: Vec<&str> = parsed.values("valid-datacenter").collect();
     let mut body = json!({"Name": name, "Datacenters": datacenters});
@@ -62,7 +70,11 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let found = client.acl_read(&["policy", &id], &[], &query_options(parsed)).await;
-        Ok(render(parsed, &found.map_err(failed(&format!("Error reading policy {id:?}")))?, show::policy))
+        Ok(render(
+            parsed,
+            &found.map_err(failed(&format!("Error reading policy {id:?}")))?,
+            show::policy,
+        ))
     })
 }
 
@@ -71,7 +83,9 @@ fn update(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = match parsed.text("id") {
             None if parsed.is_set("no-merge") => {
-                return Err(Failure::new("Cannot update a policy without specifying the -id parameter"));
+                return Err(Failure::new(
+                    "Cannot update a policy without specifying the -id parameter",
+                ));
             }
             _ => id_of(&client, parsed, KIND).await?,
         };
@@ -88,14 +102,25 @@ fn update(parsed: &Parsed) -> Outcome {
         if !datacenters.is_empty() {
             body["Datacenters"] = json!(datacenters);
         }
-        put(&client, parsed, &["policy", &id], &body, &format!("Error updating policy {id:?}"), show::policy).await
+        put(
+            &client,
+            parsed,
+            &["policy", &id],
+            &body,
+            &format!("Error updating policy {id:?}"),
+            show::policy,
+        )
+        .await
     })
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
-        let (wrong, done) = (format!("Error deleting policy {id:?}"), format!("Policy {id:?} deleted successfully"));
+        let (wrong, done) = (
+            format!("Error deleting policy {id:?}"),
+            format!("Policy {id:?} deleted successfully"),
+        );
         super::delete(&client, parsed, &["policy", &id], &wrong, done).await
     })
 }

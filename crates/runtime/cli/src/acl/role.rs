@@ -4,9 +4,10 @@ use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
-    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed, group, id_of, joined, links,
-    node_identities, put, render, rows, service_identities, set, show, templated_policies,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID,
+    POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed,
+    group, id_of, joined, links, node_identities, put, render, rows, service_identities, set, show,
+    templated_policies,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -15,7 +16,8 @@ use crate::flags::Parsed;
 const KIND: ObjectKind = ObjectKind { list: "roles", noun: "role", id_field: "ID" };
 
 /// The row of the group.
-pub const COMMAND: Command = group("acl role", "Manage Consul's ACL roles", "Shows and changes roles.");
+pub const COMMAND: Command =
+    group("acl role", "Manage Consul's ACL roles", "Shows and changes roles.");
 
 commands! { "acl role";
     CREATE "create" "Create an ACL role"
@@ -38,7 +40,9 @@ fn add_links(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else { return Err(Failure::usage_error("Missing require '-name' flag")) };
+    let Some(name) = parsed.text("name") else {
+        return Err(Failure::usage_error("Missing require '-name' flag"));
+    };
     let mut body = json!({"Name": name});
     set(&mut body, "Description", parsed.value("description"));
     add_links(&mut body, parsed)?;
@@ -58,7 +62,11 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let found = client.acl_read(&["role", &id], &[], &query_options(parsed)).await;
-        Ok(render(parsed, &found.map_err(failed(&format!("Error reading role {id:?}")))?, show::role))
+        Ok(render(
+            parsed,
+            &found.map_err(failed(&format!("Error reading role {id:?}")))?,
+            show::role,
+        ))
     })
 }
 
@@ -76,14 +84,23 @@ fn update(parsed: &Parsed) -> Outcome {
         set(&mut body, "Name", parsed.text("name"));
         set(&mut body, "Description", parsed.value("description"));
         add_links(&mut body, parsed)?;
-        put(&client, parsed, &["role", &id], &body, &format!("Error updating role {id:?}"), show::role).await
+        put(
+            &client,
+            parsed,
+            &["role", &id],
+            &body,
+            &format!("Error updating role {id:?}"),
+            show::role,
+        )
+        .await
     })
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
-        let (wrong, done) = (format!("Error deleting role {id:?}"), format!("Role {id:?} deleted successfully"));
+        let (wrong, done) =
+            (format!("Error deleting role {id:?}"), format!("Role {id:?} deleted successfully"));
         super::delete(&client, parsed, &["role", &id], &wrong, done).await
     })
 }

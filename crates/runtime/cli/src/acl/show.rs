@@ -29,7 +29,8 @@ fn meta(value: &Json, width: usize, wanted: bool) -> String {
     if value["Hash"].is_null() {
         return indexes;
     }
-    let hash = base64::engine::general_purpose::STANDARD.decode(text(value, "Hash")).unwrap_or_default();
+    let hash =
+        base64::engine::general_purpose::STANDARD.decode(text(value, "Hash")).unwrap_or_default();
     row("Hash:", hex(hash)) + &indexes
 }
 
@@ -50,10 +51,12 @@ fn format_links(value: &Json, indent: &str) -> String {
         some => format!("{} (Datacenters: {some})", text(it, "ServiceName")),
     };
     add("Service Identities", list(value, "ServiceIdentities").iter().map(service).collect());
-    let node = |it: &&Json| format!("{} (Datacenter: {})", text(it, "NodeName"), text(it, "Datacenter"));
+    let node =
+        |it: &&Json| format!("{} (Datacenter: {})", text(it, "NodeName"), text(it, "Datacenter"));
     add("Node Identities", list(value, "NodeIdentities").iter().map(node).collect());
     let template = |it: &&Json| {
-        let (name, datacenters) = (text(&it["TemplateVariables"], "name"), texts(&it["Datacenters"]));
+        let (name, datacenters) =
+            (text(&it["TemplateVariables"], "name"), texts(&it["Datacenters"]));
         let name = if name.is_empty() { String::new() } else { format!(" name:{name}") };
         let datacenters = if datacenters.is_empty() { "all" } else { &datacenters };
         format!("{}{name} (Datacenters: {datacenters})", text(it, "TemplateName"))
@@ -86,12 +89,17 @@ pub fn template(value: &Json, with_meta: bool) -> String {
         _ => None,
     };
     let (variables, example) = match variables {
-        Some((what, example)) => (format!("\n\tName: String - Required - {what}."), format!(" -var name:{example}")),
+        Some((what, example)) => {
+            (format!("\n\tName: String - Required - {what}."), format!(" -var name:{example}"))
+        }
         None => (" None".to_owned(), String::new()),
     };
-    let mut out = format!("Name:            {name}\nDescription:     {}\n", text(value, "Description"));
+    let mut out =
+        format!("Name:            {name}\nDescription:     {}\n", text(value, "Description"));
     out.push_str(&format!("Input variables:{variables}\n"));
-    out.push_str(&format!("Example usage:\n\tconsul acl token create -templated-policy {name}{example}\n"));
+    out.push_str(&format!(
+        "Example usage:\n\tconsul acl token create -templated-policy {name}{example}\n"
+    ));
     if with_meta {
         if !text(value, "Schema").is_empty() {
             out.push_str(&format!("Schema:\n{}\n\n", text(value, "Schema")));
@@ -114,7 +122,11 @@ fn effect_on_some(group: &Json) -> String {
         out.push_str(&format!("{} {:?}\n", text(token, "AccessorID"), text(token, "Description")));
     }
     for change in list(group, "Changes") {
-        let name = if text(change, "Name").is_empty() { String::new() } else { format!(" {:?}", text(change, "Name")) };
+        let name = if text(change, "Name").is_empty() {
+            String::new()
+        } else {
+            format!(" {:?}", text(change, "Name"))
+        };
         let (before, after) = (text(change, "Before"), text(change, "After"));
         out.push_str(&format!("   {}{name}: {before} -> {after}\n", text(change, "Resource")));
     }
@@ -129,7 +141,8 @@ fn effect_on_some(group: &Json) -> String {
 
 /// Formats a policy in a list.
 pub fn listed_policy(value: &Json, with_meta: bool) -> String {
-    let indented = meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
+    let indented =
+        meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
     format!(
         "{}:\n   ID:           {}\n   Description:  {}\n   Datacenters:  {}\n{indented}",
         text(value, "Name"),
@@ -153,7 +166,8 @@ pub fn role(value: &Json, with_meta: bool) -> String {
 
 /// Formats a role in a list.
 pub fn listed_role(value: &Json, with_meta: bool) -> String {
-    let indented = meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
+    let indented =
+        meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
     format!(
         "{}:\n   ID:           {}\n   Description:  {}\n{indented}{}",
         text(value, "Name"),
@@ -219,7 +233,8 @@ fn common(value: &Json, row: &mut impl FnMut(&str, &str)) {
 
 /// Formats an auth method.
 pub fn auth_method(value: &Json, with_meta: bool) -> String {
-    let mut out = format!("{:15}{}\n{:15}{}\n", "Name:", text(value, "Name"), "Type:", text(value, "Type"));
+    let mut out =
+        format!("{:15}{}\n{:15}{}\n", "Name:", text(value, "Name"), "Type:", text(value, "Type"));
     let mut row = |label: &str, key: &str, always: bool| {
         if always || !text(value, key).is_empty() {
             out.push_str(&format!("{label:15}{}\n", text(value, key)));

@@ -2,20 +2,31 @@
 
 use model::Json;
 
-use super::{FORMAT, META, VARIABLE, failed, found, group, render, required, show, templated_policies_of};
+use super::{
+    FORMAT, META, VARIABLE, failed, found, group, render, required, show, templated_policies_of,
+};
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
-const NAME: Flag =
-    Flag::new("name", ValueKind::Text("string"), "Name of the templated policy, such as builtin/service.");
+const NAME: Flag = Flag::new(
+    "name",
+    ValueKind::Text("string"),
+    "Name of the templated policy, such as builtin/service.",
+);
 
-const FILE: Flag =
-    Flag::new("file", ValueKind::Text("string"), "File with the templated policy, instead of -name and -var.");
+const FILE: Flag = Flag::new(
+    "file",
+    ValueKind::Text("string"),
+    "File with the templated policy, instead of -name and -var.",
+);
 
 /// The row of the group.
-pub const COMMAND: Command =
-    group("acl templated-policy", "Show Consul's ACL templated policies", "Shows the rules that are built in.");
+pub const COMMAND: Command = group(
+    "acl templated-policy",
+    "Show Consul's ACL templated policies",
+    "Shows the rules that are built in.",
+);
 
 commands! { "acl templated-policy";
     LIST "list" "Lists ACL templated policies" &[FORMAT], list;
@@ -27,8 +38,9 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["templated-policies"], &[], &query_options(parsed)).await;
         let all = all.map_err(failed("Failed to retrieve the templated policies"))?;
-        let names =
-            |all: &Json, _| all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect();
+        let names = |all: &Json, _| {
+            all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect()
+        };
         Ok(render(parsed, &all, names))
     })
 }
@@ -36,8 +48,13 @@ fn list(parsed: &Parsed) -> Outcome {
 fn read(parsed: &Parsed) -> Outcome {
     let name = required(parsed, "name")?;
     with_agent(parsed, async |client| {
-        let read = client.acl_read(&["templated-policy", "name", name], &[], &query_options(parsed)).await;
-        let template = found(read, format!("Templated policy not found with name {name:?}"), "Error reading it")?;
+        let read =
+            client.acl_read(&["templated-policy", "name", name], &[], &query_options(parsed)).await;
+        let template = found(
+            read,
+            format!("Templated policy not found with name {name:?}"),
+            "Error reading it",
+        )?;
         Ok(render(parsed, &template, show::template))
     })
 }
@@ -46,13 +63,23 @@ fn preview(parsed: &Parsed) -> Outcome {
     let policies = templated_policies_of(parsed, "name", "file")?;
     let policy = match policies.as_slice() {
         [policy] => policy,
-        [] => return Err(Failure::new("Cannot preview a templated policy without specifying -name or -file")),
+        [] => {
+            return Err(Failure::new(
+                "Cannot preview a templated policy without specifying -name or -file",
+            ));
+        }
         _ => return Err(Failure::new("Can only preview a single templated policy at a time.")),
     };
     let name = policy["TemplateName"].as_str().unwrap_or_default();
     with_agent(parsed, async |client| {
         let below = ["templated-policy", "preview", name];
-        let policy = client.acl_post(&below, &policy["TemplateVariables"], &query_options(parsed).datacenter).await;
-        Ok(render(parsed, &policy.map_err(failed("Failed to generate the templated policy preview"))?, show::policy))
+        let policy = client
+            .acl_post(&below, &policy["TemplateVariables"], &query_options(parsed).datacenter)
+            .await;
+        Ok(render(
+            parsed,
+            &policy.map_err(failed("Failed to generate the templated policy preview"))?,
+            show::policy,
+        ))
     })
 }

@@ -5,25 +5,35 @@ use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY,
-    TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id, group, joined, links,
-    node_identities, put, render, rows, service_identities, set, show, templated_policies,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
+    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id,
+    group, joined, links, node_identities, put, render, rows, service_identities, set, show,
+    templated_policies,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 
-const ROLE_ID: Flag = Flag::new("role-id", ValueKind::Text("value"), "UUID of a role. May be repeated.");
-const ROLE_NAME: Flag = Flag::new("role-name", ValueKind::Text("value"), "Name of a role. May be repeated.");
-const ACCESSOR: Flag = Flag::new("accessor", ValueKind::Text("string"), "Accessor ID of the new token, a UUID.");
-const SECRET: Flag = Flag::new("secret", ValueKind::Text("string"), "Secret ID of the new token, a UUID.");
-const LOCAL: Flag = Flag::new("local", ValueKind::Bool, "Create a token that is only valid in this datacenter.");
+const ROLE_ID: Flag =
+    Flag::new("role-id", ValueKind::Text("value"), "UUID of a role. May be repeated.");
+const ROLE_NAME: Flag =
+    Flag::new("role-name", ValueKind::Text("value"), "Name of a role. May be repeated.");
+const ACCESSOR: Flag =
+    Flag::new("accessor", ValueKind::Text("string"), "Accessor ID of the new token, a UUID.");
+const SECRET: Flag =
+    Flag::new("secret", ValueKind::Text("string"), "Secret ID of the new token, a UUID.");
+const LOCAL: Flag =
+    Flag::new("local", ValueKind::Bool, "Create a token that is only valid in this datacenter.");
 const TTL: Flag = Flag::new("expires-ttl", ValueKind::Text("duration"), "Lifetime of the token.");
 const SELF: Flag = Flag::new("self", ValueKind::Bool, "Use the token of this request.");
-const EXPANDED: Flag =
-    Flag::new("expanded", ValueKind::Bool, "Also show the rules of its policies, roles and identities.");
+const EXPANDED: Flag = Flag::new(
+    "expanded",
+    ValueKind::Bool,
+    "Also show the rules of its policies, roles and identities.",
+);
 const TOKEN_NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the new token.");
-const ACCESSOR_ID: Flag = Flag::new("accessor-id", ValueKind::Text("string"), "Accessor ID, or a unique prefix of it.");
+const ACCESSOR_ID: Flag =
+    Flag::new("accessor-id", ValueKind::Text("string"), "Accessor ID, or a unique prefix of it.");
 const APPEND: [Flag; 8] = [
     append("append-policy-id"),
     append("append-policy-name"),
@@ -36,12 +46,24 @@ const APPEND: [Flag; 8] = [
 ];
 
 const fn append(name: &'static str) -> Flag {
-    Flag::new(name, ValueKind::Text("value"), "Like the flag without append-, but keeps what the token has.")
+    Flag::new(
+        name,
+        ValueKind::Text("value"),
+        "Like the flag without append-, but keeps what the token has.",
+    )
 }
 
 const MERGE: [Flag; 5] = [
-    Flag::new("merge-policies", ValueKind::Bool, "Add to the existing policies instead of replacing them."),
-    Flag::new("merge-roles", ValueKind::Bool, "Add to the existing roles instead of replacing them."),
+    Flag::new(
+        "merge-policies",
+        ValueKind::Bool,
+        "Add to the existing policies instead of replacing them.",
+    ),
+    Flag::new(
+        "merge-roles",
+        ValueKind::Bool,
+        "Add to the existing roles instead of replacing them.",
+    ),
     Flag::new(
         "merge-service-identities",
         ValueKind::Bool,
@@ -59,11 +81,15 @@ const MERGE: [Flag; 5] = [
     ),
 ];
 
-const UPGRADE: Flag =
-    Flag::new("upgrade-legacy", ValueKind::Bool, "Upgrade a legacy token. Not supported: there are no legacy tokens.");
+const UPGRADE: Flag = Flag::new(
+    "upgrade-legacy",
+    ValueKind::Bool,
+    "Upgrade a legacy token. Not supported: there are no legacy tokens.",
+);
 
 /// The row of the group.
-pub const COMMAND: Command = group("acl token", "Manage Consul's ACL tokens", "Shows and changes tokens.");
+pub const COMMAND: Command =
+    group("acl token", "Manage Consul's ACL tokens", "Shows and changes tokens.");
 
 commands! { "acl token";
     CREATE "create" "Create an ACL token"
@@ -83,7 +109,13 @@ async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
     let Some(id) = parsed.text("accessor-id").or_else(|| parsed.text("id")) else {
         return Err(Failure::new("Must specify the -accessor-id parameter"));
     };
-    let found = full_id(client, parsed, ObjectKind { list: "tokens", noun: "token", id_field: "AccessorID" }, id).await;
+    let found = full_id(
+        client,
+        parsed,
+        ObjectKind { list: "tokens", noun: "token", id_field: "AccessorID" },
+        id,
+    )
+    .await;
     found.map_err(|reason| Failure::new(format!("Error determining token ID: {reason}")))
 }
 
@@ -110,7 +142,8 @@ fn with_merge_flags(parsed: &Parsed) -> Result<Parsed, Failure> {
         };
         let kinds = ["policy-", "role-", "service-", "node-", "templated-"].into_iter().zip(&MERGE);
         for (kind, merge) in kinds.filter(|(kind, _)| plain.starts_with(kind)) {
-            if let Some((other, _)) = parsed.flags.iter().find(|(other, _)| other.starts_with(kind)) {
+            if let Some((other, _)) = parsed.flags.iter().find(|(other, _)| other.starts_with(kind))
+            {
                 return Err(Failure::new(format!(
                     "Cannot combine -{name} with -{other}, which replaces what the token has"
                 )));
@@ -145,14 +178,21 @@ fn create(parsed: &Parsed) -> Outcome {
 
 fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let id = if parsed.is_set("self") { "self".to_owned() } else { accessor(&client, parsed).await? };
+        let id = if parsed.is_set("self") {
+            "self".to_owned()
+        } else {
+            accessor(&client, parsed).await?
+        };
         let wrong = failed(&format!("Error reading token {id:?}"));
-        let found = client.acl_read(&["token", &id], &[], &query_options(parsed)).await.map_err(&wrong)?;
+        let found =
+            client.acl_read(&["token", &id], &[], &query_options(parsed)).await.map_err(&wrong)?;
         if !parsed.is_set("expanded") {
             return Ok(render(parsed, &found, show::token));
         }
         let accessor = found["AccessorID"].as_str().unwrap_or_default();
-        let expanded = client.acl_read(&["token", accessor], &[("expanded", "true")], &query_options(parsed)).await;
+        let expanded = client
+            .acl_read(&["token", accessor], &[("expanded", "true")], &query_options(parsed))
+            .await;
         let expanded = expanded.map_err(wrong)?;
         let rules = expanded::rules(&client, parsed, &expanded).await?;
         Ok(render(parsed, &expanded, |token, with_meta| expanded::token(token, with_meta, &rules)))
@@ -168,9 +208,18 @@ fn update(parsed: &Parsed) -> Outcome {
         let mut body = old.map_err(failed("Error when retrieving current token"))?;
         set(&mut body, "Description", parsed.value("description"));
         for (key, merge, rows) in link_updates.into_iter().filter(|(_, _, rows)| !rows.is_empty()) {
-            body[key] = if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
+            body[key] =
+                if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
         }
-        put(&client, parsed, &["token", &id], &body, &format!("Failed to update token {id}"), show::token).await
+        put(
+            &client,
+            parsed,
+            &["token", &id],
+            &body,
+            &format!("Failed to update token {id}"),
+            show::token,
+        )
+        .await
     })
 }
 
@@ -178,7 +227,9 @@ fn clone(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let body = json!({"Description": parsed.value("description").unwrap_or_default()});
-        let created = client.acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter).await;
+        let created = client
+            .acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter)
+            .await;
         Ok(render(parsed, &created.map_err(failed("Error cloning token"))?, show::token))
     })
 }
@@ -186,7 +237,8 @@ fn clone(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
-        let (wrong, done) = (format!("Error deleting token {id:?}"), format!("Token {id:?} deleted successfully"));
+        let (wrong, done) =
+            (format!("Error deleting token {id:?}"), format!("Token {id:?} deleted successfully"));
         super::delete(&client, parsed, &["token", &id], &wrong, done).await
     })
 }
@@ -195,7 +247,8 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["tokens"], &[], &query_options(parsed)).await;
         let found = found.map_err(failed("Failed to retrieve the token list"))?;
-        let pretty = |all: &Json, meta| rows(all).map(|one| show::listed_token(one, meta) + "\n").collect();
+        let pretty =
+            |all: &Json, meta| rows(all).map(|one| show::listed_token(one, meta) + "\n").collect();
         Ok(render(parsed, &found, pretty))
     })
 }

@@ -22,6 +22,8 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     with_agent(parsed, async |client| {
         let names = client.datacenters().await;
-        names.map(Report::lines).map_err(|error| Failure::new(format!("Error listing datacenters: {error}")))
+        names
+            .map(Report::lines)
+            .map_err(|error| Failure::new(format!("Error listing datacenters: {error}")))
     })
 }

@@ -22,7 +22,11 @@ pub const COMMAND: Command = Command {
         Flag::new("detailed", ValueKind::Bool, "Show full IDs, tagged addresses and metadata."),
         Flag::new("filter", ValueKind::Text("expression"), "Filter expression for nodes."),
         Flag::new("near", ValueKind::Text("node"), "Sort by round-trip time to this node."),
-        Flag::new("node-meta", ValueKind::Text("key=value"), "Only nodes with this metadata. May be repeated."),
+        Flag::new(
+            "node-meta",
+            ValueKind::Text("key=value"),
+            "Only nodes with this metadata. May be repeated.",
+        ),
         Flag::new("service", ValueKind::Text("id or name"), "Only nodes that run this service."),
     ],
     shared: Shared::HttpAndServer,
@@ -41,10 +45,13 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let found = match parsed.text("service") {
-            Some(service) => client.service(service, None, &options).await.map(|found| nodes_of(found.rows)),
+            Some(service) => {
+                client.service(service, None, &options).await.map(|found| nodes_of(found.rows))
+            }
             None => client.nodes(&options).await.map(|found| found.rows),
         };
-        let nodes = found.map_err(|error: Error| Failure::new(format!("Error listing nodes: {error}")))?;
+        let nodes =
+            found.map_err(|error: Error| Failure::new(format!("Error listing nodes: {error}")))?;
         if nodes.is_empty() {
             let err = "No nodes match the given query - try expanding your search.\n".to_owned();
             return Ok(Report { err, ..Report::default() });
@@ -69,8 +76,10 @@ fn nodes_of(instances: Vec<CatalogInstance>) -> Vec<Node> {
 
 fn show(nodes: &[Node], detailed: bool) -> String {
     let row = |node: &Node| {
-        let id: String = node.id.chars().take(if detailed { usize::MAX } else { ID_SHORT }).collect();
-        let mut row = vec![node.node.to_string(), id, node.address.clone(), node.datacenter.clone()];
+        let id: String =
+            node.id.chars().take(if detailed { usize::MAX } else { ID_SHORT }).collect();
+        let mut row =
+            vec![node.node.to_string(), id, node.address.clone(), node.datacenter.clone()];
         if detailed {
             row.extend([pairs(node.tagged_addresses.as_ref()), pairs(node.meta.as_ref())]);
         }
@@ -84,6 +93,7 @@ fn show(nodes: &[Node], detailed: bool) -> String {
 }
 
 fn pairs(map: Option<&TextMap>) -> String {
-    let pairs: Vec<String> = map.into_iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
+    let pairs: Vec<String> =
+        map.into_iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(", ")
 }

@@ -20,7 +20,11 @@ pub const COMMAND: Command = Command {
     about: "Lists the service names in the catalog, optionally filtered by node or node metadata.",
     flags: &[
         Flag::new("node", ValueKind::Text("id or name"), "Only services of this node."),
-        Flag::new("node-meta", ValueKind::Text("key=value"), "Only nodes with this metadata. May be repeated."),
+        Flag::new(
+            "node-meta",
+            ValueKind::Text("key=value"),
+            "Only nodes with this metadata. May be repeated.",
+        ),
         Flag::new("tags", ValueKind::Bool, "Also show tags."),
     ],
     shared: Shared::HttpAndServer,
@@ -40,7 +44,8 @@ fn run(parsed: &Parsed) -> Outcome {
             Some(node) => of_node(&client, node, &options).await,
             None => client.services(&options).await.map(|found| found.rows),
         };
-        let services = found.map_err(|error| Failure::new(format!("Error listing services: {error}")))?;
+        let services =
+            found.map_err(|error| Failure::new(format!("Error listing services: {error}")))?;
         if services.is_empty() {
             let err = "No services match the given query - try expanding your search.\n".to_owned();
             return Ok(Report { err, ..Report::default() });
@@ -48,12 +53,19 @@ fn run(parsed: &Parsed) -> Outcome {
         if !parsed.is_set("tags") || services.values().all(Vec::is_empty) {
             return Ok(Report::lines(services.keys()));
         }
-        let width = services.keys().map(|name| name.chars().count()).max().unwrap_or_default() + GAP;
-        Ok(Report::lines(services.iter().map(|(name, tags)| format!("{name:width$}{}", tags.join(",")))))
+        let width =
+            services.keys().map(|name| name.chars().count()).max().unwrap_or_default() + GAP;
+        Ok(Report::lines(
+            services.iter().map(|(name, tags)| format!("{name:width$}{}", tags.join(","))),
+        ))
     })
 }
 
-async fn of_node(client: &Client, node: &str, options: &QueryOptions) -> Result<BTreeMap<String, Vec<String>>, Error> {
+async fn of_node(
+    client: &Client,
+    node: &str,
+    options: &QueryOptions,
+) -> Result<BTreeMap<String, Vec<String>>, Error> {
     let mut services: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let found = client.node(node, options).await?.rows;
     for service in found.iter().flat_map(|node| node.services.values()) {

@@ -1,5 +1,5 @@
-//! Files of a debug archive. They are written to a directory immediately, so that nothing is lost, and packed at the
-//! end.
+//! Files of a debug archive. They are written to a directory immediately, so that nothing is lost,
+//! and packed at the end.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -91,10 +91,16 @@ impl Bundle {
         let Some(archive) = &self.archive else { return Ok(()) };
         let file = File::options().write(true).create_new(true).mode(FILE_MODE).open(archive)?;
         let mut out = GzEncoder::new(file, Compression::default());
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         let top = top_name(&self.dir);
         for name in &self.files {
-            archive::add_file(&mut out, &format!("{top}/{name}"), &fs::read(self.dir.join(name))?, now)?;
+            archive::add_file(
+                &mut out,
+                &format!("{top}/{name}"),
+                &fs::read(self.dir.join(name))?,
+                now,
+            )?;
         }
         archive::end(&mut out)?;
         out.finish()?.sync_all()?;

@@ -1,4 +1,5 @@
-//! Contents of a debug archive: data that is captured once, and data that is captured at each interval.
+//! Contents of a debug archive: data that is captured once, and data that is captured at each
+//! interval.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -15,10 +16,13 @@ const LOG_BYTES_MAX: usize = 64 << 20;
 /// Longest time that an agent may need to send a profile after it was recorded.
 const RECORDING_REST_MAX: Duration = Duration::from_secs(30);
 /// Profiles of one moment, with their files.
-const SNAPSHOTS: [(&str, &str); 2] =
-    [("/debug/pprof/heap?debug=0", "heap.prof"), ("/debug/pprof/goroutine?debug=0", "goroutine.prof")];
+const SNAPSHOTS: [(&str, &str); 2] = [
+    ("/debug/pprof/heap?debug=0", "heap.prof"),
+    ("/debug/pprof/goroutine?debug=0", "goroutine.prof"),
+];
 /// Profiles of the whole time, with their files.
-const RECORDINGS: [(&str, &str); 2] = [("/debug/pprof/profile", "profile.prof"), ("/debug/pprof/trace", "trace.out")];
+const RECORDINGS: [(&str, &str); 2] =
+    [("/debug/pprof/profile", "profile.prof"), ("/debug/pprof/trace", "trace.out")];
 
 /// Captures all targets of the job for its duration.
 pub(super) async fn capture_all(job: &Job, client: &Client, bundle: &mut Bundle) -> io::Result<()> {
@@ -36,8 +40,10 @@ pub(super) async fn capture_all(job: &Job, client: &Client, bundle: &mut Bundle)
     }
     let end = Instant::now() + job.duration;
     let recordings = RECORDINGS.iter().filter(|_| job.wants("pprof"));
-    let recordings = recordings.map(async |(path, file)| (file, recording(client, path, end).await));
-    let (captured, recorded) = tokio::join!(intervals(job, client, bundle, end), join_all(recordings));
+    let recordings =
+        recordings.map(async |(path, file)| (file, recording(client, path, end).await));
+    let (captured, recorded) =
+        tokio::join!(intervals(job, client, bundle, end), join_all(recordings));
     for (file, recorded) in recorded {
         match recorded {
             Ok(bytes) => bundle.add(file, &bytes)?,
@@ -48,11 +54,19 @@ pub(super) async fn capture_all(job: &Job, client: &Client, bundle: &mut Bundle)
 }
 
 /// Captures the dynamic targets at every interval.
-async fn intervals(job: &Job, client: &Client, bundle: &mut Bundle, end: Instant) -> io::Result<()> {
+async fn intervals(
+    job: &Job,
+    client: &Client,
+    bundle: &mut Bundle,
+    end: Instant,
+) -> io::Result<()> {
     let mut number = 0;
     while Instant::now() < end {
         let now = SystemTime::now();
-        println!("==> Beginning capture interval {} ({number})", humantime::format_rfc3339_seconds(now));
+        println!(
+            "==> Beginning capture interval {} ({number})",
+            humantime::format_rfc3339_seconds(now)
+        );
         let until = (Instant::now() + job.interval).min(end);
         interval(job, client, bundle, now, until).await?;
         sleep_until(until).await;
@@ -62,7 +76,13 @@ async fn intervals(job: &Job, client: &Client, bundle: &mut Bundle, end: Instant
 }
 
 /// Captures one interval: the current state, and the log until its end.
-async fn interval(job: &Job, client: &Client, bundle: &mut Bundle, now: SystemTime, until: Instant) -> io::Result<()> {
+async fn interval(
+    job: &Job,
+    client: &Client,
+    bundle: &mut Bundle,
+    now: SystemTime,
+    until: Instant,
+) -> io::Result<()> {
     let dir = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs().to_string();
     if job.wants("metrics") {
         fetch(client, bundle, "/v1/agent/metrics", &format!("{dir}/metrics.json")).await?;
@@ -88,16 +108,21 @@ async fn recording(client: &Client, path: &str, until: Instant) -> Result<Vec<u8
     Ok(client.fetch(&format!("{path}?seconds={seconds}")).await?.to_vec())
 }
 
-/// Profiles of this moment, and the agent's statistics, which an agent without profiles has as well.
+/// Profiles of this moment, and the agent's statistics, which an agent without profiles has as
+/// well.
 async fn profiles(client: &Client, bundle: &mut Bundle, dir: &str) -> io::Result<()> {
     for (path, file) in SNAPSHOTS {
         match client.fetch(path).await {
             Ok(bytes) => bundle.add(&format!("{dir}/{file}"), &bytes)?,
-            Err(error) => bundle.miss(file, &format!("the agent gives no profile ({error}); see stats.json")),
+            Err(error) => {
+                bundle.miss(file, &format!("the agent gives no profile ({error}); see stats.json"))
+            }
         }
     }
     match client.agent_self().await {
-        Ok(facts) => bundle.add_json(&format!("{dir}/stats.json"), facts["Stats"].to_string().as_bytes()),
+        Ok(facts) => {
+            bundle.add_json(&format!("{dir}/stats.json"), facts["Stats"].to_string().as_bytes())
+        }
         Err(error) => {
             bundle.miss("stats.json", &error);
             Ok(())

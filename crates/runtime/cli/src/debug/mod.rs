@@ -36,15 +36,31 @@ pub const COMMAND: Command = Command {
             The agent omits tokens and keys, but the archive contains names, addresses and metadata. Review it \
             before you share it. index.json lists data that could not be captured, with the reason.",
     flags: &[
-        Flag::new("archive", ValueKind::Bool, "Create one archive file (default) instead of a directory."),
+        Flag::new(
+            "archive",
+            ValueKind::Bool,
+            "Create one archive file (default) instead of a directory.",
+        ),
         Flag::new(
             "capture",
             ValueKind::Text("value"),
             "Data to capture: metrics, logs, pprof, host, agent or members. May be repeated. Defaults to all.",
         ),
-        Flag::new("duration", ValueKind::Text("duration"), "Duration of the capture, at least 10s. Defaults to 2m."),
-        Flag::new("interval", ValueKind::Text("duration"), "Interval between captures, at least 5s. Defaults to 30s."),
-        Flag::new("output", ValueKind::Text("string"), "Name of the archive, without .tar.gz, or of the directory."),
+        Flag::new(
+            "duration",
+            ValueKind::Text("duration"),
+            "Duration of the capture, at least 10s. Defaults to 2m.",
+        ),
+        Flag::new(
+            "interval",
+            ValueKind::Text("duration"),
+            "Interval between captures, at least 5s. Defaults to 30s.",
+        ),
+        Flag::new(
+            "output",
+            ValueKind::Text("string"),
+            "Name of the archive, without .tar.gz, or of the directory.",
+        ),
     ],
     shared: Shared::Http,
     run: Run::Once(run),
@@ -65,27 +81,34 @@ impl Job {
         let time = |flag: &str, default: Duration, least: Duration| match parsed.text(flag) {
             None => Ok(default),
             Some(text) => {
-                let time = parse_duration(text)
-                    .map_err(|_| Failure::new(format!("invalid value {text:?} for flag -{flag}: parse error")))?;
+                let time = parse_duration(text).map_err(|_| {
+                    Failure::new(format!("invalid value {text:?} for flag -{flag}: parse error"))
+                })?;
                 if time < least {
-                    return Err(refused(format!("{flag} must be longer than {}", format_duration(least))));
+                    return Err(refused(format!(
+                        "{flag} must be longer than {}",
+                        format_duration(least)
+                    )));
                 }
                 Ok(time)
             }
         };
         let duration = time("duration", DURATION_DEFAULT, DURATION_MIN)?;
         let interval = time("interval", INTERVAL_DEFAULT, INTERVAL_MIN)?;
-        let stamp = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        let stamp =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         // Older versions called the members so.
         let target = |name| if name == "cluster" { "members" } else { name };
-        let mut targets: Vec<String> = parsed.values("capture").map(|name| target(name).to_owned()).collect();
+        let mut targets: Vec<String> =
+            parsed.values("capture").map(|name| target(name).to_owned()).collect();
         if let Some(unknown) = targets.iter().find(|target| !TARGETS.contains(&target.as_str())) {
             return Err(refused(format!("target not found: {unknown}")));
         }
         if targets.is_empty() {
             targets = TARGETS.map(str::to_owned).to_vec();
         }
-        let output = parsed.text("output").map_or_else(|| format!("consul-debug-{stamp}"), str::to_owned);
+        let output =
+            parsed.text("output").map_or_else(|| format!("consul-debug-{stamp}"), str::to_owned);
         let is_archived = parsed.value("archive").is_none() || parsed.is_set("archive");
         Ok(Self { duration, interval, output, targets, is_archived })
     }
@@ -130,7 +153,8 @@ async fn follow(job: &Job, client: &Client) -> Outcome {
         job.targets.join(", ")
     );
     let failed = |error: std::io::Error| Failure::new(format!("==> Error during capture: {error}"));
-    let listening = |error: std::io::Error| Failure::new(format!("==> Error listening for signals: {error}"));
+    let listening =
+        |error: std::io::Error| Failure::new(format!("==> Error listening for signals: {error}"));
     let mut interrupted = signal(SignalKind::interrupt()).map_err(listening)?;
     let mut terminated = signal(SignalKind::terminate()).map_err(listening)?;
     let stopped = tokio::select! {
@@ -143,7 +167,10 @@ async fn follow(job: &Job, client: &Client) -> Outcome {
     };
     bundle.finish().map_err(failed)?;
     let err = match stopped {
-        true => "==> Error encountered during collection: stopping collection due to shutdown signal\n".to_owned(),
+        true => {
+            "==> Error encountered during collection: stopping collection due to shutdown signal\n"
+                .to_owned()
+        }
         false => String::new(),
     };
     Ok(Report { err, ..Report::line(format!("    Saved debug archive: {}", job.product())) })

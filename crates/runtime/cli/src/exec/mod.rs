@@ -1,5 +1,5 @@
-//! `consul exec`: runs a command on other agents with Consul's protocol. A session holds a key with the command, an
-//! event notifies the agents, and they write their output to other keys.
+//! `consul exec`: runs a command on other agents with Consul's protocol. A session holds a key with
+//! the command, an event notifies the agents, and they write their output to other keys.
 
 mod results;
 
@@ -39,10 +39,22 @@ pub const COMMAND: Command = Command {
             disable_remote_exec = false. The exit status is 2 if the command failed on any agent.",
     flags: &[
         Flag::new("node", ValueKind::Text("string"), "Regular expression for node names."),
-        Flag::new("prefix", ValueKind::Text("string"), "Prefix of the keys for this command. Defaults to _rexec."),
-        Flag::new("service", ValueKind::Text("string"), "Regular expression for service names on a node."),
+        Flag::new(
+            "prefix",
+            ValueKind::Text("string"),
+            "Prefix of the keys for this command. Defaults to _rexec.",
+        ),
+        Flag::new(
+            "service",
+            ValueKind::Text("string"),
+            "Regular expression for service names on a node.",
+        ),
         Flag::new("shell", ValueKind::Bool, "Run the command in a shell (default)."),
-        Flag::new("tag", ValueKind::Text("string"), "Regular expression for service tags. Requires -service."),
+        Flag::new(
+            "tag",
+            ValueKind::Text("string"),
+            "Regular expression for service tags. Requires -service.",
+        ),
         Flag::new("verbose", ValueKind::Bool, "Show more details."),
         Flag::new(
             "wait",
@@ -76,10 +88,14 @@ impl Job {
         let text = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
         let time = |name: &str, default: Duration| match parsed.value(name) {
             None => Ok(default),
-            Some(value) => parse_duration(value)
-                .map_err(|_| Failure::usage_error(format!("invalid value {value:?} for flag -{name}: parse error"))),
+            Some(value) => parse_duration(value).map_err(|_| {
+                Failure::usage_error(format!(
+                    "invalid value {value:?} for flag -{name}: parse error"
+                ))
+            }),
         };
-        let (wait, replication_wait) = (time("wait", WAIT_DEFAULT)?, time("wait-repl", REPLICATION_WAIT_DEFAULT)?);
+        let (wait, replication_wait) =
+            (time("wait", WAIT_DEFAULT)?, time("wait-repl", REPLICATION_WAIT_DEFAULT)?);
         let spec = spec(parsed, wait)?;
         let event = EventToFire {
             name: EVENT_NAME.to_owned(),
@@ -91,9 +107,12 @@ impl Job {
         if !event.tag.is_empty() && event.service.is_empty() {
             return Err(Failure::new("Cannot provide tag filter without service filter."));
         }
-        for (which, filter) in [("node", &event.node), ("service", &event.service), ("tag", &event.tag)] {
-            pattern::compile(filter)
-                .map_err(|cause| Failure::new(format!("Failed to compile {which} filter regexp: {cause}")))?;
+        for (which, filter) in
+            [("node", &event.node), ("service", &event.service), ("tag", &event.tag)]
+        {
+            pattern::compile(filter).map_err(|cause| {
+                Failure::new(format!("Failed to compile {which} filter regexp: {cause}"))
+            })?;
         }
         Ok(Self {
             spec,
@@ -108,7 +127,11 @@ impl Job {
 
     /// Returns the prefix of all keys of a session.
     fn dir(&self, session: &SessionId) -> String {
-        if self.prefix.is_empty() { format!("{session}/") } else { format!("{}/{session}/", self.prefix) }
+        if self.prefix.is_empty() {
+            format!("{session}/")
+        } else {
+            format!("{}/{session}/", self.prefix)
+        }
     }
 
     fn print_verbose(&self, text: &str) {
@@ -118,8 +141,8 @@ impl Job {
     }
 }
 
-/// Builds the job: a shell command, plain arguments or a script. The wait time sets the heartbeat interval of the
-/// agents.
+/// Builds the job: a shell command, plain arguments or a script. The wait time sets the heartbeat
+/// interval of the agents.
 fn spec(parsed: &Parsed, wait: Duration) -> Result<Value, Failure> {
     let mut spec = Map::new();
     match parsed.args.as_slice() {
@@ -149,13 +172,17 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn execute(job: &Job, client: &Client) -> Outcome {
     let facts = client.agent_self().await;
-    let facts = facts.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let facts =
+        facts.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
     let own = facts["Config"]["Datacenter"].as_str().unwrap_or_default();
-    let session =
-        begin(job, client, own).await.map_err(|cause| Failure::new(format!("Failed to create session: {cause}")))?;
+    let session = begin(job, client, own)
+        .await
+        .map_err(|cause| Failure::new(format!("Failed to create session: {cause}")))?;
     job.print_verbose(&format!("Created remote execution session: {session}"));
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| Failure::new(error.to_string()))?;
-    let mut terminated = signal(SignalKind::terminate()).map_err(|error| Failure::new(error.to_string()))?;
+    let mut interrupted =
+        signal(SignalKind::interrupt()).map_err(|error| Failure::new(error.to_string()))?;
+    let mut terminated =
+        signal(SignalKind::terminate()).map_err(|error| Failure::new(error.to_string()))?;
     let outcome = tokio::select! {
         outcome = with_session(job, client, &session) => outcome,
         () = keep_alive(client, &session, &job.datacenter) => Err(Failure::new("Lost the session of the execution")),
@@ -164,7 +191,9 @@ async fn execute(job: &Job, client: &Client) -> Outcome {
     };
     // If this fails, the keys are deleted when the session expires.
     let _ = client.session_destroy(&session, &job.datacenter).await;
-    let _ = client.kv_delete_tree(&Key::from(job.dir(&session).trim_end_matches('/')), &job.datacenter).await;
+    let _ = client
+        .kv_delete_tree(&Key::from(job.dir(&session).trim_end_matches('/')), &job.datacenter)
+        .await;
     outcome
 }
 
@@ -187,9 +216,12 @@ async fn begin(job: &Job, client: &Client, own: &str) -> Result<SessionId, Strin
         ..SessionRequest::default()
     };
     if !job.datacenter.is_empty() && job.datacenter != own {
-        let options = QueryOptions { datacenter: job.datacenter.clone(), ..QueryOptions::default() };
+        let options =
+            QueryOptions { datacenter: job.datacenter.clone(), ..QueryOptions::default() };
         let found = client.health_service("consul", None, true, &options).await;
-        let found = found.map_err(|error| format!("Failed to find Consul server in remote datacenter: {error}"))?;
+        let found = found.map_err(|error| {
+            format!("Failed to find Consul server in remote datacenter: {error}")
+        })?;
         let Some(server) = found.rows.first() else {
             return Err("Failed to find Consul server in remote datacenter".to_owned());
         };

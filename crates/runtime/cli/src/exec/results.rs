@@ -1,5 +1,5 @@
-//! Output of the agents: `NODE/ack`, `NODE/out/00000` and so on, `NODE/exit`. Each part is returned once, output before
-//! exit codes.
+//! Output of the agents: `NODE/ack`, `NODE/out/00000` and so on, `NODE/exit`. Each part is returned
+//! once, output before exit codes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -58,7 +58,8 @@ pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, 
             ..QueryOptions::blocking(index, left.max(Duration::from_millis(1)))
         };
         let found = client.kv_keys(&Key::from(dir), "", &options).await;
-        let found = found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
+        let found =
+            found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
         // A lower index means that the state of the servers was reset.
         index = if found.index < index { 0 } else { found.index };
         let new: BTreeSet<ResultKey> = found
@@ -110,7 +111,8 @@ fn print_output(job: &Job, node: &str, value: &[u8]) {
 async fn value(job: &Job, client: &Client, key: &str) -> Result<Vec<u8>, Failure> {
     let options = QueryOptions { datacenter: job.datacenter.clone(), ..QueryOptions::default() };
     let found = client.kv_get(&Key::from(key), &options).await;
-    let found = found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
+    let found =
+        found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
     Ok(found.rows.map(|entry| entry.value.0.to_vec()).unwrap_or_default())
 }
 
@@ -121,7 +123,10 @@ mod tests {
     #[test]
     fn keys_are_read_and_output_comes_before_the_end() {
         assert_eq!(ResultKey::of("n1/ack"), Some(ResultKey::Ack("n1".to_owned())));
-        assert_eq!(ResultKey::of("n1/out/0000a"), Some(ResultKey::Out("n1".to_owned(), "0000a".to_owned())));
+        assert_eq!(
+            ResultKey::of("n1/out/0000a"),
+            Some(ResultKey::Out("n1".to_owned(), "0000a".to_owned()))
+        );
         for other in ["job", "n1/", "n1/other", "n1/other/x", ""] {
             assert_eq!(ResultKey::of(other), None, "{other}");
         }

@@ -38,14 +38,17 @@ fn run(parsed: &Parsed, is_move: bool) -> Outcome {
         more => return Err(Failure::new(format!("Error! {}", too_many("2", more.len())))),
     };
     let (verb, done) = if is_move { ("move", "Moved") } else { ("copy", "Copied") };
-    let to = super::key_to_write(to).map_err(|cause| Failure::new(format!("Error! Did not {verb} keys: {cause}")))?;
+    let to = super::key_to_write(to)
+        .map_err(|cause| Failure::new(format!("Error! Did not {verb} keys: {cause}")))?;
     let datacenter = parsed.value("datacenter").unwrap_or_default();
     with_agent(parsed, async |client| {
         let result = match is_move {
             true => client.kv_move(&from, &to, datacenter).await,
             false => client.kv_copy(&from, &to, datacenter).await,
         };
-        match result.map_err(|error| Failure::new(format!("Error! Did not {verb} keys: {error}")))? {
+        match result
+            .map_err(|error| Failure::new(format!("Error! Did not {verb} keys: {error}")))?
+        {
             true => Ok(Report::line(format!("Success! {done} keys with prefix: {from} to: {to}"))),
             false => Err(Failure::new(format!("Error! No keys with prefix: {from}"))),
         }

@@ -12,7 +12,11 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY_OR_PREFIX",
     about: "Deletes a key, or with -recurse all keys with the given prefix.",
     flags: &[
-        Flag::new("cas", ValueKind::Bool, "Delete the key only if its ModifyIndex equals -modify-index."),
+        Flag::new(
+            "cas",
+            ValueKind::Bool,
+            "Delete the key only if its ModifyIndex equals -modify-index.",
+        ),
         Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas."),
         Flag::new("recurse", ValueKind::Bool, "Delete all keys with the given prefix."),
     ],
@@ -32,7 +36,9 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let key = super::key(argument);
     let index = match (cas, parsed.uint("modify-index")) {
-        (true, None | Some(0)) => return Err(Failure::new("Must specify -modify-index with -cas!")),
+        (true, None | Some(0)) => {
+            return Err(Failure::new("Must specify -modify-index with -cas!"));
+        }
         (true, index) => index,
         (false, Some(_)) => return Err(Failure::new("Cannot specify -modify-index without -cas!")),
         (false, None) => None,
@@ -44,7 +50,9 @@ fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         if recurse {
             let done = client.kv_delete_tree(&key, datacenter).await;
-            done.map_err(|error| Failure::new(format!("Error! Did not delete prefix {key}: {error}")))?;
+            done.map_err(|error| {
+                Failure::new(format!("Error! Did not delete prefix {key}: {error}"))
+            })?;
             return Ok(Report::line(format!("Success! Deleted keys with prefix: {key}")));
         }
         let done = client.kv_delete(&key, index, datacenter).await;

@@ -28,7 +28,8 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let found = client.kv_list(&super::key(prefix), &query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let found =
+            found.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
         let row = |row: &model::KvEntry| {
             let value = base64::engine::general_purpose::STANDARD.encode(&row.value.0);
             json!({"key": row.key.to_text(), "flags": row.flags, "value": value})

@@ -17,7 +17,11 @@ pub const COMMAND: Command = Command {
     about: "Prints the value of a key. With -recurse or -keys, it lists all entries or keys with the given \
             prefix (default: all).",
     flags: &[
-        Flag::new("at-index", ValueKind::Uint, "Print the value at this Raft index, if the key history contains it."),
+        Flag::new(
+            "at-index",
+            ValueKind::Uint,
+            "Print the value at this Raft index, if the key history contains it.",
+        ),
         Flag::new("base64", ValueKind::Bool, "Print values in base64."),
         Flag::new("detailed", ValueKind::Bool, "Print all fields of the entry."),
         Flag::new("keys", ValueKind::Bool, "List keys up to the next separator."),
@@ -50,8 +54,10 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
     let separator = parsed.value("separator").unwrap_or("/");
-    let found =
-        client.kv_keys(&super::key(prefix), separator, &query_options(parsed)).await.map_err(|error| failed(&error))?;
+    let found = client
+        .kv_keys(&super::key(prefix), separator, &query_options(parsed))
+        .await
+        .map_err(|error| failed(&error))?;
     Ok(Report::lines(found.rows))
 }
 
@@ -119,7 +125,8 @@ fn detailed(row: &KvEntry, value: &[u8]) -> Vec<u8> {
         ("ModifyIndex", row.modify_index.to_string()),
         ("Session", session.to_owned()),
     ];
-    let mut out: Vec<u8> = facts.iter().flat_map(|(name, fact)| format!("{name:<17}{fact}\n").into_bytes()).collect();
+    let mut out: Vec<u8> =
+        facts.iter().flat_map(|(name, fact)| format!("{name:<17}{fact}\n").into_bytes()).collect();
     out.extend_from_slice(if value.is_empty() { b"Value" } else { b"Value            " });
     out.extend_from_slice(value);
     out.push(b'\n');

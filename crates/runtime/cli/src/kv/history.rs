@@ -29,11 +29,13 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let found = client.kv_history(&key, &query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let found =
+            found.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
         if found.rows.is_empty() {
             return Err(Failure::new(format!("Error! Nothing is known of the key: {key}")));
         }
-        let rows: Vec<Vec<String>> = found.rows.iter().map(|past| row(past, parsed.is_set("base64"))).collect();
+        let rows: Vec<Vec<String>> =
+            found.rows.iter().map(|past| row(past, parsed.is_set("base64"))).collect();
         Ok(Report::line(table(&["ModifyIndex", "ModifyTime", "Session", "Value"], &rows)))
     })
 }
@@ -41,7 +43,8 @@ fn run(parsed: &Parsed) -> Outcome {
 fn row(past: &KvPast, is_base64: bool) -> Vec<String> {
     let entry = &past.entry;
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
-    let time = if entry.modify_time.0 == 0 { String::new() } else { entry.modify_time.to_rfc3339() };
+    let time =
+        if entry.modify_time.0 == 0 { String::new() } else { entry.modify_time.to_rfc3339() };
     let value = match (past.deleted, is_base64) {
         (true, _) => "(deleted)".to_owned(),
         (false, true) => base64::engine::general_purpose::STANDARD.encode(&entry.value.0),

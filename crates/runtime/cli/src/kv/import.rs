@@ -47,12 +47,19 @@ fn run(parsed: &Parsed) -> Outcome {
         let mut done = String::new();
         for Entry { key, flags, value } in entries {
             let key = format!("{prefix}{key}");
-            let failed = |message: String, done: &str| Failure { done: done.to_owned(), ..Failure::new(message) };
+            let failed = |message: String, done: &str| Failure {
+                done: done.to_owned(),
+                ..Failure::new(message)
+            };
             let value = base64::engine::general_purpose::STANDARD
                 .decode(value.unwrap_or_default())
-                .map_err(|error| failed(format!("Error base 64 decoding value for key {key}: {error}"), &done))?;
-            let options = PutOptions { flags, datacenter: datacenter.to_owned(), ..PutOptions::default() };
-            let refused = |cause: String| format!("Error! Failed writing data for key {key}: {cause}");
+                .map_err(|error| {
+                    failed(format!("Error base 64 decoding value for key {key}: {error}"), &done)
+                })?;
+            let options =
+                PutOptions { flags, datacenter: datacenter.to_owned(), ..PutOptions::default() };
+            let refused =
+                |cause: String| format!("Error! Failed writing data for key {key}: {cause}");
             let to = super::key_to_write(&key).map_err(|cause| failed(refused(cause), &done))?;
             let written = client.kv_put(&to, value, &options).await;
             written.map_err(|error| failed(refused(error.to_string()), &done))?;

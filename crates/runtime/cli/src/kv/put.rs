@@ -18,11 +18,23 @@ pub const COMMAND: Command = Command {
     flags: &[
         Flag::new("acquire", ValueKind::Bool, "Acquire the lock of the key for -session."),
         Flag::new("base64", ValueKind::Bool, "Decode DATA from base64."),
-        Flag::new("cas", ValueKind::Bool, "Write only if the key's ModifyIndex equals -modify-index."),
+        Flag::new(
+            "cas",
+            ValueKind::Bool,
+            "Write only if the key's ModifyIndex equals -modify-index.",
+        ),
         Flag::new("flags", ValueKind::Uint, "Integer to store with the value."),
-        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas. 0 means that the key must not exist."),
+        Flag::new(
+            "modify-index",
+            ValueKind::Uint,
+            "ModifyIndex for -cas. 0 means that the key must not exist.",
+        ),
         Flag::new("release", ValueKind::Bool, "Release the lock of the key held by -session."),
-        Flag::new("ttl", ValueKind::Text("duration"), "Delete the key after this time, such as 30s."),
+        Flag::new(
+            "ttl",
+            ValueKind::Text("duration"),
+            "Delete the key after this time, such as 30s.",
+        ),
         Flag::new("session", ValueKind::Text("string"), "Session for -acquire and -release."),
     ],
     shared: Shared::HttpAndServer,
@@ -39,8 +51,8 @@ fn run(parsed: &Parsed) -> Outcome {
     if argument.is_empty() {
         return Err(Failure::new("Error! Missing KEY argument"));
     }
-    let key =
-        super::key_to_write(argument).map_err(|cause| Failure::new(format!("Error! Failed writing data: {cause}")))?;
+    let key = super::key_to_write(argument)
+        .map_err(|cause| Failure::new(format!("Error! Failed writing data: {cause}")))?;
     let mut value = data(value).map_err(|cause| Failure::new(format!("Error! {cause}")))?;
     if parsed.is_set("base64") {
         value = base64::engine::general_purpose::STANDARD
@@ -55,11 +67,16 @@ fn run(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let done = client.kv_put(&key, value, &options).await;
-        let done = done.map_err(|error| Failure::new(format!("Error! Failed writing data: {error}")))?;
+        let done =
+            done.map_err(|error| Failure::new(format!("Error! Failed writing data: {error}")))?;
         match (&options.condition, done) {
-            (Condition::Acquire(_), true) => Ok(Report::line(format!("Success! Lock acquired on: {key}"))),
+            (Condition::Acquire(_), true) => {
+                Ok(Report::line(format!("Success! Lock acquired on: {key}")))
+            }
             (Condition::Acquire(_), false) => Err(Failure::new("Error! Did not acquire lock")),
-            (Condition::Release(_), true) => Ok(Report::line(format!("Success! Lock released on: {key}"))),
+            (Condition::Release(_), true) => {
+                Ok(Report::line(format!("Success! Lock released on: {key}")))
+            }
             (Condition::Release(_), false) => Err(Failure::new("Error! Did not release lock")),
             (_, true) => Ok(Report::line(format!("Success! Data written to: {key}"))),
             (_, false) => Err(Failure::new(format!("Error! Did not write to {key}: CAS failed"))),

@@ -11,7 +11,8 @@ use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
 /// The row of `connect`.
-pub const CONNECT: Command = group("connect", "Interact with Consul Connect", "Shows and changes the service mesh.");
+pub const CONNECT: Command =
+    group("connect", "Interact with Consul Connect", "Shows and changes the service mesh.");
 
 /// The row of the group.
 pub const COMMAND: Command = group(
@@ -40,8 +41,16 @@ pub const SET_CONFIG: Command = Command {
     about: "Replaces the settings of the certificate authority. A new PrivateKey or RootCert starts a rotation \
             of the root certificate.",
     flags: &[
-        Flag::new("config-file", ValueKind::Text("string"), "JSON file with the settings: Provider and Config."),
-        Flag::new("force-without-cross-signing", ValueKind::Bool, "Do not cross-sign the new root with the old one."),
+        Flag::new(
+            "config-file",
+            ValueKind::Text("string"),
+            "JSON file with the settings: Provider and Config.",
+        ),
+        Flag::new(
+            "force-without-cross-signing",
+            ValueKind::Bool,
+            "Do not cross-sign the new root with the old one.",
+        ),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(set_config),
@@ -49,8 +58,10 @@ pub const SET_CONFIG: Command = Command {
 
 fn get_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let found = client.document(&["connect", "ca", "configuration"], &[], &query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error querying CA configuration: {error}")))?;
+        let found =
+            client.document(&["connect", "ca", "configuration"], &[], &query_options(parsed)).await;
+        let found = found
+            .map_err(|error| Failure::new(format!("Error querying CA configuration: {error}")))?;
         let mut rendered = serde_json::Map::new();
         for field in ["Provider", "Config", "State", "CreateIndex", "ModifyIndex"] {
             rendered.insert(field.to_owned(), found.get(field).cloned().unwrap_or_default());
@@ -63,17 +74,26 @@ fn set_config(parsed: &Parsed) -> Outcome {
     let Some(path) = parsed.text("config-file") else {
         return Err(Failure::new("The -config-file flag is required"));
     };
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::new(format!("Error reading config file: open {path}: {}", os_error_text(&error))))?;
+    let text = std::fs::read_to_string(path).map_err(|error| {
+        Failure::new(format!("Error reading config file: open {path}: {}", os_error_text(&error)))
+    })?;
     let given: Json = serde_json::from_str(&text).map_err(|error| {
-        let reason = if error.is_eof() { "unexpected end of JSON input".to_owned() } else { error.to_string() };
+        let reason = if error.is_eof() {
+            "unexpected end of JSON input".to_owned()
+        } else {
+            error.to_string()
+        };
         Failure::new(format!("Error parsing config file: {reason}"))
     })?;
     let field = |name: &str| {
         let pairs = given.as_object().into_iter().flatten();
-        pairs.into_iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.clone())
+        pairs
+            .into_iter()
+            .find(|(key, _)| key.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.clone())
     };
-    let force = field("ForceWithoutCrossSigning").and_then(|force| force.as_bool()).unwrap_or_default();
+    let force =
+        field("ForceWithoutCrossSigning").and_then(|force| force.as_bool()).unwrap_or_default();
     let body = json!({
         "Provider": field("Provider").unwrap_or_else(|| "".into()),
         "Config": field("Config"),

@@ -10,25 +10,34 @@ use tokio::time::{Instant, sleep};
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Returns the registration of a proxy on a node. Waits for it if `wait` is a duration.
-pub(super) async fn find(client: &Client, node: &str, id: &str, wait: Option<&str>) -> Result<Json, String> {
+pub(super) async fn find(
+    client: &Client,
+    node: &str,
+    id: &str,
+    wait: Option<&str>,
+) -> Result<Json, String> {
     let wait = parse_duration(wait.unwrap_or("0s")).map_err(|error| format!("-wait: {error}"))?;
     let deadline = Instant::now() + wait;
     let filter = format!("ID == {id:?}");
     let mut index = 0;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let options = QueryOptions { filter: filter.clone(), ..QueryOptions::blocking(index, left) };
+        let options =
+            QueryOptions { filter: filter.clone(), ..QueryOptions::blocking(index, left) };
         let cause = match client.node(node, &options).await {
             Ok(found) => {
                 index = found.index;
                 if let Some(rows) = found.rows
                     && let Some(service) = rows.services.get(id)
                 {
-                    let mut registration = serde_json::to_value(&**service).map_err(|error| error.to_string())?;
+                    let mut registration =
+                        serde_json::to_value(&**service).map_err(|error| error.to_string())?;
                     registration["Datacenter"] = rows.node.datacenter.as_str().into();
                     return Ok(registration);
                 }
-                format!("the catalog has no service with the ID {id:?} on the node {node:?} that this token may read")
+                format!(
+                    "the catalog has no service with the ID {id:?} on the node {node:?} that this token may read"
+                )
             }
             Err(error) if left > RETRY => {
                 eprintln!("{error}; will retry");

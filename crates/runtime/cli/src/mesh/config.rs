@@ -12,7 +12,8 @@ use crate::output::pretty_json;
 
 const KIND: Flag = Flag::new("kind", ValueKind::Text("string"), "Kind of the entry.");
 const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the entry.");
-const FILTER: Flag = Flag::new("filter", ValueKind::Text("string"), "Filter expression, such as Protocol == http.");
+const FILTER: Flag =
+    Flag::new("filter", ValueKind::Text("string"), "Filter expression, such as Protocol == http.");
 
 /// The row of the group.
 pub const COMMAND: Command = group(
@@ -38,16 +39,26 @@ pub const WRITE: Command = Command {
     usage: "[options] <configuration>",
     about: "Writes a config entry from a file in HCL or JSON, or from stdin if the file is -.",
     flags: &[
-        Flag::new("cas", ValueKind::Bool, "Write only if the entry's ModifyIndex equals -modify-index."),
-        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas. 0 means that the entry must not exist."),
+        Flag::new(
+            "cas",
+            ValueKind::Bool,
+            "Write only if the entry's ModifyIndex equals -modify-index.",
+        ),
+        Flag::new(
+            "modify-index",
+            ValueKind::Uint,
+            "ModifyIndex for -cas. 0 means that the entry must not exist.",
+        ),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(write),
 };
 /// The row of `read`.
-pub const READ: Command = row("config read", "Read a centralized config entry", &[KIND, NAME], read);
+pub const READ: Command =
+    row("config read", "Read a centralized config entry", &[KIND, NAME], read);
 /// The row of `list`.
-pub const LIST: Command = row("config list", "List centralized config entries of a given kind", &[KIND, FILTER], list);
+pub const LIST: Command =
+    row("config list", "List centralized config entries of a given kind", &[KIND, FILTER], list);
 /// The row of `delete`.
 pub const DELETE: Command = row(
     "config delete",
@@ -55,8 +66,16 @@ pub const DELETE: Command = row(
     &[
         KIND,
         NAME,
-        Flag::new("filename", ValueKind::Text("string"), "File with the entry, instead of -kind and -name."),
-        Flag::new("cas", ValueKind::Bool, "Delete only if the entry's ModifyIndex equals -modify-index."),
+        Flag::new(
+            "filename",
+            ValueKind::Text("string"),
+            "File with the entry, instead of -kind and -name.",
+        ),
+        Flag::new(
+            "cas",
+            ValueKind::Bool,
+            "Delete only if the entry's ModifyIndex equals -modify-index.",
+        ),
         Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas."),
     ],
     delete,
@@ -64,17 +83,20 @@ pub const DELETE: Command = row(
 
 fn write(parsed: &Parsed) -> Outcome {
     let [path] = parsed.args.as_slice() else {
-        let text = "Must provide exactly one positional argument to specify the config entry to write";
+        let text =
+            "Must provide exactly one positional argument to specify the config entry to write";
         return Err(Failure::new(text));
     };
     let argument = if path == "-" { path.clone() } else { format!("@{path}") };
-    let bytes = data(&argument).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
+    let bytes =
+        data(&argument).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
     let parsed_entry = ::config::parse_entry(&String::from_utf8_lossy(&bytes))
         .map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?;
     if let Some(refusal) = parsed_entry.refusal() {
         return Err(Failure::new(format!("Failed to decode config entry input: {refusal}")));
     }
-    let err = parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
+    let err =
+        parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
     let entry = parsed_entry.entry;
     let rendered = format!("{}/{}", entry.kind(), entry.name);
     let body = serde_json::to_value(&entry)
@@ -86,9 +108,13 @@ fn write(parsed: &Parsed) -> Outcome {
     }
     with_agent(parsed, async |client| {
         let done = client.write_document(Method::Put, &["config"], &pairs, &body).await;
-        let done = done.map_err(|error| Failure::new(format!("Error writing config entry {rendered}: {error}")))?;
+        let done = done.map_err(|error| {
+            Failure::new(format!("Error writing config entry {rendered}: {error}"))
+        })?;
         match done {
-            Json::Bool(true) => Ok(Report { err, ..Report::line(format!("Config entry written: {rendered}")) }),
+            Json::Bool(true) => {
+                Ok(Report { err, ..Report::line(format!("Config entry written: {rendered}")) })
+            }
             _ => Err(Failure::new(format!("Config entry not updated: {rendered}"))),
         }
     })
@@ -101,7 +127,9 @@ fn required_flag<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure>
 
 fn read(parsed: &Parsed) -> Outcome {
     let (kind, name) = (required_flag(parsed, "kind")?, required_flag(parsed, "name")?);
-    let wrong = |reason: String| Failure::new(format!("Error reading config entry {kind}/{name}: {reason}"));
+    let wrong = |reason: String| {
+        Failure::new(format!("Error reading config entry {kind}/{name}: {reason}"))
+    };
     kind.parse::<model::EntryKind>().map_err(|error| wrong(error.to_string()))?;
     with_agent(parsed, async |client| {
         let found = client.document(&["config", kind, name], &[], &query_options(parsed)).await;
@@ -112,9 +140,12 @@ fn read(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     let kind = required_flag(parsed, "kind")?;
     with_agent(parsed, async |client| {
-        let filter: Vec<_> = parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
+        let filter: Vec<_> =
+            parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
         let found = client.document(&["config", kind], &filter, &query_options(parsed)).await;
-        let wrong = |error| Failure::new(format!("Error listing config entries for kind {kind:?}: {error}"));
+        let wrong = |error| {
+            Failure::new(format!("Error listing config entries for kind {kind:?}: {error}"))
+        };
         let found = found.map_err(wrong)?;
         // The only entry of the mesh is shown without its name.
         let name = |entry: &Json| entry["Name"].as_str().unwrap_or(kind).to_owned();
@@ -125,17 +156,24 @@ fn list(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     let (kind, name) = match parsed.text("filename") {
         Some(path) => {
-            let bytes =
-                data(&format!("@{path}")).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
+            let bytes = data(&format!("@{path}"))
+                .map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
             let read = ::config::parse_entry(&String::from_utf8_lossy(&bytes));
-            let entry =
-                read.map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?.entry;
+            let entry = read
+                .map_err(|error| {
+                    Failure::new(format!("Failed to decode config entry input: {error}"))
+                })?
+                .entry;
             (entry.kind().to_string(), entry.name)
         }
-        None => (required_flag(parsed, "kind")?.to_owned(), required_flag(parsed, "name")?.to_owned()),
+        None => {
+            (required_flag(parsed, "kind")?.to_owned(), required_flag(parsed, "name")?.to_owned())
+        }
     };
     let index = match (parsed.is_set("cas"), parsed.uint("modify-index").unwrap_or_default()) {
-        (true, 0) => return Err(Failure::new("Must specify a -modify-index greater than 0 with -cas")),
+        (true, 0) => {
+            return Err(Failure::new("Must specify a -modify-index greater than 0 with -cas"));
+        }
         (false, 1..) => return Err(Failure::new("Cannot specify -modify-index without -cas")),
         (_, index) => index.to_string(),
     };
@@ -145,8 +183,12 @@ fn delete(parsed: &Parsed) -> Outcome {
             pairs.push(("cas", index.as_str()));
         }
         let gone = client.write_document(Method::Delete, &below, &pairs, &Json::Null).await;
-        match gone.map_err(|error| Failure::new(format!("Error deleting config entry {kind}/{name}: {error}")))? {
-            Json::Bool(false) => Err(Failure::new(format!("Config entry not deleted: {kind}/{name}"))),
+        match gone.map_err(|error| {
+            Failure::new(format!("Error deleting config entry {kind}/{name}: {error}"))
+        })? {
+            Json::Bool(false) => {
+                Err(Failure::new(format!("Config entry not deleted: {kind}/{name}")))
+            }
             _ => Ok(Report::line(format!("Config entry deleted: {kind}/{name}"))),
         }
     })

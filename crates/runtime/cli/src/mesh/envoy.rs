@@ -51,10 +51,18 @@ pub const COMMAND: Command = Command {
             ValueKind::Text("name=address"),
             "With -register: address on which the gateway listens instead of -address. Repeatable.",
         ),
-        Flag::new("bootstrap", ValueKind::Bool, "Print the configuration that Envoy starts with, and exit."),
+        Flag::new(
+            "bootstrap",
+            ValueKind::Bool,
+            "Print the configuration that Envoy starts with, and exit.",
+        ),
         gateway::DEREGISTER,
         Flag::new("enable-config-gen-logging", ValueKind::Bool, COMPATIBLE),
-        Flag::new("envoy-binary", ValueKind::Text("string"), "Path of Envoy. Defaults to envoy in $PATH."),
+        Flag::new(
+            "envoy-binary",
+            ValueKind::Text("string"),
+            "Path of Envoy. Defaults to envoy in $PATH.",
+        ),
         Flag::new(
             "envoy-ready-bind-address",
             ValueKind::Text("address"),
@@ -62,7 +70,11 @@ pub const COMMAND: Command = Command {
         ),
         Flag::new("envoy-ready-bind-port", ValueKind::Uint, "Port for -envoy-ready-bind-address."),
         Flag::new("envoy-version", ValueKind::Text("string"), COMPATIBLE),
-        Flag::new("expose-servers", ValueKind::Bool, "Has no effect: servers do not connect through mesh gateways."),
+        Flag::new(
+            "expose-servers",
+            ValueKind::Bool,
+            "Has no effect: servers do not connect through mesh gateways.",
+        ),
         gateway::GATEWAY,
         Flag::new(
             "grpc-addr",
@@ -81,14 +93,22 @@ pub const COMMAND: Command = Command {
         ),
         Flag::new("ignore-envoy-compatibility", ValueKind::Bool, COMPATIBLE),
         Flag::new("mesh-gateway", ValueKind::Bool, "The same as -gateway mesh."),
-        Flag::new("no-central-config", ValueKind::Bool, "Ignore config entries in the bootstrap configuration."),
+        Flag::new(
+            "no-central-config",
+            ValueKind::Bool,
+            "Ignore config entries in the bootstrap configuration.",
+        ),
         Flag::new(
             "node-name",
             ValueKind::Text("string"),
             "Node in the catalog with the registration of -proxy-id, for a proxy that is not registered with an agent.",
         ),
         Flag::new("omit-deprecated-tags", ValueKind::Bool, COMPATIBLE),
-        Flag::new("output", ValueKind::Text("path"), "With -bootstrap: write the configuration to this file instead."),
+        Flag::new(
+            "output",
+            ValueKind::Text("path"),
+            "With -bootstrap: write the configuration to this file instead.",
+        ),
         Flag::new(
             "prometheus-backend-port",
             ValueKind::Text("port"),
@@ -99,15 +119,27 @@ pub const COMMAND: Command = Command {
             ValueKind::Text("path"),
             "CA certificates for TLS on envoy_prometheus_bind_addr.",
         ),
-        Flag::new("prometheus-ca-path", ValueKind::Text("path"), "Directory instead of -prometheus-ca-file."),
+        Flag::new(
+            "prometheus-ca-path",
+            ValueKind::Text("path"),
+            "Directory instead of -prometheus-ca-file.",
+        ),
         Flag::new(
             "prometheus-cert-file",
             ValueKind::Text("path"),
             "Certificate for TLS on envoy_prometheus_bind_addr.",
         ),
         Flag::new("prometheus-key-file", ValueKind::Text("path"), "Key of -prometheus-cert-file."),
-        Flag::new("prometheus-scrape-path", ValueKind::Text("path"), "Path of the metrics. Defaults to /metrics."),
-        Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
+        Flag::new(
+            "prometheus-scrape-path",
+            ValueKind::Text("path"),
+            "Path of the metrics. Defaults to /metrics.",
+        ),
+        Flag::new(
+            "proxy-id",
+            ValueKind::Text("string"),
+            "ID of the proxy's registration. Also CONNECT_PROXY_ID.",
+        ),
         gateway::REGISTER,
         gateway::SERVICE,
         Flag::new(
@@ -134,7 +166,8 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let found = with_agent(parsed, |client| async move {
         let bootstrap = bootstrap(parsed, &client).await.map_err(Failure::new)?;
-        let document = bootstrap.document(&variable).map_err(|error| Failure::new(error.to_string()))?;
+        let document =
+            bootstrap.document(&variable).map_err(|error| Failure::new(error.to_string()))?;
         Ok(Report::line(serde_json::to_string_pretty(&document).unwrap_or_default()))
     })?;
     if parsed.is_set("bootstrap") {
@@ -161,7 +194,11 @@ fn start(parsed: &Parsed, configuration: &[u8]) -> String {
     }
     let mut command = process::Command::new(binary);
     command.arg("--config-path").arg(format!("/dev/fd/{}", file.as_raw_fd())).args(&parsed.args);
-    if !parsed.args.iter().any(|argument| argument.contains("restart") || argument.contains("base-id")) {
+    if !parsed
+        .args
+        .iter()
+        .any(|argument| argument.contains("restart") || argument.contains("base-id"))
+    {
         // Several proxies on one host would use the same shared memory.
         command.arg("--disable-hot-restart");
     }
@@ -179,9 +216,12 @@ fn given(parsed: &Parsed, flag: &str, name: &str) -> Option<String> {
 
 /// Returns the ID of the proxy, after registering a gateway if requested.
 async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
-    let gateway = parsed.text("gateway").or_else(|| parsed.is_set("mesh-gateway").then_some("mesh"));
+    let gateway =
+        parsed.text("gateway").or_else(|| parsed.is_set("mesh-gateway").then_some("mesh"));
     match (gateway, given(parsed, "proxy-id", "CONNECT_PROXY_ID")) {
-        (Some(kind), id) if id.is_none() || parsed.is_set("register") => gateway::find(client, parsed, kind).await,
+        (Some(kind), id) if id.is_none() || parsed.is_set("register") => {
+            gateway::find(client, parsed, kind).await
+        }
         (_, Some(id)) => Ok(id),
         (_, None) => match given(parsed, "sidecar-for", "CONNECT_SIDECAR_FOR") {
             Some(instance) => sidecar_of(client, &instance).await,
@@ -191,11 +231,17 @@ async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
 }
 
 /// Returns the registration of a proxy: with the agent, or in the catalog if the flags name a node.
-pub(super) async fn registration(parsed: &Parsed, client: &Client, id: &str) -> Result<Json, String> {
+pub(super) async fn registration(
+    parsed: &Parsed,
+    client: &Client,
+    id: &str,
+) -> Result<Json, String> {
     if let Some(node) = parsed.text("node-name") {
         return catalog_proxy::find(client, node, id, parsed.text("wait")).await;
     }
-    read(client, "/v1/agent/service", id).await?.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))
+    read(client, "/v1/agent/service", id)
+        .await?
+        .ok_or_else(|| format!("the agent has no service with the ID {id:?}"))
 }
 
 async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String> {
@@ -205,7 +251,11 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
         registration = with_defaults(client, registration).await?;
     }
     let is_gateway = registration["Kind"] != model::ServiceKind::ConnectProxy.as_str();
-    let service = if is_gateway { &registration["Service"] } else { &registration["Proxy"]["DestinationServiceName"] };
+    let service = if is_gateway {
+        &registration["Service"]
+    } else {
+        &registration["Proxy"]["DestinationServiceName"]
+    };
     let admin = parsed.text("admin-bind").unwrap_or("localhost:19000");
     // Without a host, the interface must not be open to the network.
     let local = admin.strip_prefix(':').map(|port| format!("localhost:{port}"));
@@ -214,19 +264,30 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     let address = given(parsed, "grpc-addr", "CONSUL_GRPC_ADDR");
     let ca_file = given(parsed, "grpc-ca-file", "CONSUL_GRPC_CACERT");
     let ca = certificates(ca_file, given(parsed, "grpc-ca-path", "CONSUL_GRPC_CAPATH"))?;
-    let is_plain = ca.is_none() && address.as_ref().is_some_and(|address| !address.starts_with("https"));
-    let this_agent =
-        if is_plain && registration["Datacenter"].is_string() { Json::Null } else { this_agent(client).await? };
+    let is_plain =
+        ca.is_none() && address.as_ref().is_some_and(|address| !address.starts_with("https"));
+    let this_agent = if is_plain && registration["Datacenter"].is_string() {
+        Json::Null
+    } else {
+        this_agent(client).await?
+    };
     let http = given(parsed, "http-addr", "CONSUL_HTTP_ADDR").unwrap_or_default();
-    let ports =
-        GrpcPorts { given: address.as_deref(), http: &http, has_ca: ca.is_some(), reported: &this_agent["xDS"] };
+    let ports = GrpcPorts {
+        given: address.as_deref(),
+        http: &http,
+        has_ca: ca.is_some(),
+        reported: &this_agent["xDS"],
+    };
     let (agent, has_tls) = ports.choose()?;
     let (agent_ca, agent_trust_domain) = match ca {
         _ if !has_tls => (None, None),
         Some(ca) => (Some(ca), None),
-        None => default_ca(parsed, client, &this_agent).await.map(|(ca, trust_domain)| (Some(ca), trust_domain))?,
+        None => default_ca(parsed, client, &this_agent)
+            .await
+            .map(|(ca, trust_domain)| (Some(ca), trust_domain))?,
     };
-    let datacenter = registration["Datacenter"].as_str().or(this_agent["Config"]["Datacenter"].as_str());
+    let datacenter =
+        registration["Datacenter"].as_str().or(this_agent["Config"]["Datacenter"].as_str());
     Ok(Bootstrap {
         datacenter: datacenter.unwrap_or_default().to_owned(),
         agent,
@@ -254,17 +315,28 @@ async fn this_agent(client: &Client) -> Result<Json, String> {
     }
 }
 
-/// Returns the CA certificates for gRPC if none are given, with the trust domain if they are the roots of the mesh. Servers
-/// have a certificate of the mesh, and clients one of the CA for HTTPS.
-async fn default_ca(parsed: &Parsed, client: &Client, this_agent: &Json) -> Result<(String, Option<String>), String> {
+/// Returns the CA certificates for gRPC if none are given, with the trust domain if they are the
+/// roots of the mesh. Servers have a certificate of the mesh, and clients one of the CA for HTTPS.
+async fn default_ca(
+    parsed: &Parsed,
+    client: &Client,
+    this_agent: &Json,
+) -> Result<(String, Option<String>), String> {
     if this_agent["Config"]["Server"] == false
-        && let Some(ca) =
-            certificates(given(parsed, "ca-file", "CONSUL_CACERT"), given(parsed, "ca-path", "CONSUL_CAPATH"))?
+        && let Some(ca) = certificates(
+            given(parsed, "ca-file", "CONSUL_CACERT"),
+            given(parsed, "ca-path", "CONSUL_CAPATH"),
+        )?
     {
         return Ok((ca, None));
     }
     let roots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
-    let all = roots["Roots"].as_array().into_iter().flatten().filter_map(|root| root["RootCert"].as_str()).collect();
+    let all = roots["Roots"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|root| root["RootCert"].as_str())
+        .collect();
     Ok((all, roots["TrustDomain"].as_str().map(str::to_owned)))
 }
 
@@ -273,23 +345,33 @@ fn certificates(file: Option<String>, directory: Option<String>) -> Result<Optio
     let paths: Vec<std::path::PathBuf> = match (file, directory) {
         (Some(file), _) => vec![file.into()],
         (None, Some(directory)) => {
-            let entries = std::fs::read_dir(&directory).map_err(|error| format!("cannot read {directory}: {error}"))?;
+            let entries = std::fs::read_dir(&directory)
+                .map_err(|error| format!("cannot read {directory}: {error}"))?;
             entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect()
         }
         (None, None) => return Ok(None),
     };
-    let text =
-        |path| std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", Path::display(path)));
-    let all = paths.iter().map(|path| text(path.as_path())).collect::<Result<Vec<_>, _>>()?.join("\n");
+    let text = |path| {
+        std::fs::read_to_string(path)
+            .map_err(|error| format!("cannot read {}: {error}", Path::display(path)))
+    };
+    let all =
+        paths.iter().map(|path| text(path.as_path())).collect::<Result<Vec<_>, _>>()?.join("\n");
     // Envoy verifies nothing without one.
-    if all.contains("CERTIFICATE") { Ok(Some(all)) } else { Err(format!("no CA certificate found in {paths:?}")) }
+    if all.contains("CERTIFICATE") {
+        Ok(Some(all))
+    } else {
+        Err(format!("no CA certificate found in {paths:?}"))
+    }
 }
 
 fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
     let text = |flag: &str| parsed.text(flag).map(str::to_owned);
     let ca = certificates(text("prometheus-ca-file"), text("prometheus-ca-path"))?;
     let tls = match (ca, text("prometheus-cert-file"), text("prometheus-key-file")) {
-        (Some(ca), Some(cert_file), Some(key_file)) => Some(PrometheusTls { ca, cert_file, key_file }),
+        (Some(ca), Some(cert_file), Some(key_file)) => {
+            Some(PrometheusTls { ca, cert_file, key_file })
+        }
         (None, None, None) => None,
         _ => {
             return Err(
@@ -297,26 +379,42 @@ fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
             );
         }
     };
-    Ok(Prometheus { path: text("prometheus-scrape-path"), backend_port: port(parsed, "prometheus-backend-port")?, tls })
+    Ok(Prometheus {
+        path: text("prometheus-scrape-path"),
+        backend_port: port(parsed, "prometheus-backend-port")?,
+        tls,
+    })
 }
 
-/// Returns the address of the readiness endpoint. Gateways with listeners on other ports have it at their `-address`.
+/// Returns the address of the readiness endpoint. Gateways with listeners on other ports have it at
+/// their `-address`.
 fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAddr>, String> {
-    let is_edge = [model::ServiceKind::IngressGateway.as_str(), model::ServiceKind::ApiGateway.as_str()]
-        .iter()
-        .any(|kind| registration["Kind"] == *kind);
+    let is_edge =
+        [model::ServiceKind::IngressGateway.as_str(), model::ServiceKind::ApiGateway.as_str()]
+            .iter()
+            .any(|kind| registration["Kind"] == *kind);
     let (host, port) = match (port(parsed, "envoy-ready-bind-port")?, parsed.text("address")) {
-        (Some(port), _) => (parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1").to_owned(), port),
+        (Some(port), _) => {
+            (parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1").to_owned(), port)
+        }
         (None, Some(address)) if is_edge => gateway::split(address)?,
         (None, None) if is_edge && parsed.is_set("register") => {
             let port = registration["Port"].as_u64().and_then(|port| u16::try_from(port).ok());
-            (registration["Address"].as_str().unwrap_or_default().to_owned(), port.unwrap_or_default())
+            (
+                registration["Address"].as_str().unwrap_or_default().to_owned(),
+                port.unwrap_or_default(),
+            )
         }
         (None, _) => return Ok(None),
     };
-    let address =
-        host.parse().ok().map(|host| SocketAddr::new(host, port)).or_else(|| bind_address(&format!("{host}:{port}")));
-    address.map(Some).ok_or_else(|| format!("cannot answer /ready at {host:?}, which is not an IP address"))
+    let address = host
+        .parse()
+        .ok()
+        .map(|host| SocketAddr::new(host, port))
+        .or_else(|| bind_address(&format!("{host}:{port}")));
+    address
+        .map(Some)
+        .ok_or_else(|| format!("cannot answer /ready at {host:?}, which is not an IP address"))
 }
 
 pub(super) async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, String> {

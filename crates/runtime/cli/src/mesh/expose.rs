@@ -1,4 +1,5 @@
-//! `consul connect expose`: a service behind an ingress gateway, with the intention that lets the gateway in.
+//! `consul connect expose`: a service behind an ingress gateway, with the intention that lets the
+//! gateway in.
 
 use client::{Client, Method};
 use model::Json;
@@ -30,33 +31,47 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let missing = |text: &str| Failure::new(text);
-    let service =
-        parsed.text("service").ok_or_else(|| missing("A service name must be given via the -service flag."))?;
+    let service = parsed
+        .text("service")
+        .ok_or_else(|| missing("A service name must be given via the -service flag."))?;
     let gateway = parsed.text("ingress-gateway");
-    let gateway =
-        gateway.ok_or_else(|| missing("An ingress gateway service must be given via the -ingress-gateway flag."))?;
-    let port = parsed.value("port").and_then(|text| text.parse::<i64>().ok()).filter(|port| *port != 0);
+    let gateway = gateway.ok_or_else(|| {
+        missing("An ingress gateway service must be given via the -ingress-gateway flag.")
+    })?;
+    let port =
+        parsed.value("port").and_then(|text| text.parse::<i64>().ok()).filter(|port| *port != 0);
     let port = port.ok_or_else(|| missing("A port must be provided via the -port flag."))?;
     let hosts: Vec<&str> = parsed.values("host").collect();
     let protocol = parsed.text("protocol").unwrap_or("tcp");
     with_agent(parsed, async |client| {
         let mut entry = entry_of(&client, parsed, gateway).await?;
         let cas = entry["ModifyIndex"].as_u64().unwrap_or(0).to_string();
-        let mut done = match listen(&mut entry, port, protocol, service, &hosts).map_err(Failure::new)? {
-            true => format!("Updating service definition for {service:?} on listener with port {port}\n"),
-            false => String::new(),
-        };
+        let mut done =
+            match listen(&mut entry, port, protocol, service, &hosts).map_err(Failure::new)? {
+                true => format!(
+                    "Updating service definition for {service:?} on listener with port {port}\n"
+                ),
+                false => String::new(),
+            };
         let mut pairs = datacenter(parsed);
         pairs.push(("cas", &cas));
         let written = client.write_document(Method::Put, &["config"], &pairs, &entry).await;
-        match written.map_err(|error| Failure::new(format!("Error writing ingress config entry: {error}")))? {
+        match written
+            .map_err(|error| Failure::new(format!("Error writing ingress config entry: {error}")))?
+        {
             Json::Bool(false) => {
-                return Err(Failure::new("Ingress config entry was changed by another user, try again"));
+                return Err(Failure::new(
+                    "Ingress config entry was changed by another user, try again",
+                ));
             }
-            _ => done.push_str(&format!("Successfully updated config entry for ingress service {gateway:?}\n")),
+            _ => done.push_str(&format!(
+                "Successfully updated config entry for ingress service {gateway:?}\n"
+            )),
         }
         match allow(&client, parsed, gateway, service).await {
-            Ok(text) => Ok(Report { out: format!("{done}{text}\n").into_bytes(), ..Report::default() }),
+            Ok(text) => {
+                Ok(Report { out: format!("{done}{text}\n").into_bytes(), ..Report::default() })
+            }
             Err(failure) => Err(Failure { done, ..failure }),
         }
     })
@@ -64,17 +79,33 @@ fn run(parsed: &Parsed) -> Outcome {
 
 /// Returns the gateway's entry, or a new one.
 async fn entry_of(client: &Client, parsed: &Parsed, gateway: &str) -> Result<Json, Failure> {
-    match client.document(&["config", "ingress-gateway", gateway], &[], &query_options(parsed)).await {
+    match client
+        .document(&["config", "ingress-gateway", gateway], &[], &query_options(parsed))
+        .await
+    {
         Ok(entry) => Ok(entry),
-        Err(error) if error.status() == Some(404) => Ok(json!({ "Kind": "ingress-gateway", "Name": gateway })),
-        Err(error) => Err(Failure::new(format!("Error fetching existing ingress configuration: {error}"))),
+        Err(error) if error.status() == Some(404) => {
+            Ok(json!({ "Kind": "ingress-gateway", "Name": gateway }))
+        }
+        Err(error) => {
+            Err(Failure::new(format!("Error fetching existing ingress configuration: {error}")))
+        }
     }
 }
 
 /// Puts the service on the port; whether it was there before.
-fn listen(entry: &mut Json, port: i64, protocol: &str, service: &str, hosts: &[&str]) -> Result<bool, String> {
-    let exposed =
-        if hosts.is_empty() { json!({ "Name": service }) } else { json!({ "Name": service, "Hosts": hosts }) };
+fn listen(
+    entry: &mut Json,
+    port: i64,
+    protocol: &str,
+    service: &str,
+    hosts: &[&str],
+) -> Result<bool, String> {
+    let exposed = if hosts.is_empty() {
+        json!({ "Name": service })
+    } else {
+        json!({ "Name": service, "Hosts": hosts })
+    };
     if !entry["Listeners"].is_array() {
         entry["Listeners"] = json!([]);
     }
@@ -86,7 +117,9 @@ fn listen(entry: &mut Json, port: i64, protocol: &str, service: &str, hosts: &[&
     };
     let spoken = listener["Protocol"].as_str().unwrap_or_default();
     if spoken != protocol {
-        return Err(format!("Listener on port {port} already configured with conflicting protocol {spoken:?}"));
+        return Err(format!(
+            "Listener on port {port} already configured with conflicting protocol {spoken:?}"
+        ));
     }
     let Some(services) = listener["Services"].as_array_mut() else {
         listener["Services"] = json!([exposed]);
@@ -103,11 +136,18 @@ fn listen(entry: &mut Json, port: i64, protocol: &str, service: &str, hosts: &[&
 }
 
 /// Allows the gateway to call the service. Returns a description of the change.
-async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -> Result<String, Failure> {
+async fn allow(
+    client: &Client,
+    parsed: &Parsed,
+    gateway: &str,
+    service: &str,
+) -> Result<String, Failure> {
     let names = format!("{gateway:?} -> {service:?}");
     let lookup = find(client, parsed, gateway, service).await;
-    let old = lookup.map_err(|error| Failure::new(format!("Error looking up existing intention: {error}")))?;
-    let wrong = |verb: &str, error: client::Error| Failure::new(format!("Error {verb} intention: {error}"));
+    let old = lookup
+        .map_err(|error| Failure::new(format!("Error looking up existing intention: {error}")))?;
+    let wrong =
+        |verb: &str, error: client::Error| Failure::new(format!("Error {verb} intention: {error}"));
     if let Some(mut old) = old {
         if old["Action"] == "allow" {
             return Ok(format!("Intention already exists for {names}"));
@@ -119,8 +159,7 @@ async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -
         }
         replace(client, parsed, &known, &old).await.map_err(|error| wrong("updating", error))?;
     } else {
-        let new =
-            json!({ "SourceName": gateway, "DestinationName": service, "SourceType": "consul", "Action": "allow" });
+        let new = json!({ "SourceName": gateway, "DestinationName": service, "SourceType": "consul", "Action": "allow" });
         let created = client.write_document(Method::Post, &ALL, &datacenter(parsed), &new).await;
         created.map_err(|error| wrong("creating", error))?;
     }
@@ -138,9 +177,13 @@ mod tests {
         assert_eq!(listen(&mut entry, 80, "http", "b", &["x.y"]), Ok(false));
         assert_eq!(listen(&mut entry, 80, "http", "a", &["z"]), Ok(true));
         assert!(
-            listen(&mut entry, 80, "tcp", "a", &[]).is_err_and(|text| text.contains("conflicting protocol \"http\""))
+            listen(&mut entry, 80, "tcp", "a", &[])
+                .is_err_and(|text| text.contains("conflicting protocol \"http\""))
         );
         let services = json!([{ "Name": "a", "Hosts": ["z"] }, { "Name": "b", "Hosts": ["x.y"] }]);
-        assert_eq!(entry["Listeners"], json!([{ "Port": 80, "Protocol": "http", "Services": services }]));
+        assert_eq!(
+            entry["Listeners"],
+            json!([{ "Port": 80, "Protocol": "http", "Services": services }])
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Gateways of `consul connect envoy -gateway` and `consul connect proxy -gateway`: their registration with the agent.
+//! Gateways of `consul connect envoy -gateway` and `consul connect proxy -gateway`: their
+//! registration with the agent.
 
 use client::{Client, Method, QueryOptions};
 use model::{Json, ServiceKind};
@@ -69,17 +70,25 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
     let host = if host.is_empty() { agent_address(client).await? } else { host };
     let mut addresses = Json::Null;
     for given in parsed.values("bind-address") {
-        let named =
-            given.split_once('=').ok_or_else(|| format!("-bind-address {given:?} is not of the form NAME=IP:port"))?;
+        let named = given
+            .split_once('=')
+            .ok_or_else(|| format!("-bind-address {given:?} is not of the form NAME=IP:port"))?;
         let (host, port) = split(named.1)?;
         addresses[named.0] = json!({"Address": host, "Port": port});
     }
-    let config = json!({"envoy_gateway_no_default_bind": true, "envoy_gateway_bind_addresses": addresses});
+    let config =
+        json!({"envoy_gateway_no_default_bind": true, "envoy_gateway_bind_addresses": addresses});
     let settings = (!addresses.is_null()).then(|| json!({"Config": config}));
     // The registered address may belong to a load balancer.
-    let bound = addresses.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
-    let checked = match bound.filter(|_| matches!(kind, ServiceKind::MeshGateway | ServiceKind::TerminatingGateway)) {
-        Some(bound) => join(bound["Address"].as_str().unwrap_or_default(), bound["Port"].as_i64().unwrap_or_default()),
+    let bound =
+        addresses.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
+    let checked = match bound
+        .filter(|_| matches!(kind, ServiceKind::MeshGateway | ServiceKind::TerminatingGateway))
+    {
+        Some(bound) => join(
+            bound["Address"].as_str().unwrap_or_default(),
+            bound["Port"].as_i64().unwrap_or_default(),
+        ),
         None => join(&host, port.into()),
     };
     let mut tagged = json!({"lan": {"Address": host, "Port": port}});
@@ -95,7 +104,9 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
             "DeregisterCriticalServiceAfter": parsed.text("deregister-after-critical").unwrap_or(DEREGISTER_AFTER),
         },
     });
-    let written = client.write_document(Method::Put, &["agent", "service", "register"], &[], &registration).await;
+    let written = client
+        .write_document(Method::Put, &["agent", "service", "register"], &[], &registration)
+        .await;
     written.map_err(|error| format!("cannot register the gateway: {error}"))?;
     Ok(id.to_owned())
 }
@@ -104,9 +115,14 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
 async fn registered(client: &Client, kind: &str) -> Result<String, String> {
     let ids = services(client, |service| service["Kind"] == kind).await?;
     match ids.as_slice() {
-        [] => Err(format!("no {kind} is registered with the agent: add -register, or register one")),
+        [] => {
+            Err(format!("no {kind} is registered with the agent: add -register, or register one"))
+        }
         [id] => Ok(id.clone()),
-        several => Err(format!("more than one {kind} is registered: add -proxy-id with one of {}", several.join(", "))),
+        several => Err(format!(
+            "more than one {kind} is registered: add -proxy-id with one of {}",
+            several.join(", ")
+        )),
     }
 }
 
@@ -116,7 +132,8 @@ async fn agent_address(client: &Client) -> Result<String, String> {
     Ok(this_agent["Member"]["Addr"].as_str().unwrap_or("127.0.0.1").to_owned())
 }
 
-/// Reads an address with an optional port. It may be a template such as `{{ GetInterfaceIP "eth0" }}:8443`.
+/// Reads an address with an optional port. It may be a template such as
+/// `{{ GetInterfaceIP "eth0" }}:8443`.
 pub(super) fn split(address: &str) -> Result<(String, u16), String> {
     let address = &sources::host().expand(address).map_err(|error| error.to_string())?;
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));

@@ -19,11 +19,14 @@ pub(super) struct GrpcPorts<'a> {
 }
 
 impl GrpcPorts<'_> {
-    /// Returns the address, and whether it has TLS. The scheme decides; without one, CA certificates mean TLS except on the
-    /// plain port.
+    /// Returns the address, and whether it has TLS. The scheme decides; without one, CA
+    /// certificates mean TLS except on the plain port.
     pub(super) fn choose(&self) -> Result<(AgentAddress, bool), String> {
-        let open = |port: &Json| port.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
-        let plain = if self.reported.is_null() { Some(GRPC_PORT) } else { open(&self.reported["Port"]) };
+        let open = |port: &Json| {
+            port.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
+        };
+        let plain =
+            if self.reported.is_null() { Some(GRPC_PORT) } else { open(&self.reported["Port"]) };
         let Some(given) = self.given else {
             let (port, has_tls) = match (plain, open(&self.reported["Ports"]["TLS"])) {
                 (Some(_), Some(port)) if self.has_ca => (port, true),
@@ -42,13 +45,19 @@ impl GrpcPorts<'_> {
         if scheme == "unix" {
             return Ok((AgentAddress::Socket(rest.to_owned()), self.has_ca));
         }
-        let address = rest.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = address.ok_or_else(|| format!("-grpc-addr {given:?} is not of the form host:port"))?;
+        let address =
+            rest.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) =
+            address.ok_or_else(|| format!("-grpc-addr {given:?} is not of the form host:port"))?;
         let has_tls = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
             "http" => false,
             "" => self.has_ca && plain != Some(port),
-            _ => return Err(format!("-grpc-addr {given:?} has an unknown scheme; use http, https or unix")),
+            _ => {
+                return Err(format!(
+                    "-grpc-addr {given:?} has an unknown scheme; use http, https or unix"
+                ));
+            }
         };
         Ok((tcp(host, port), has_tls))
     }
@@ -69,16 +78,23 @@ mod tests {
     fn the_scheme_or_the_agent_decides_about_tls() {
         let both = json!({"Port": 8502, "Ports": {"TLS": 8503}});
         let (unknown, none) = (Json::Null, json!({"Port": -1, "Ports": {"TLS": -1}}));
-        let choose =
-            |given, has_ca, reported| GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }.choose();
+        let choose = |given, has_ca, reported| {
+            GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }.choose()
+        };
         assert_eq!(choose(None, false, &both), Ok((tcp("::1", 8502), false)));
         assert_eq!(choose(None, true, &both), Ok((tcp("::1", 8503), true)));
         assert_eq!(choose(None, true, &unknown), Ok((tcp("::1", 8502), false)));
         assert_eq!(choose(Some("a:8502"), true, &unknown), Ok((tcp("a", 8502), false)));
         assert_eq!(choose(Some("a:8503"), true, &unknown), Ok((tcp("a", 8503), true)));
         assert_eq!(choose(Some("https://a:8502"), false, &both), Ok((tcp("a", 8502), true)));
-        assert_eq!(choose(Some("http://localhost:9"), true, &none), Ok((tcp("127.0.0.1", 9), false)));
-        assert_eq!(choose(Some("unix://a/b"), false, &none), Ok((AgentAddress::Socket("a/b".to_owned()), false)));
+        assert_eq!(
+            choose(Some("http://localhost:9"), true, &none),
+            Ok((tcp("127.0.0.1", 9), false))
+        );
+        assert_eq!(
+            choose(Some("unix://a/b"), false, &none),
+            Ok((AgentAddress::Socket("a/b".to_owned()), false))
+        );
         assert!(choose(None, false, &none).unwrap_err().contains("ports.grpc"));
         assert!(choose(Some("x"), false, &none).unwrap_err().contains("host:port"));
     }

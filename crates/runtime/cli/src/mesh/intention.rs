@@ -29,7 +29,15 @@ const fn row(
     flags: &'static [Flag],
     run: fn(&Parsed) -> Outcome,
 ) -> Command {
-    Command { name, synopsis, usage, about: synopsis, flags, shared: Shared::HttpAndServer, run: Run::Once(run) }
+    Command {
+        name,
+        synopsis,
+        usage,
+        about: synopsis,
+        flags,
+        shared: Shared::HttpAndServer,
+        run: Run::Once(run),
+    }
 }
 
 /// The row of `create`.
@@ -38,12 +46,24 @@ pub const CREATE: Command = row(
     "Create intentions for service connections.",
     "[options] SRC DST",
     &[
-        Flag::new("allow", ValueKind::Bool, "Allow connections from the source to the destination (default)."),
+        Flag::new(
+            "allow",
+            ValueKind::Bool,
+            "Allow connections from the source to the destination (default).",
+        ),
         Flag::new("deny", ValueKind::Bool, "Deny connections from the source to the destination."),
-        Flag::new("dry-run", ValueKind::Bool, "Only count and log what the intention would deny. Needs Envoy."),
+        Flag::new(
+            "dry-run",
+            ValueKind::Bool,
+            "Only count and log what the intention would deny. Needs Envoy.",
+        ),
         Flag::new("file", ValueKind::Bool, "Read the intentions from JSON files, one per file."),
         Flag::new("meta", ValueKind::Text("value"), "Metadata as key=value. May be repeated."),
-        Flag::new("replace", ValueKind::Bool, "Replace an existing intention between the same services."),
+        Flag::new(
+            "replace",
+            ValueKind::Bool,
+            "Replace an existing intention between the same services.",
+        ),
     ],
     create,
 );
@@ -56,7 +76,8 @@ pub const CHECK: Command = row(
     check,
 );
 /// The row of `get`.
-pub const GET: Command = row("intention get", "Show information about an intention.", "[options] SRC DST|ID", &[], get);
+pub const GET: Command =
+    row("intention get", "Show information about an intention.", "[options] SRC DST|ID", &[], get);
 /// The row of `list`.
 pub const LIST: Command = row("intention list", "List all intentions.", "[options]", &[], list);
 /// The row of `match`.
@@ -65,13 +86,18 @@ pub const MATCH: Command = row(
     "Show intentions that match a source or destination.",
     "[options] SRC|DST",
     &[
-        Flag::new("destination", ValueKind::Bool, "Match the argument with the destination (default)."),
+        Flag::new(
+            "destination",
+            ValueKind::Bool,
+            "Match the argument with the destination (default).",
+        ),
         Flag::new("source", ValueKind::Bool, "Match the argument with the source."),
     ],
     matching,
 );
 /// The row of `delete`.
-pub const DELETE: Command = row("intention delete", "Delete an intention.", "[options] SRC DST|ID", &[], delete);
+pub const DELETE: Command =
+    row("intention delete", "Delete an intention.", "[options] SRC DST|ID", &[], delete);
 
 fn split(name: &str) -> (&str, &str) {
     name.split_once('/').unwrap_or((DEFAULT_NAMESPACE, name))
@@ -87,7 +113,12 @@ fn end(intention: &Json, side: &str) -> String {
 
 fn describe(intention: &Json) -> String {
     let tried = if intention["DryRun"] == true { ", dry run" } else { "" };
-    format!("{} => {} ({}{tried})", end(intention, "Source"), end(intention, "Destination"), action(intention))
+    format!(
+        "{} => {} ({}{tried})",
+        end(intention, "Source"),
+        end(intention, "Destination"),
+        action(intention)
+    )
 }
 
 /// `allow`, `deny`, or the number of rules for single requests.
@@ -99,9 +130,17 @@ fn action(intention: &Json) -> String {
 }
 
 /// Writes an intention in place of the one between the same services.
-pub(super) async fn replace(client: &Client, parsed: &Parsed, old: &Json, new: &Json) -> Result<(), Error> {
+pub(super) async fn replace(
+    client: &Client,
+    parsed: &Parsed,
+    old: &Json,
+    new: &Json,
+) -> Result<(), Error> {
     if let Some(id) = old["ID"].as_str().filter(|id| !id.is_empty()) {
-        return client.write_document(Method::Put, &[ALL[0], ALL[1], id], &datacenter(parsed), new).await.map(|_| ());
+        return client
+            .write_document(Method::Put, &[ALL[0], ALL[1], id], &datacenter(parsed), new)
+            .await
+            .map(|_| ());
     }
     let (source, destination) = (end(old, "Source"), end(old, "Destination"));
     let mut pairs = datacenter(parsed);
@@ -112,16 +151,31 @@ pub(super) async fn replace(client: &Client, parsed: &Parsed, old: &Json, new: &
 fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.document(&ALL, &[], &query_options(parsed)).await;
-        let all = all.map_err(|error| Failure::new(format!("Failed to retrieve the intentions list: {error}")))?;
+        let all = all.map_err(|error| {
+            Failure::new(format!("Failed to retrieve the intentions list: {error}"))
+        })?;
         let row = |it: &Json| {
             let id = it["ID"].as_str().unwrap_or_default().to_owned();
-            vec![id, end(it, "Source"), action(it), end(it, "Destination"), it["Precedence"].to_string()]
+            vec![
+                id,
+                end(it, "Source"),
+                action(it),
+                end(it, "Destination"),
+                it["Precedence"].to_string(),
+            ]
         };
         let rows: Vec<Vec<String>> = all.as_array().into_iter().flatten().map(row).collect();
         if rows.is_empty() {
-            return Ok(Report { err: "There are no intentions.\n".to_owned(), code: 2, ..Report::default() });
+            return Ok(Report {
+                err: "There are no intentions.\n".to_owned(),
+                code: 2,
+                ..Report::default()
+            });
         }
-        Ok(Report::line(crate::output::table(&["ID", "Source", "Action", "Destination", "Precedence"], &rows)))
+        Ok(Report::line(crate::output::table(
+            &["ID", "Source", "Action", "Destination", "Precedence"],
+            &rows,
+        )))
     })
 }
 
@@ -148,7 +202,9 @@ fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     let (source, destination) = (split(source), split(destination));
     let meta = parsed.values("meta").map(|pair| {
         let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.into()));
-        let reason = format!("invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}");
+        let reason = format!(
+            "invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}"
+        );
         parts.ok_or_else(|| Failure::new(reason))
     });
     let mut intention = json!({
@@ -180,14 +236,20 @@ fn create(parsed: &Parsed) -> Outcome {
                 ..Failure::new(format!("Error {verb} intention {text:?}: {error}"))
             };
             let old = match parsed.is_set("replace") {
-                true => find(&client, parsed, &end(intention, "Source"), &end(intention, "Destination")).await,
+                true => {
+                    find(&client, parsed, &end(intention, "Source"), &end(intention, "Destination"))
+                        .await
+                }
                 false => Ok(None),
             };
             if let Some(old) = old.map_err(|error| wrong("replacing", &error))? {
-                replace(&client, parsed, &old, intention).await.map_err(|error| wrong("replacing", &error))?;
+                replace(&client, parsed, &old, intention)
+                    .await
+                    .map_err(|error| wrong("replacing", &error))?;
                 continue;
             }
-            let created = client.write_document(Method::Post, &ALL, &datacenter(parsed), intention).await;
+            let created =
+                client.write_document(Method::Post, &ALL, &datacenter(parsed), intention).await;
             created.map_err(|error| wrong("creating", &error))?;
             done.push_str(&format!("Created: {text}\n"));
         }
@@ -204,18 +266,25 @@ pub(super) async fn find(
 ) -> Result<Option<Json>, Error> {
     let all = client.document(&ALL, &[], &query_options(parsed)).await?;
     let ends = |side: &str, intention: &Json| {
-        let field = |name: &str| intention[format!("{side}{name}")].as_str().unwrap_or_default().to_owned();
+        let field =
+            |name: &str| intention[format!("{side}{name}")].as_str().unwrap_or_default().to_owned();
         (field("NS"), field("Name"))
     };
     let owned = |(namespace, name): (&str, &str)| (namespace.to_owned(), name.to_owned());
     let (source, destination) = (owned(split(source)), owned(split(destination)));
-    let is_it =
-        |intention: &&Json| ends("Source", intention) == source && ends("Destination", intention) == destination;
+    let is_it = |intention: &&Json| {
+        ends("Source", intention) == source && ends("Destination", intention) == destination
+    };
     Ok(all.as_array().into_iter().flatten().find(is_it).cloned())
 }
 
 /// Returns the intention between the two services that the arguments name.
-async fn between(client: &Client, parsed: &Parsed, source: &str, destination: &str) -> Result<Json, Failure> {
+async fn between(
+    client: &Client,
+    parsed: &Parsed,
+    source: &str,
+    destination: &str,
+) -> Result<Json, Failure> {
     let found = find(client, parsed, source, destination).await.map_err(|error| plain(&error))?;
     let names = format!("source {source:?} and destination {destination:?}");
     found.ok_or_else(|| plain(&format!("Intention with {names} not found.")))
@@ -232,7 +301,8 @@ fn check(parsed: &Parsed) -> Outcome {
     };
     with_agent(parsed, async |client| {
         let pairs = [("source", source.as_str()), ("destination", destination.as_str())];
-        let verdict = client.document(&[ALL[0], ALL[1], "check"], &pairs, &query_options(parsed)).await;
+        let verdict =
+            client.document(&[ALL[0], ALL[1], "check"], &pairs, &query_options(parsed)).await;
         let verdict = match verdict {
             Ok(verdict) => verdict,
             Err(error) => {
@@ -250,13 +320,18 @@ fn check(parsed: &Parsed) -> Outcome {
 fn get(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = match parsed.args.as_slice() {
-            [id] => client.document(&[ALL[0], ALL[1], id], &[], &query_options(parsed)).await.map_err(|error| {
-                let reason = match error {
-                    Error::Status { status, body } => format!("Unexpected response {status}: {body}"),
-                    other => other.to_string(),
-                };
-                Failure::new(format!("Error reading the intention: {reason}"))
-            })?,
+            [id] => client
+                .document(&[ALL[0], ALL[1], id], &[], &query_options(parsed))
+                .await
+                .map_err(|error| {
+                    let reason = match error {
+                        Error::Status { status, body } => {
+                            format!("Unexpected response {status}: {body}")
+                        }
+                        other => other.to_string(),
+                    };
+                    Failure::new(format!("Error reading the intention: {reason}"))
+                })?,
             [source, destination] => between(&client, parsed, source, destination).await?,
             _ => return Err(wrong_arguments()),
         };
@@ -273,7 +348,9 @@ fn get(parsed: &Parsed) -> Outcome {
             rows.push(("Description:".to_owned(), text("Description")));
         }
         let meta = found["Meta"].as_object().into_iter().flatten();
-        rows.extend(meta.map(|(key, value)| (format!("Meta[{key}]:"), value.as_str().unwrap_or_default().to_owned())));
+        rows.extend(meta.map(|(key, value)| {
+            (format!("Meta[{key}]:"), value.as_str().unwrap_or_default().to_owned())
+        }));
         if !text("ID").is_empty() {
             rows.push(("Created At:".to_owned(), long_date(&text("CreatedAt"))));
         }
@@ -284,14 +361,21 @@ fn get(parsed: &Parsed) -> Outcome {
 
 /// `Sunday, 22-Nov-26 13:44:19 UTC` for a time in RFC 3339.
 fn long_date(text: &str) -> String {
-    const DAYS: [&str; 7] = ["Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday"];
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    const DAYS: [&str; 7] =
+        ["Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday"];
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let Ok(time) = humantime::parse_rfc3339(text) else { return text.to_owned() };
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 86_400;
     let day = DAYS[usize::try_from(since % 7).unwrap_or_default()];
     let plain = humantime::format_rfc3339_seconds(time).to_string();
     let part = |range: std::ops::Range<usize>| plain.get(range).unwrap_or_default();
-    let month = part(5..7).parse::<usize>().ok().and_then(|month| MONTHS.get(month - 1)).copied().unwrap_or_default();
+    let month = part(5..7)
+        .parse::<usize>()
+        .ok()
+        .and_then(|month| MONTHS.get(month - 1))
+        .copied()
+        .unwrap_or_default();
     format!("{day}, {}-{month}-{} {} UTC", part(8..10), part(2..4), part(11..19))
 }
 
@@ -305,9 +389,15 @@ fn matching(parsed: &Parsed) -> Outcome {
     let by = if parsed.is_set("source") { "source" } else { "destination" };
     with_agent(parsed, async |client| {
         let pairs = [("by", by), ("name", name.as_str())];
-        let found = client.document(&[ALL[0], ALL[1], "match"], &pairs, &query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error matching the connection: {error}")))?;
-        let all = found.as_object().into_iter().flatten().flat_map(|(_, all)| all.as_array().into_iter().flatten());
+        let found =
+            client.document(&[ALL[0], ALL[1], "match"], &pairs, &query_options(parsed)).await;
+        let found = found
+            .map_err(|error| Failure::new(format!("Error matching the connection: {error}")))?;
+        let all = found
+            .as_object()
+            .into_iter()
+            .flatten()
+            .flat_map(|(_, all)| all.as_array().into_iter().flatten());
         Ok(Report::lines(all.map(describe)))
     })
 }
@@ -324,7 +414,9 @@ fn delete(parsed: &Parsed) -> Outcome {
             }
             _ => return Err(wrong_arguments()),
         };
-        let gone = client.write_document(Method::Delete, &[ALL[0], ALL[1], last], &pairs, &Json::Null).await;
+        let gone = client
+            .write_document(Method::Delete, &[ALL[0], ALL[1], last], &pairs, &Json::Null)
+            .await;
         gone.map_err(|error| Failure::new(format!("Error reading the intention: {error}")))?;
         Ok(Report::line("Intention deleted."))
     })

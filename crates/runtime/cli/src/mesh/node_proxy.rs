@@ -54,7 +54,11 @@ pub const COMMAND: Command = Command {
             ValueKind::Text("path"),
             "With -cni-bin-dir: socket for requests of the network plugin. Defaults to /run/concord-mesh/plugin.sock.",
         ),
-        Flag::new("helper", ValueKind::Bool, "Run the helper. It needs root and the process IDs of the node."),
+        Flag::new(
+            "helper",
+            ValueKind::Bool,
+            "Run the helper. It needs root and the process IDs of the node.",
+        ),
         Flag::new("log-json", ValueKind::Bool, "Log in JSON format."),
         Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO."),
         Flag::new(
@@ -62,7 +66,11 @@ pub const COMMAND: Command = Command {
             ValueKind::Text("string"),
             "Auth method with which the proxy gets its token. Needs -bearer-token-file.",
         ),
-        Flag::new("metrics-addr", ValueKind::Text("address"), "Address that answers HTTP requests for metrics."),
+        Flag::new(
+            "metrics-addr",
+            ValueKind::Text("address"),
+            "Address that answers HTTP requests for metrics.",
+        ),
         Flag::new("node", ValueKind::Text("string"), "Name of the Kubernetes node."),
         Flag::new(
             "node-address",
@@ -96,7 +104,9 @@ fn run(parsed: &Parsed) -> Outcome {
         let (plaintext, plugin) = (plaintext(parsed)?, plugin(parsed)?);
         return start(parsed, async move |stop| {
             // A separate thread, which ends with the program.
-            let serving = tokio::task::spawn_blocking(move || node_proxy::helper::serve(&socket, plaintext, plugin));
+            let serving = tokio::task::spawn_blocking(move || {
+                node_proxy::helper::serve(&socket, plaintext, plugin)
+            });
             match stop.run_until_cancelled(serving).await {
                 Some(Ok(Err(error))) => Err(format!("cannot serve the proxy: {error}")),
                 Some(Err(error)) => Err(error.to_string()),
@@ -104,9 +114,14 @@ fn run(parsed: &Parsed) -> Outcome {
             }
         });
     }
-    let node = parsed.text("node").ok_or_else(|| Failure::new("name the Kubernetes node with -node"))?.to_owned();
-    let (client, metrics_address) = (agent(parsed)?, parsed.text("metrics-addr").map(str::parse).transpose());
-    let metrics_address = metrics_address.map_err(|_| Failure::new("-metrics-addr needs an IP address and a port"))?;
+    let node = parsed
+        .text("node")
+        .ok_or_else(|| Failure::new("name the Kubernetes node with -node"))?
+        .to_owned();
+    let (client, metrics_address) =
+        (agent(parsed)?, parsed.text("metrics-addr").map(str::parse).transpose());
+    let metrics_address = metrics_address
+        .map_err(|_| Failure::new("-metrics-addr needs an IP address and a port"))?;
     let login = login(parsed, &client)?;
     start(parsed, async move |stop| {
         let (metrics, ready) = (Arc::default(), Arc::new(Notify::new()));
@@ -133,8 +148,9 @@ fn run(parsed: &Parsed) -> Outcome {
 /// Returns the network plugin to install, if the flags enable it.
 fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
     let Some(programs) = parsed.text("cni-bin-dir") else { return Ok(None) };
-    let configuration =
-        parsed.text("cni-net-dir").ok_or_else(|| Failure::new("-cni-bin-dir also needs -cni-net-dir"))?;
+    let configuration = parsed
+        .text("cni-net-dir")
+        .ok_or_else(|| Failure::new("-cni-bin-dir also needs -cni-net-dir"))?;
     Ok(Some(Plugin {
         directories: Directories { programs: programs.into(), configuration: configuration.into() },
         socket: parsed.text("cni-socket").unwrap_or(node_proxy::plugin::SOCKET).into(),
@@ -145,11 +161,20 @@ fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
 fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
     let is_refused = parsed.is_set("refuse-plaintext");
     let Some(address) = parsed.text("node-address") else {
-        return if is_refused { Err(Failure::new("-refuse-plaintext also needs -node-address")) } else { Ok(None) };
+        return if is_refused {
+            Err(Failure::new("-refuse-plaintext also needs -node-address"))
+        } else {
+            Ok(None)
+        };
     };
     let node = address.parse();
-    let node = node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IP address")))?;
-    Ok(Some(Plaintext { node, is_refused, node_network: parsed.text("node-network").map(PathBuf::from) }))
+    let node =
+        node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IP address")))?;
+    Ok(Some(Plaintext {
+        node,
+        is_refused,
+        node_network: parsed.text("node-network").map(PathBuf::from),
+    }))
 }
 
 fn login(parsed: &Parsed, client: &Client) -> Result<Option<Login>, Failure> {

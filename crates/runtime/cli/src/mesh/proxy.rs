@@ -48,11 +48,31 @@ pub const COMMAND: Command = Command {
         ),
         Flag::new("log-json", ValueKind::Bool, "Log in JSON format."),
         Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO."),
-        Flag::new("pprof-addr", ValueKind::Text("string"), "Accepted for compatibility. Profiles are taken of agents."),
-        Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
-        Flag::new("register", ValueKind::Bool, "Register the proxy with the agent. Needs -listen or -gateway."),
-        Flag::new("register-id", ValueKind::Text("string"), "Suffix for the ID of that registration."),
-        Flag::new("service", ValueKind::Text("string"), "Name of the service that the proxy represents."),
+        Flag::new(
+            "pprof-addr",
+            ValueKind::Text("string"),
+            "Accepted for compatibility. Profiles are taken of agents.",
+        ),
+        Flag::new(
+            "proxy-id",
+            ValueKind::Text("string"),
+            "ID of the proxy's registration. Also CONNECT_PROXY_ID.",
+        ),
+        Flag::new(
+            "register",
+            ValueKind::Bool,
+            "Register the proxy with the agent. Needs -listen or -gateway.",
+        ),
+        Flag::new(
+            "register-id",
+            ValueKind::Text("string"),
+            "Suffix for the ID of that registration.",
+        ),
+        Flag::new(
+            "service",
+            ValueKind::Text("string"),
+            "Name of the service that the proxy represents.",
+        ),
         Flag::new("service-addr", ValueKind::Text("string"), "Address of the local service."),
         Flag::new(
             "sidecar-for",
@@ -87,24 +107,38 @@ fn run(parsed: &Parsed) -> Outcome {
     let source = source(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
     let client = agent(parsed)?;
     let registration = registration(parsed, &client, &source)?;
-    start(parsed, async move |stop| run_until_stopped(client, parsed, source, registration, stop).await)
+    start(parsed, async move |stop| {
+        run_until_stopped(client, parsed, source, registration, stop).await
+    })
 }
 
 /// Starts the log and runs a proxy. The token that it gets is cancelled at SIGINT and SIGTERM.
-pub(super) fn start(parsed: &Parsed, run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>) -> Outcome {
+pub(super) fn start(
+    parsed: &Parsed,
+    run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>,
+) -> Outcome {
     let level = parsed.text("log-level").unwrap_or("INFO").to_owned();
-    log::start(log::LogSettings { level, json: parsed.is_set("log-json"), ..log::LogSettings::default() })
-        .map_err(|error| Failure::new(format!("{error:#}")))?;
+    log::start(log::LogSettings {
+        level,
+        json: parsed.is_set("log-json"),
+        ..log::LogSettings::default()
+    })
+    .map_err(|error| Failure::new(format!("{error:#}")))?;
     // Each connection needs two descriptors, and the usual soft limit is 1,024.
-    if let Err(error) = getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard)) {
+    if let Err(error) =
+        getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard))
+    {
         tracing::warn!(target: "agent::proxy", %error, "cannot raise the limit of open files");
     }
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new(format!("Error starting the runtime: {error}")))?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
+    let runtime =
+        runtime.map_err(|error| Failure::new(format!("Error starting the runtime: {error}")))?;
     let ended = runtime.block_on(async {
         let stop = CancellationToken::new();
-        stop_on_signals(stop.clone()).map_err(|error| format!("cannot wait for signals: {error}"))?;
+        stop_on_signals(stop.clone())
+            .map_err(|error| format!("cannot wait for signals: {error}"))?;
         run(stop).await
     });
     runtime.shutdown_background();
@@ -121,12 +155,18 @@ async fn run_until_stopped(
 ) -> Result<(), String> {
     let settings = match source {
         Source::Registration(id) => settings_of(&client, &id).await?,
-        Source::SidecarOf(instance) => settings_of(&client, &sidecar_of(&client, &instance).await?).await?,
-        Source::MeshGateway => settings_of(&client, &gateway::find(&client, parsed, "mesh").await?).await?,
+        Source::SidecarOf(instance) => {
+            settings_of(&client, &sidecar_of(&client, &instance).await?).await?
+        }
+        Source::MeshGateway => {
+            settings_of(&client, &gateway::find(&client, parsed, "mesh").await?).await?
+        }
         Source::Flags(settings) => watch::channel(settings).1,
     };
     let run = proxy::run(client, settings, stop, GRACE);
-    let Some(registration) = registration else { return run.await.map_err(|error| error.to_string()) };
+    let Some(registration) = registration else {
+        return run.await.map_err(|error| error.to_string());
+    };
     let ended = tokio::select! {
         ended = run => ended.map_err(|error| error.to_string()),
         () = registration.maintain() => Ok(()),
@@ -137,7 +177,8 @@ async fn run_until_stopped(
 
 /// Cancels the token at SIGINT and SIGTERM.
 fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let (mut interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::spawn(async move {
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -148,7 +189,11 @@ fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
     Ok(())
 }
 
-fn registration(parsed: &Parsed, client: &Client, source: &Source) -> Result<Option<SelfRegistration>, Failure> {
+fn registration(
+    parsed: &Parsed,
+    client: &Client,
+    source: &Source,
+) -> Result<Option<SelfRegistration>, Failure> {
     if !parsed.is_set("register") || *source == Source::MeshGateway {
         return Ok(None);
     }
@@ -156,7 +201,9 @@ fn registration(parsed: &Parsed, client: &Client, source: &Source) -> Result<Opt
         return Err(Failure::new("-register needs -service, -listen and -service-addr"));
     };
     let (host, port) = inbound.listen.rsplit_once(':').unwrap_or(("", &inbound.listen));
-    let port = port.parse().map_err(|_| Failure::new(format!("-listen {:?} has no valid port", inbound.listen)))?;
+    let port = port
+        .parse()
+        .map_err(|_| Failure::new(format!("-listen {:?} has no valid port", inbound.listen)))?;
     // Others reach a proxy on all interfaces at the address of its node.
     let host = if host == ANY { "" } else { host };
     let suffix = parsed.text("register-id").unwrap_or_default();
@@ -174,17 +221,22 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
     };
     match parsed.text("gateway") {
         Some("mesh") => return Ok(Source::MeshGateway),
-        Some(kind) => return Err(format!("-gateway {kind:?} needs Envoy: use `consul connect envoy`")),
+        Some(kind) => {
+            return Err(format!("-gateway {kind:?} needs Envoy: use `consul connect envoy`"));
+        }
         None => {}
     }
     let service = parsed.text("service");
     if let Some(id) = given("proxy-id", "CONNECT_PROXY_ID").filter(|_| service.is_none()) {
         return Ok(Source::Registration(id));
     }
-    if let Some(instance) = given("sidecar-for", "CONNECT_SIDECAR_FOR").filter(|_| service.is_none()) {
+    if let Some(instance) =
+        given("sidecar-for", "CONNECT_SIDECAR_FOR").filter(|_| service.is_none())
+    {
         return Ok(Source::SidecarOf(instance));
     }
-    let service = service.ok_or("name the service with -sidecar-for, -proxy-id or -service")?.to_owned();
+    let service =
+        service.ok_or("name the service with -sidecar-for, -proxy-id or -service")?.to_owned();
     let inbound = match (parsed.text("listen"), parsed.text("service-addr")) {
         (None, None) => None,
         (Some(listen), Some(target)) => {
@@ -192,9 +244,12 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
         }
         _ => return Err("-listen and -service-addr must be given together".to_owned()),
     };
-    let upstreams: Vec<Upstream> = parsed.values("upstream").map(upstream).collect::<Result<_, _>>()?;
+    let upstreams: Vec<Upstream> =
+        parsed.values("upstream").map(upstream).collect::<Result<_, _>>()?;
     if inbound.is_none() && upstreams.is_empty() {
-        return Err("the proxy has nothing to do: give -upstream, or -listen with -service-addr".to_owned());
+        return Err(
+            "the proxy has nothing to do: give -upstream, or -listen with -service-addr".to_owned()
+        );
     }
     Ok(Source::Flags(ProxyConfig { service, inbound, upstreams, ..ProxyConfig::default() }))
 }
@@ -206,19 +261,33 @@ fn with_host(address: &str, host: &str) -> String {
 
 /// Reads `name:port` or `name:address:port`; `name.query` is a prepared query.
 fn upstream(text: &str) -> Result<Upstream, String> {
-    let wrong = |cause: &str| format!("-upstream {text:?}: {cause}; write name:port or name:address:port");
+    let wrong =
+        |cause: &str| format!("-upstream {text:?}: {cause}; write name:port or name:address:port");
     let (name, address) = text.split_once(':').ok_or_else(|| wrong("the port is missing"))?;
     let (name, kind) = match name.split_once('.') {
         None | Some((_, "service")) => (name.trim_end_matches(".service"), UpstreamKind::Service),
         Some((name, "query")) => (name, UpstreamKind::PreparedQuery),
-        Some((_, kind)) => return Err(wrong(&format!("unknown kind {kind:?}, it must be service or query"))),
+        Some((_, kind)) => {
+            return Err(wrong(&format!("unknown kind {kind:?}, it must be service or query")));
+        }
     };
     let port = address.rsplit(':').next().unwrap_or_default();
     if name.is_empty() || port.parse::<u16>().is_err() {
-        return Err(wrong(if name.is_empty() { "the name is missing" } else { "the port is not valid" }));
+        return Err(wrong(if name.is_empty() {
+            "the name is missing"
+        } else {
+            "the port is not valid"
+        }));
     }
-    let listen = if address.contains(':') { address.to_owned() } else { format!("127.0.0.1:{address}") };
-    Ok(Upstream { kind, name: name.to_owned(), datacenter: String::new(), listen, mesh_gateway: String::new() })
+    let listen =
+        if address.contains(':') { address.to_owned() } else { format!("127.0.0.1:{address}") };
+    Ok(Upstream {
+        kind,
+        name: name.to_owned(),
+        datacenter: String::new(),
+        listen,
+        mesh_gateway: String::new(),
+    })
 }
 
 #[cfg(test)]
@@ -241,7 +310,10 @@ mod tests {
         ];
         let Ok(Source::Flags(settings)) = read(&flags) else { panic!("settings") };
         let rendered: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
-        assert_eq!(rendered, ["0.0.0.0:8443 => 127.0.0.1:80", "127.0.0.1:8181 => db", "127.0.0.2:9000 => near"]);
+        assert_eq!(
+            rendered,
+            ["0.0.0.0:8443 => 127.0.0.1:80", "127.0.0.1:8181 => db", "127.0.0.2:9000 => near"]
+        );
         assert_eq!(settings.upstreams[1].kind, UpstreamKind::PreparedQuery);
         assert_eq!(read(&[("sidecar-for", "web1")]), Ok(Source::SidecarOf("web1".to_owned())));
         assert_eq!(read(&[("proxy-id", "p")]), Ok(Source::Registration("p".to_owned())));

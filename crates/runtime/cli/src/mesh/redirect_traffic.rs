@@ -1,4 +1,5 @@
-//! `consul connect redirect-traffic`: sends the TCP connections of a network namespace through a transparent proxy.
+//! `consul connect redirect-traffic`: sends the TCP connections of a network namespace through a
+//! transparent proxy.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -28,24 +29,56 @@ pub const COMMAND: Command = Command {
             needs the program nft and CAP_NET_ADMIN. Each call replaces the rules of the previous one.\n\n    $ consul \
             connect redirect-traffic -proxy-id web-proxy -proxy-uid 1234",
     flags: &[
-        Flag::new("consul-dns-ip", ValueKind::Text("address"), "Address to which DNS queries are redirected."),
-        Flag::new("consul-dns-port", ValueKind::Uint, "Port to which DNS queries for -consul-dns-ip are redirected."),
+        Flag::new(
+            "consul-dns-ip",
+            ValueKind::Text("address"),
+            "Address to which DNS queries are redirected.",
+        ),
+        Flag::new(
+            "consul-dns-port",
+            ValueKind::Uint,
+            "Port to which DNS queries for -consul-dns-ip are redirected.",
+        ),
         Flag::new(
             "exclude-inbound-port",
             ValueKind::Text("port"),
             "Port or range that callers reach directly. Repeatable.",
         ),
-        Flag::new("exclude-outbound-cidr", ValueKind::Text("cidr"), "Network that is called directly. Repeatable."),
+        Flag::new(
+            "exclude-outbound-cidr",
+            ValueKind::Text("cidr"),
+            "Network that is called directly. Repeatable.",
+        ),
         Flag::new(
             "exclude-outbound-port",
             ValueKind::Text("port"),
             "Port or range that is called directly. Repeatable.",
         ),
-        Flag::new("exclude-uid", ValueKind::Uint, "User whose connections are not redirected. Repeatable."),
-        Flag::new("netns", ValueKind::Text("path"), "File of the network namespace. Defaults to that of this process."),
-        Flag::new("node-name", ValueKind::Text("string"), "Node in the catalog with the registration of -proxy-id."),
-        Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration, which has its ports."),
-        Flag::new("proxy-inbound-port", ValueKind::Uint, "Without -proxy-id: port of the proxy for callers."),
+        Flag::new(
+            "exclude-uid",
+            ValueKind::Uint,
+            "User whose connections are not redirected. Repeatable.",
+        ),
+        Flag::new(
+            "netns",
+            ValueKind::Text("path"),
+            "File of the network namespace. Defaults to that of this process.",
+        ),
+        Flag::new(
+            "node-name",
+            ValueKind::Text("string"),
+            "Node in the catalog with the registration of -proxy-id.",
+        ),
+        Flag::new(
+            "proxy-id",
+            ValueKind::Text("string"),
+            "ID of the proxy's registration, which has its ports.",
+        ),
+        Flag::new(
+            "proxy-inbound-port",
+            ValueKind::Uint,
+            "Without -proxy-id: port of the proxy for callers.",
+        ),
         Flag::new(
             "proxy-outbound-port",
             ValueKind::Uint,
@@ -71,27 +104,33 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let port = |flag: &str| port(parsed, flag).map_err(Failure::new);
     let redirect = |ports: &Ports| {
-        rules(parsed, ports).and_then(|rules| apply(parsed.text("netns"), &rules)).map_err(Failure::new)?;
+        rules(parsed, ports)
+            .and_then(|rules| apply(parsed.text("netns"), &rules))
+            .map_err(Failure::new)?;
         Ok(Report::line("Successfully applied traffic redirection rules"))
     };
     match (parsed.text("proxy-id"), port("proxy-inbound-port")?, port("proxy-outbound-port")?) {
         (Some(id), None, None) => with_agent(parsed, |client| async move {
             redirect(&registered_ports(parsed, &client, id).await.map_err(Failure::new)?)
         }),
-        (None, Some(inbound), outbound) => {
-            redirect(&Ports { inbound, outbound: outbound.unwrap_or(xds::OUTBOUND_PORT), plain: BTreeSet::new() })
-        }
+        (None, Some(inbound), outbound) => redirect(&Ports {
+            inbound,
+            outbound: outbound.unwrap_or(xds::OUTBOUND_PORT),
+            plain: BTreeSet::new(),
+        }),
         (None, None, _) => Err(Failure::new("either -proxy-id or -proxy-inbound-port is required")),
-        (Some(_), ..) => {
-            Err(Failure::new("-proxy-id cannot be combined with -proxy-inbound-port or -proxy-outbound-port"))
-        }
+        (Some(_), ..) => Err(Failure::new(
+            "-proxy-id cannot be combined with -proxy-inbound-port or -proxy-outbound-port",
+        )),
     }
 }
 
 /// Reads a flag with a port; `None` if it is zero or not given.
 pub(super) fn port(parsed: &Parsed, flag: &str) -> Result<Option<u16>, String> {
     let given = parsed.text(flag).filter(|given| *given != "0");
-    given.map(|given| given.parse().map_err(|_| format!("-{flag} {given:?} is not a port"))).transpose()
+    given
+        .map(|given| given.parse().map_err(|_| format!("-{flag} {given:?} is not a port")))
+        .transpose()
 }
 
 async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports, String> {
@@ -102,14 +141,18 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     let (settings, config) = (&registration["Proxy"], &registration["Proxy"]["Config"]);
     let open = |port: &Json| decode::<u16>(port).ok().filter(|port| *port > 0);
     let metrics = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"].into_iter();
-    let metrics = metrics.filter_map(|name| xds::bootstrap::bind_address(setting(config, name).as_str()?));
+    let metrics =
+        metrics.filter_map(|name| xds::bootstrap::bind_address(setting(config, name).as_str()?));
     let mut plain: BTreeSet<u16> = metrics.map(|address| address.port()).collect();
     let proxy: ProxySettings = decode(settings).map_err(|error| error.to_string())?;
-    plain.extend(proxy.expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()));
+    plain.extend(
+        proxy.expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()),
+    );
     if proxy.expose.checks && parsed.text("node-name").is_none() {
         let checks = read(client, "/v1/agent/checks", "").await?.unwrap_or_default();
         let checks = checks.as_object().into_iter().flatten().map(|(_, check)| check);
-        let own = checks.filter(|check| check["ServiceID"] == proxy.destination_service_id.as_str());
+        let own =
+            checks.filter(|check| check["ServiceID"] == proxy.destination_service_id.as_str());
         plain.extend(own.filter_map(|check| open(&check["ExposedPort"])));
     }
     let inbound = open(&setting(config, "bind_port")).or_else(|| open(&registration["Port"]));
@@ -117,7 +160,8 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     Ok(Ports { inbound, outbound: xds::outbound_port(&proxy), plain })
 }
 
-/// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add rules.
+/// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add
+/// rules.
 fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<String, String> {
     let each = |flag: &str, rule: &dyn Fn(&str) -> Option<String>| -> Result<String, String> {
         let line = |given: &str| rule(given).ok_or_else(|| format!("-{flag} {given:?} is invalid"));
@@ -125,7 +169,8 @@ fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<
     };
     let user = |given: &str| Some(format!("meta skuid {}", given.parse::<u32>().ok()?));
     let users = each("proxy-uid", &user)? + &each("exclude-uid", &user)?;
-    let direct = each("exclude-outbound-port", &to_ports)? + &each("exclude-outbound-cidr", &to_network)?;
+    let direct =
+        each("exclude-outbound-port", &to_ports)? + &each("exclude-outbound-cidr", &to_network)?;
     let plain: String = plain.iter().map(|port| format!("tcp dport {port} return\n")).collect();
     let (open, dns) = (each("exclude-inbound-port", &to_ports)?, dns_rule(parsed)?);
     Ok(format!(
@@ -156,9 +201,15 @@ fn to_ports(given: &str) -> Option<String> {
 }
 
 fn to_network(given: &str) -> Option<String> {
-    let (address, length) = given.split_once('/').map_or((given, None), |(address, length)| (address, Some(length)));
+    let (address, length) =
+        given.split_once('/').map_or((given, None), |(address, length)| (address, Some(length)));
     let address: IpAddr = address.parse().ok()?;
-    let length = length.map(str::parse::<u8>).transpose().ok()?.map(|length| format!("/{length}")).unwrap_or_default();
+    let length = length
+        .map(str::parse::<u8>)
+        .transpose()
+        .ok()?
+        .map(|length| format!("/{length}"))
+        .unwrap_or_default();
     Some(format!("{} daddr {address}{length}", family(address)))
 }
 
@@ -166,16 +217,22 @@ fn family(address: IpAddr) -> &'static str {
     if address.is_ipv4() { "ip" } else { "ip6" }
 }
 
-/// Returns the rule for DNS. As in Consul, a port redirects only the queries that are sent to the given address.
+/// Returns the rule for DNS. As in Consul, a port redirects only the queries that are sent to the
+/// given address.
 fn dns_rule(parsed: &Parsed) -> Result<String, String> {
     let (given, port) = (parsed.text("consul-dns-ip"), port(parsed, "consul-dns-port")?);
-    let address: IpAddr = given.unwrap_or("127.0.0.1").parse().map_err(|_| "-consul-dns-ip is not an IP address")?;
-    let (queries, family) = (format!("meta l4proto {{ tcp, udp }} th dport {DNS_PORT}"), family(address));
+    let address: IpAddr =
+        given.unwrap_or("127.0.0.1").parse().map_err(|_| "-consul-dns-ip is not an IP address")?;
+    let (queries, family) =
+        (format!("meta l4proto {{ tcp, udp }} th dport {DNS_PORT}"), family(address));
     Ok(match (given, port) {
         (None, None) => String::new(),
         (Some(_), None) => format!("{queries} dnat {family} to {address}"),
         (_, Some(port)) => {
-            format!("{family} daddr {address} {queries} dnat {family} to {}", std::net::SocketAddr::new(address, port))
+            format!(
+                "{family} daddr {address} {queries} dnat {family} to {}",
+                std::net::SocketAddr::new(address, port)
+            )
         }
     })
 }
@@ -188,13 +245,21 @@ fn apply(namespace: Option<&str>, rules: &str) -> Result<(), String> {
         command.arg(format!("--net={namespace}")).args(["--", "nft"]);
     }
     let started = command.args(["-f", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = started.map_err(|error| format!("cannot start {program}: {error}; install it"))?;
+    let mut child =
+        started.map_err(|error| format!("cannot start {program}: {error}; install it"))?;
     let written = child.stdin.take().map(|mut input| input.write_all(rules.as_bytes()));
-    let output = child.wait_with_output().map_err(|error| format!("cannot wait for {program}: {error}"))?;
+    let output =
+        child.wait_with_output().map_err(|error| format!("cannot wait for {program}: {error}"))?;
     if !output.status.success() {
-        return Err(format!("cannot apply the rules: {}", String::from_utf8_lossy(&output.stderr).trim()));
+        return Err(format!(
+            "cannot apply the rules: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ));
     }
-    written.transpose().map(drop).map_err(|error| format!("cannot pass the rules to {program}: {error}"))
+    written
+        .transpose()
+        .map(drop)
+        .map_err(|error| format!("cannot pass the rules to {program}: {error}"))
 }
 
 #[cfg(test)]
@@ -204,8 +269,11 @@ mod tests {
     #[test]
     fn values_cannot_add_rules() {
         let ports = Ports { inbound: 1, outbound: 2, plain: BTreeSet::new() };
-        for flag in ["exclude-inbound-port", "exclude-outbound-cidr", "exclude-uid", "consul-dns-ip"] {
-            let parsed = Parsed { flags: vec![(flag, "1; flush ruleset".to_owned())], args: Vec::new() };
+        for flag in
+            ["exclude-inbound-port", "exclude-outbound-cidr", "exclude-uid", "consul-dns-ip"]
+        {
+            let parsed =
+                Parsed { flags: vec![(flag, "1; flush ruleset".to_owned())], args: Vec::new() };
             assert!(rules(&parsed, &ports).unwrap_err().contains(flag));
         }
     }

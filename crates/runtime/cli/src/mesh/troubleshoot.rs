@@ -23,7 +23,11 @@ pub const PROXY: Command = Command {
     about: "Lists the Envoy proxies that get their configuration from this agent, with the parts that they \
             rejected.\n\nShow the configuration of a proxy in Envoy's format:\n\n    $ consul troubleshoot proxy -proxy-id \
             web-sidecar-proxy",
-    flags: &[Flag::new("proxy-id", ValueKind::Text("string"), "ID of a proxy whose configuration is shown.")],
+    flags: &[Flag::new(
+        "proxy-id",
+        ValueKind::Text("string"),
+        "ID of a proxy whose configuration is shown.",
+    )],
     shared: Shared::Http,
     run: Run::Once(run),
 };
@@ -33,17 +37,25 @@ fn run(parsed: &Parsed) -> Outcome {
         match parsed.text("proxy-id") {
             Some(id) => {
                 let found = read(&client, "/v1/agent/connect/proxy", id).await?;
-                let unknown = || Failure::new(format!("no proxy with the ID {id:?} is connected to this agent"));
-                Ok(Report::line(serde_json::to_string_pretty(&found.ok_or_else(unknown)?).unwrap_or_default()))
+                let unknown = || {
+                    Failure::new(format!("no proxy with the ID {id:?} is connected to this agent"))
+                };
+                Ok(Report::line(
+                    serde_json::to_string_pretty(&found.ok_or_else(unknown)?).unwrap_or_default(),
+                ))
             }
-            None => Ok(list(&read(&client, "/v1/agent/connect/proxies", "").await?.unwrap_or_default())),
+            None => {
+                Ok(list(&read(&client, "/v1/agent/connect/proxies", "").await?.unwrap_or_default()))
+            }
         }
     })
 }
 
 async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, Failure> {
     let found = client.read(path, name, &[], &QueryOptions::default()).await;
-    found.map(|found| found.rows).map_err(|error| Failure::new(format!("Error reading the proxies: {error}")))
+    found
+        .map(|found| found.rows)
+        .map_err(|error| Failure::new(format!("Error reading the proxies: {error}")))
 }
 
 fn list(proxies: &Json) -> Report {
@@ -58,11 +70,16 @@ fn list(proxies: &Json) -> Report {
         vec![text(proxy, "ProxyID"), text(proxy, "Service"), text(proxy, "EnvoyVersion"), count]
     };
     let rows: Vec<Vec<String>> = proxies.iter().map(row).collect();
-    let mut lines = vec![table(&["Proxy", "Service", "Envoy", "Rejected"], &rows).trim_end().to_owned()];
+    let mut lines =
+        vec![table(&["Proxy", "Service", "Envoy", "Rejected"], &rows).trim_end().to_owned()];
     for proxy in proxies {
         for part in rejected(proxy) {
-            let (kind, name, reason) = (text(&part, "Type"), text(&part, "Name"), text(&part, "Reason"));
-            lines.push(format!("\n{} rejected the {kind} {name:?}: {reason}", text(proxy, "ProxyID")));
+            let (kind, name, reason) =
+                (text(&part, "Type"), text(&part, "Name"), text(&part, "Reason"));
+            lines.push(format!(
+                "\n{} rejected the {kind} {name:?}: {reason}",
+                text(proxy, "ProxyID")
+            ));
         }
     }
     Report::lines(lines)
@@ -82,9 +99,13 @@ mod tests {
             {"ProxyID": "db-proxy", "Service": "db", "EnvoyVersion": "1.40.2", "Rejected": []},
         ]);
         let rendered = String::from_utf8(list(&proxies).out).unwrap();
-        let lines: Vec<Vec<&str>> = rendered.lines().map(|line| line.split_whitespace().collect()).collect();
+        let lines: Vec<Vec<&str>> =
+            rendered.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["web-proxy", "web", "1.40.2", "1"]);
-        assert!(rendered.ends_with("web-proxy rejected the listener \"public\": no such filter\n"), "{rendered}");
+        assert!(
+            rendered.ends_with("web-proxy rejected the listener \"public\": no such filter\n"),
+            "{rendered}"
+        );
         assert_eq!(list(&json!([])), Report::line("No Envoy proxy is connected to this agent"));
     }
 }

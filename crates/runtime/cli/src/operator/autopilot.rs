@@ -59,7 +59,11 @@ pub const SET_CONFIG: Command = Command {
             "Number of log entries by which a healthy server can be behind.",
         ),
         Flag::new("min-quorum", ValueKind::Uint, "Minimum number of voters to keep."),
-        Flag::new("redundancy-zone-tag", ValueKind::Text("value"), "Node metadata key with the zone of a server."),
+        Flag::new(
+            "redundancy-zone-tag",
+            ValueKind::Text("value"),
+            "Node metadata key with the zone of a server.",
+        ),
         Flag::new(
             "server-stabilization-time",
             ValueKind::Text("10s"),
@@ -101,7 +105,10 @@ fn querying(error: &dyn std::fmt::Display) -> Failure {
 fn get_config(parsed: &Parsed) -> Outcome {
     let is_json = is_json(parsed)?;
     with_agent(parsed, async |client| {
-        let config = client.autopilot_config(&query_options(parsed)).await.map_err(|error| querying(&error))?;
+        let config = client
+            .autopilot_config(&query_options(parsed))
+            .await
+            .map_err(|error| querying(&error))?;
         if is_json {
             let value = serde_json::to_value(&config).map_err(|error| querying(&error))?;
             return Ok(Report::line(pretty_json(&value, b"    ")));
@@ -125,14 +132,24 @@ fn lines(config: &AutopilotConfig) -> Vec<String> {
 
 fn set_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let setting =
-            |error: &dyn std::fmt::Display| Failure::new(format!("Error setting Autopilot configuration: {error}"));
-        let old = client.autopilot_config(&query_options(parsed)).await.map_err(|error| querying(&error))?;
+        let setting = |error: &dyn std::fmt::Display| {
+            Failure::new(format!("Error setting Autopilot configuration: {error}"))
+        };
+        let old = client
+            .autopilot_config(&query_options(parsed))
+            .await
+            .map_err(|error| querying(&error))?;
         let new = changed(old, parsed).map_err(Failure::new)?;
         let datacenter = parsed.value("datacenter").unwrap_or_default();
-        match client.set_autopilot_config(&new, datacenter).await.map_err(|error| setting(&error))? {
+        match client
+            .set_autopilot_config(&new, datacenter)
+            .await
+            .map_err(|error| setting(&error))?
+        {
             true => Ok(Report::line("Configuration updated!")),
-            false => Err(Failure::new("Configuration could not be atomically updated, please try again")),
+            false => {
+                Err(Failure::new("Configuration could not be atomically updated, please try again"))
+            }
         }
     })
 }
@@ -140,16 +157,21 @@ fn set_config(parsed: &Parsed) -> Outcome {
 fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConfig, String> {
     let boolean = |name: &str, old: bool| match parsed.text(name) {
         None => Ok(old),
-        Some(text) => config::parse_bool(text).ok_or_else(|| format!("invalid value {text:?} for flag -{name}")),
+        Some(text) => config::parse_bool(text)
+            .ok_or_else(|| format!("invalid value {text:?} for flag -{name}")),
     };
     let duration = |name: &str, old| match parsed.text(name) {
         None => Ok(old),
-        Some(text) => parse_duration(text).map_err(|error| format!("invalid value {text:?} for flag -{name}: {error}")),
+        Some(text) => parse_duration(text)
+            .map_err(|error| format!("invalid value {text:?} for flag -{name}: {error}")),
     };
     config.cleanup_dead_servers = boolean("cleanup-dead-servers", config.cleanup_dead_servers)?;
-    config.disable_upgrade_migration = boolean("disable-upgrade-migration", config.disable_upgrade_migration)?;
-    config.last_contact_threshold = duration("last-contact-threshold", config.last_contact_threshold)?;
-    config.server_stabilization_time = duration("server-stabilization-time", config.server_stabilization_time)?;
+    config.disable_upgrade_migration =
+        boolean("disable-upgrade-migration", config.disable_upgrade_migration)?;
+    config.last_contact_threshold =
+        duration("last-contact-threshold", config.last_contact_threshold)?;
+    config.server_stabilization_time =
+        duration("server-stabilization-time", config.server_stabilization_time)?;
     config.max_trailing_logs = parsed.uint("max-trailing-logs").unwrap_or(config.max_trailing_logs);
     config.min_quorum = parsed.uint("min-quorum").unwrap_or(config.min_quorum);
     if let Some(tag) = parsed.value("redundancy-zone-tag") {
@@ -164,12 +186,16 @@ fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConf
 fn state(parsed: &Parsed) -> Outcome {
     let is_json = is_json(parsed)?;
     with_agent(parsed, async |client| {
-        let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error querying Autopilot state: {error}"));
-        let state = client.autopilot_state(&query_options(parsed)).await.map_err(|error| failed(&error))?;
+        let failed = |error: &dyn std::fmt::Display| {
+            Failure::new(format!("Error querying Autopilot state: {error}"))
+        };
+        let state =
+            client.autopilot_state(&query_options(parsed)).await.map_err(|error| failed(&error))?;
         if is_json {
             return Ok(Report::line(pretty_json(&state, b"    ")));
         }
-        let state: AutopilotState = serde_json::from_value(state).map_err(|error| failed(&error))?;
+        let state: AutopilotState =
+            serde_json::from_value(state).map_err(|error| failed(&error))?;
         Ok(Report::lines(state_lines(&state)))
     })
 }

@@ -25,7 +25,11 @@ pub const LIST_PEERS: Command = Command {
     synopsis: "Display the current Raft peer configuration",
     usage: "[options]",
     about: "Lists the Raft servers with their role and vote.",
-    flags: &[Flag::new("detailed", ValueKind::Bool, "Accepted for compatibility. The indexes are always shown.")],
+    flags: &[Flag::new(
+        "detailed",
+        ValueKind::Bool,
+        "Accepted for compatibility. The indexes are always shown.",
+    )],
     shared: Shared::HttpAndServer,
     run: Run::Once(list_peers),
 };
@@ -60,18 +64,32 @@ fn list_peers(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.raft_configuration(&query_options(parsed)).await;
         let found = found.map_err(|error| {
-            Failure::new(format!("Error getting peers: Failed to retrieve raft configuration: {error}"))
+            Failure::new(format!(
+                "Error getting peers: Failed to retrieve raft configuration: {error}"
+            ))
         })?;
-        let leader_index = found.servers.iter().find(|server| server.leader).map_or(0, |leader| leader.last_index);
-        let rows: Vec<Vec<String>> = found.servers.iter().map(|server| row(server, leader_index)).collect();
-        let header = ["Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By"];
+        let leader_index =
+            found.servers.iter().find(|server| server.leader).map_or(0, |leader| leader.last_index);
+        let rows: Vec<Vec<String>> =
+            found.servers.iter().map(|server| row(server, leader_index)).collect();
+        let header = [
+            "Node",
+            "ID",
+            "Address",
+            "State",
+            "Voter",
+            "RaftProtocol",
+            "Commit Index",
+            "Trails Leader By",
+        ];
         Ok(Report::line(table(&header, &rows)))
     })
 }
 
 fn row(server: &RaftServer, leader_index: u64) -> Vec<String> {
     let state = if server.leader { "leader" } else { "follower" };
-    let protocol = if server.protocol_version.is_empty() { "<=1" } else { &server.protocol_version };
+    let protocol =
+        if server.protocol_version.is_empty() { "<=1" } else { &server.protocol_version };
     let trails_by = match leader_index.saturating_sub(server.last_index) {
         _ if server.leader => "-".to_owned(),
         1 => "1 commit".to_owned(),
@@ -91,18 +109,28 @@ fn row(server: &RaftServer, leader_index: u64) -> Vec<String> {
 
 fn remove_peer(parsed: &Parsed) -> Outcome {
     let (peer, done) = match (parsed.text("id"), parsed.text("address")) {
-        (Some(_), Some(_)) => return Err(Failure::new("Error removing peer: cannot give both an address and id")),
+        (Some(_), Some(_)) => {
+            return Err(Failure::new("Error removing peer: cannot give both an address and id"));
+        }
         (None, None) => {
-            return Err(Failure::new("Error removing peer: an address or id is required for the peer to remove"));
+            return Err(Failure::new(
+                "Error removing peer: an address or id is required for the peer to remove",
+            ));
         }
-        (Some(id), None) => (PeerToRemove::Id(id.to_owned()), format!("Removed peer with id {id:?}")),
-        (None, Some(address)) => {
-            (PeerToRemove::Address(address.to_owned()), format!("Removed peer with address {address:?}"))
+        (Some(id), None) => {
+            (PeerToRemove::Id(id.to_owned()), format!("Removed peer with id {id:?}"))
         }
+        (None, Some(address)) => (
+            PeerToRemove::Address(address.to_owned()),
+            format!("Removed peer with address {address:?}"),
+        ),
     };
     with_agent(parsed, async |client| {
-        let removed = client.raft_remove_peer(&peer, parsed.value("datacenter").unwrap_or_default()).await;
-        removed.map(|()| Report::line(done)).map_err(|error| Failure::new(format!("Error removing peer: {error}")))
+        let removed =
+            client.raft_remove_peer(&peer, parsed.value("datacenter").unwrap_or_default()).await;
+        removed
+            .map(|()| Report::line(done))
+            .map_err(|error| Failure::new(format!("Error removing peer: {error}")))
     })
 }
 

@@ -1,4 +1,5 @@
-//! `consul operator raft recover`: another Raft configuration by force, for a server that does not run.
+//! `consul operator raft recover`: another Raft configuration by force, for a server that does not
+//! run.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -40,7 +41,8 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(Failure::usage_error("Error recovering: -data-dir is required"));
     };
     let is_dry = parsed.is_set("dry-run") || !parsed.is_set("yes");
-    let peers: Vec<RecoveryPeer> = parsed.values("peer").map(peer).collect::<Result<_, _>>().map_err(Failure::new)?;
+    let peers: Vec<RecoveryPeer> =
+        parsed.values("peer").map(peer).collect::<Result<_, _>>().map_err(Failure::new)?;
     if peers.is_empty() {
         return Err(Failure::usage_error(
             "Error recovering: name each server of the new configuration with -peer=id@ip:port",
@@ -48,23 +50,31 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let own = node_id(data_dir).map_err(|error| failed(&error))?;
     let _lock = DataDirLock::take(data_dir).map_err(|error| failed(&error))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| failed(&error))?;
-    let recovery = runtime.block_on(recover(data_dir, own, &peers, is_dry)).map_err(|error| failed(&error))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| failed(&error))?;
+    let recovery =
+        runtime.block_on(recover(data_dir, own, &peers, is_dry)).map_err(|error| failed(&error))?;
     Ok(Report::lines(lines(own, &recovery, is_dry)))
 }
 
 /// Returns the node ID in a data directory.
 pub(super) fn node_id(data_dir: &Path) -> Result<Uuid, String> {
     let file = data_dir.join("node-id");
-    let text = std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let text =
+        std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
     Uuid::parse_str(text.trim()).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 fn peer(text: &str) -> Result<RecoveryPeer, String> {
-    let (rest, non_voter) = text.strip_suffix("/nonvoter").map_or((text, false), |rest| (rest, true));
-    let parts = rest.split_once('@').and_then(|(id, address)| Some((id, address.parse::<SocketAddr>().ok()?)));
-    let (id, address) =
-        parts.ok_or_else(|| format!("Error recovering: -peer {text:?} is not of the form id@ip:port"))?;
+    let (rest, non_voter) =
+        text.strip_suffix("/nonvoter").map_or((text, false), |rest| (rest, true));
+    let parts = rest
+        .split_once('@')
+        .and_then(|(id, address)| Some((id, address.parse::<SocketAddr>().ok()?)));
+    let (id, address) = parts
+        .ok_or_else(|| format!("Error recovering: -peer {text:?} is not of the form id@ip:port"))?;
     Ok(RecoveryPeer { id: id.into(), address, non_voter })
 }
 
@@ -73,13 +83,26 @@ fn lines(own: Uuid, recovery: &Recovery, is_dry: bool) -> Vec<String> {
     let (term, index) = recovery.last;
     let mut lines = vec![
         format!("This server:    {own}"),
-        format!("Last log entry: term {term}, index {index}; {} of them not known to be committed", recovery.undecided),
+        format!(
+            "Last log entry: term {term}, index {index}; {} of them not known to be committed",
+            recovery.undecided
+        ),
         format!("State:          index {}", recovery.state_index),
         "Configuration now:".to_owned(),
     ];
-    lines.extend(recovery.before.iter().map(|(id, address, votes)| format!("  {id}  {address}  {}", vote(*votes))));
+    lines.extend(
+        recovery
+            .before
+            .iter()
+            .map(|(id, address, votes)| format!("  {id}  {address}  {}", vote(*votes))),
+    );
     lines.push("Configuration after:".to_owned());
-    lines.extend(recovery.after.iter().map(|it| format!("  {}  {}  {}", it.id, it.address, vote(!it.non_voter))));
+    lines.extend(
+        recovery
+            .after
+            .iter()
+            .map(|it| format!("  {}  {}  {}", it.id, it.address, vote(!it.non_voter))),
+    );
     lines.push(match is_dry {
         true => "Nothing was changed. Run it again with -yes to do this, with the same -peer list on every remaining server."
             .to_owned(),

@@ -1,4 +1,5 @@
-//! `consul operator raft repair`: shows the damage in the Raft files of a stopped server, and keeps what is readable.
+//! `consul operator raft repair`: shows the damage in the Raft files of a stopped server, and keeps
+//! what is readable.
 
 use std::path::Path;
 
@@ -34,15 +35,21 @@ fn run(parsed: &Parsed) -> Outcome {
     let is_dry = !parsed.is_set("yes");
     let own = node_id(data_dir).map_err(|error| failed(&error))?;
     let _lock = DataDirLock::take(data_dir).map_err(|error| failed(&error))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| failed(&error))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| failed(&error))?;
     let found = runtime.block_on(repair(data_dir, own, is_dry)).map_err(|error| failed(&error))?;
     let intact = || vec!["The Raft files are intact. Nothing was changed.".to_owned()];
     Ok(Report::lines(found.map_or_else(intact, |found| lines(&found, is_dry))))
 }
 
 fn lines(repair: &Repair, is_dry: bool) -> Vec<String> {
-    let mut lines: Vec<String> = repair.damages.iter().map(|damage| format!("Damaged: {damage}")).collect();
-    lines.extend(repair.snapshot_index.map(|index| format!("Kept:    the snapshot up to index {index}")));
+    let mut lines: Vec<String> =
+        repair.damages.iter().map(|damage| format!("Damaged: {damage}")).collect();
+    lines.extend(
+        repair.snapshot_index.map(|index| format!("Kept:    the snapshot up to index {index}")),
+    );
     lines.push(format!("Kept:    {} log entries", repair.entries_kept));
     lines.extend(repair.lost.iter().map(|lost| match lost.start() == lost.end() {
         true => format!("Lost:    the entry with index {}", lost.start()),
@@ -64,8 +71,12 @@ fn lines(repair: &Repair, is_dry: bool) -> Vec<String> {
         lines.push(warning.to_owned());
     }
     lines.push(match is_dry {
-        true => "Nothing was changed. Run the command again with -yes to repair the files.".to_owned(),
-        false => format!("Done. The damaged files are in {}. Start the server.", repair.folder.display()),
+        true => {
+            "Nothing was changed. Run the command again with -yes to repair the files.".to_owned()
+        }
+        false => {
+            format!("Done. The damaged files are in {}. Start the server.", repair.folder.display())
+        }
     });
     lines
 }

@@ -9,7 +9,8 @@ use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
 
-const ACCEPT: &str = "Continue to replicate from this rebuilt datacenter. Deletes replicated data that it lacks.";
+const ACCEPT: &str =
+    "Continue to replicate from this rebuilt datacenter. Deletes replicated data that it lacks.";
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -26,11 +27,17 @@ pub const COMMAND: Command = Command {
 fn replication(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         if let Some(source) = parsed.text("accept-source") {
-            let done = client.accept_replication_source(source, parsed.text("datacenter").unwrap_or_default()).await;
-            return done.map(|()| Report::line("Success")).map_err(|error| Failure::new(format!("Error: {error}")));
+            let done = client
+                .accept_replication_source(source, parsed.text("datacenter").unwrap_or_default())
+                .await;
+            return done
+                .map(|()| Report::line("Success"))
+                .map_err(|error| Failure::new(format!("Error: {error}")));
         }
         let found = client.replication(&query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error reading the state of replication: {error}")))?;
+        let found = found.map_err(|error| {
+            Failure::new(format!("Error reading the state of replication: {error}"))
+        })?;
         if found.copies.is_empty() {
             return Ok(Report::line("This datacenter copies nothing from others."));
         }
@@ -42,5 +49,11 @@ fn replication(parsed: &Parsed) -> Outcome {
 fn row(copy: &ReplicationProgress) -> Vec<String> {
     let error = if copy.lag_ms == 0 { "" } else { &copy.last_error_message };
     let lag = format_duration(Duration::from_millis(copy.lag_ms));
-    vec![copy.name.clone(), copy.source_datacenter.clone(), copy.index.to_string(), lag, error.to_owned()]
+    vec![
+        copy.name.clone(),
+        copy.source_datacenter.clone(),
+        copy.index.to_string(),
+        lag,
+        error.to_owned(),
+    ]
 }

@@ -44,16 +44,26 @@ fn instances(parsed: &Parsed) -> Outcome {
         return Err(Failure::new("Cannot specify both -billable and -connect flags"));
     }
     with_agent(parsed, async |client| {
-        let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error fetching usage information: {error}"));
-        let found = client.usage(all, &query_options(parsed)).await.map_err(|error| failed(&error))?;
-        let usage: Usage = serde_json::from_value(found["Usage"].clone()).map_err(|error| failed(&error))?;
+        let failed = |error: &dyn std::fmt::Display| {
+            Failure::new(format!("Error fetching usage information: {error}"))
+        };
+        let found =
+            client.usage(all, &query_options(parsed)).await.map_err(|error| failed(&error))?;
+        let usage: Usage =
+            serde_json::from_value(found["Usage"].clone()).map_err(|error| failed(&error))?;
         let mut lines = Vec::new();
         if !connect {
             let total: u64 = usage.values().map(|it| it.billable_service_instances).sum();
             lines.push(format!("Billable Service Instances Total: {total}"));
             let each = usage.iter().map(|(name, it)| (name, it.billable_service_instances));
-            lines.extend(each.map(|(name, count)| format!("{name} Billable Service Instances: {count}")));
-            lines.extend([String::new(), "Billable Services".to_owned(), billable_services(&usage, all)]);
+            lines.extend(
+                each.map(|(name, count)| format!("{name} Billable Service Instances: {count}")),
+            );
+            lines.extend([
+                String::new(),
+                "Billable Services".to_owned(),
+                billable_services(&usage, all),
+            ]);
             lines.extend([String::new(), "Nodes".to_owned(), nodes(&usage)]);
         }
         if !billable {
@@ -74,26 +84,35 @@ fn by_datacenter(header: &[&str], rows: Vec<Vec<String>>, all: bool) -> String {
 }
 
 fn billable_services(usage: &Usage, all: bool) -> String {
-    let row =
-        |name: &str, services: u64, instances: u64| vec![name.to_owned(), services.to_string(), instances.to_string()];
-    let mut rows: Vec<_> =
-        usage.iter().map(|(name, it)| row(name, it.services, it.billable_service_instances)).collect();
+    let row = |name: &str, services: u64, instances: u64| {
+        vec![name.to_owned(), services.to_string(), instances.to_string()]
+    };
+    let mut rows: Vec<_> = usage
+        .iter()
+        .map(|(name, it)| row(name, it.services, it.billable_service_instances))
+        .collect();
     if all {
         let services = usage.values().map(|it| it.services).sum();
-        rows.push(row("Total", services, usage.values().map(|it| it.billable_service_instances).sum()));
+        rows.push(row(
+            "Total",
+            services,
+            usage.values().map(|it| it.billable_service_instances).sum(),
+        ));
     }
     by_datacenter(&["Datacenter", "Services", "Service instances"], rows, all)
 }
 
 fn nodes(usage: &Usage) -> String {
-    let mut rows: Vec<_> = usage.iter().map(|(name, it)| vec![name.clone(), it.nodes.to_string()]).collect();
+    let mut rows: Vec<_> =
+        usage.iter().map(|(name, it)| vec![name.clone(), it.nodes.to_string()]).collect();
     rows.push(vec!["Total".to_owned(), usage.values().map(|it| it.nodes).sum::<u64>().to_string()]);
     table(&["Datacenter", "Count"], &rows)
 }
 
 fn connect_services(usage: &Usage, all: bool) -> String {
     let counts = |(name, it): (&String, &ServiceUsage)| {
-        let row = |(kind, count): (&String, &u64)| vec![name.clone(), kind.clone(), count.to_string()];
+        let row =
+            |(kind, count): (&String, &u64)| vec![name.clone(), kind.clone(), count.to_string()];
         it.connect_service_instances.iter().map(row).collect::<Vec<_>>()
     };
     let mut rows: Vec<_> = usage.iter().flat_map(counts).collect();
@@ -120,7 +139,10 @@ mod tests {
         let usage = Usage::from([("dc1".to_owned(), one.clone()), ("dc2".to_owned(), one)]);
         let own = Usage::from([("dc1".to_owned(), usage["dc1"].clone())]);
         assert_eq!(billable_services(&own, false), "Services  Service instances\n2         3");
-        assert_eq!(connect_services(&own, false), "Type          Service instances\nmesh-gateway  1");
+        assert_eq!(
+            connect_services(&own, false),
+            "Type          Service instances\nmesh-gateway  1"
+        );
         let wanted = "Datacenter  Services  Service instances\ndc1         2         3\ndc2         2         3\n\
                       Total       4         6";
         assert_eq!(billable_services(&usage, true), wanted);

@@ -17,8 +17,16 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let ids: Vec<String> = match (parsed.text("id"), parsed.args.is_empty()) {
-        (None, true) => return Err(Failure::new("Service deregistration requires at least one argument or -id.")),
-        (Some(_), false) => return Err(Failure::new("Service deregistration requires arguments or -id, not both.")),
+        (None, true) => {
+            return Err(Failure::new(
+                "Service deregistration requires at least one argument or -id.",
+            ));
+        }
+        (Some(_), false) => {
+            return Err(Failure::new(
+                "Service deregistration requires arguments or -id, not both.",
+            ));
+        }
         (Some(id), true) => vec![id.to_owned()],
         (None, false) => {
             let id = |service: &model::Json| match super::text(service, "ID") {
@@ -32,7 +40,10 @@ fn run(parsed: &Parsed) -> Outcome {
         let mut done = String::new();
         for id in &ids {
             if let Err(error) = client.deregister_service(id).await {
-                return Err(Failure { done, ..Failure::new(format!("Error deregistering service {id:?}: {error}")) });
+                return Err(Failure {
+                    done,
+                    ..Failure::new(format!("Error deregistering service {id:?}: {error}"))
+                });
             }
             done.push_str(&format!("Deregistered service: {id}\n"));
         }

@@ -59,18 +59,24 @@ pub const IMPORTED: Command = Command {
 };
 
 fn export(parsed: &Parsed) -> Outcome {
-    let name = parsed.text("name").ok_or_else(|| Failure::new("Missing the required -name flag"))?;
+    let name =
+        parsed.text("name").ok_or_else(|| Failure::new("Missing the required -name flag"))?;
     let given = parsed.text("consumer-peers").unwrap_or_default();
-    let peers: Vec<&str> = given.split(',').map(str::trim).filter(|peer| !peer.is_empty()).collect();
+    let peers: Vec<&str> =
+        given.split(',').map(str::trim).filter(|peer| !peer.is_empty()).collect();
     if peers.is_empty() {
         return Err(Failure::new("Missing the required -consumer-peers flag"));
     }
     with_agent(parsed, async |client| {
         let mut entry = match client.document(&ENTRY, &[], &query_options(parsed)).await {
             Ok(entry) => entry,
-            Err(error) if error.status() == Some(404) => json!({"Kind": ENTRY[1], "Name": ENTRY[2]}),
+            Err(error) if error.status() == Some(404) => {
+                json!({"Kind": ENTRY[1], "Name": ENTRY[2]})
+            }
             Err(error) => {
-                return Err(Failure::new(format!("Error reading config entry exported-services/default: {error}")));
+                return Err(Failure::new(format!(
+                    "Error reading config entry exported-services/default: {error}"
+                )));
             }
         };
         let index = entry["ModifyIndex"].as_u64().unwrap_or_default().to_string();
@@ -78,12 +84,16 @@ fn export(parsed: &Parsed) -> Outcome {
         let mut pairs = vec![("cas", index.as_str())];
         pairs.extend(parsed.text("datacenter").map(|datacenter| ("dc", datacenter)));
         let written = client.write_document(Method::Put, &["config"], &pairs, &entry).await;
-        match written.map_err(|error| Failure::new(format!("Error writing config entry: {error}")))? {
+        match written
+            .map_err(|error| Failure::new(format!("Error writing config entry: {error}")))?
+        {
             Json::Bool(true) => Ok(Report::line(format!(
                 "Successfully exported service {name:?} to cluster peers {:?}",
                 peers.join(",")
             ))),
-            _ => Err(Failure::new("Config entry was changed while attempting to update, please try again")),
+            _ => Err(Failure::new(
+                "Config entry was changed while attempting to update, please try again",
+            )),
         }
     })
 }
@@ -109,13 +119,16 @@ fn add_consumers(entry: &mut Json, name: &str, peers: &[&str]) {
 
 fn exported(parsed: &Parsed) -> Outcome {
     list(parsed, "exported", "Consumer Peers", |row| {
-        let peers = row["Consumers"]["Peers"].as_array().into_iter().flatten().filter_map(Json::as_str);
+        let peers =
+            row["Consumers"]["Peers"].as_array().into_iter().flatten().filter_map(Json::as_str);
         peers.collect::<Vec<_>>().join(", ")
     })
 }
 
 fn imported(parsed: &Parsed) -> Outcome {
-    list(parsed, "imported", "Source Peer", |row| row["SourcePeer"].as_str().unwrap_or_default().to_owned())
+    list(parsed, "imported", "Source Peer", |row| {
+        row["SourcePeer"].as_str().unwrap_or_default().to_owned()
+    })
 }
 
 /// Prints the services of `/v1/KIND-services` with their peers.
@@ -125,15 +138,19 @@ fn list(parsed: &Parsed, kind: &str, header: &str, peers: impl Fn(&Json) -> Stri
         return Err(Failure::new("Invalid format, valid formats are {pretty|json}"));
     }
     with_agent(parsed, async |client| {
-        let filter: Vec<_> = parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
-        let found = client.document(&[&format!("{kind}-services")], &filter, &query_options(parsed)).await;
-        let found = found.map_err(|error| Failure::new(format!("Error reading {kind} services: {error}")))?;
+        let filter: Vec<_> =
+            parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
+        let found =
+            client.document(&[&format!("{kind}-services")], &filter, &query_options(parsed)).await;
+        let found = found
+            .map_err(|error| Failure::new(format!("Error reading {kind} services: {error}")))?;
         if format == "json" {
             return Ok(Report::line(pretty_json(&found, b"    ")));
         }
         let rows = found.as_array().into_iter().flatten();
-        let rows: Vec<_> =
-            rows.map(|row| vec![row["Service"].as_str().unwrap_or_default().to_owned(), peers(row)]).collect();
+        let rows: Vec<_> = rows
+            .map(|row| vec![row["Service"].as_str().unwrap_or_default().to_owned(), peers(row)])
+            .collect();
         Ok(Report::line(match rows.is_empty() {
             true => format!("No {kind} services found"),
             false => table(&["Service", header], &rows),

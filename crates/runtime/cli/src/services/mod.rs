@@ -25,9 +25,12 @@ pub const COMMAND: Command = Command {
 fn from_files(paths: &[String]) -> Result<Vec<Json>, Failure> {
     let mut sources = Vec::new();
     for path in paths {
-        sources.extend(read(path, None).map_err(|text| Failure::new(format!("Error: {text}")))?.sources);
+        sources.extend(
+            read(path, None).map_err(|text| Failure::new(format!("Error: {text}")))?.sources,
+        );
     }
-    let services = config::services(&sources).map_err(|problems| Failure::new(format!("Error: {problems}")))?;
+    let services = config::services(&sources)
+        .map_err(|problems| Failure::new(format!("Error: {problems}")))?;
     match services.is_empty() {
         true => Err(Failure::new(
             "Error: the files define no service; a definition is service { ... } in a .hcl or .json file",

@@ -15,15 +15,27 @@ pub const COMMAND: Command = Command {
     usage: "[options] [FILE...]",
     about: "Registers services with the agent: those defined in configuration files, or one described by flags.",
     flags: &[
-        Flag::new("address", ValueKind::Text("string"), "Address of the instance. Defaults to the agent's address."),
+        Flag::new(
+            "address",
+            ValueKind::Text("string"),
+            "Address of the instance. Defaults to the agent's address.",
+        ),
         Flag::new("id", ValueKind::Text("string"), "ID of the instance. Defaults to the name."),
         Flag::new("kind", ValueKind::Text("string"), "Kind of the service, such as connect-proxy."),
-        Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the instance. May be repeated."),
+        Flag::new(
+            "meta",
+            ValueKind::Text("key=value"),
+            "Metadata of the instance. May be repeated.",
+        ),
         Flag::new("name", ValueKind::Text("string"), "Name of the service."),
         Flag::new("port", ValueKind::Int, "Port of the instance."),
         Flag::new("socket", ValueKind::Text("string"), "Path of the Unix socket of the instance."),
         Flag::new("tag", ValueKind::Text("string"), "Tag of the instance. May be repeated."),
-        Flag::new("tagged-address", ValueKind::Text("lan=ip:port"), "Tagged address. May be repeated."),
+        Flag::new(
+            "tagged-address",
+            ValueKind::Text("lan=ip:port"),
+            "Tagged address. May be repeated.",
+        ),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -34,8 +46,16 @@ fn run(parsed: &Parsed) -> Outcome {
     let has_flags = parsed.flags.iter().any(|(name, _)| own.contains(name));
     let has_flags = has_flags && (parsed.text("name").is_some() || !parsed.args.is_empty());
     let services = match (has_flags, parsed.args.is_empty()) {
-        (false, true) => return Err(Failure::new("Service registration requires at least one argument or flags.")),
-        (true, false) => return Err(Failure::new("Service registration requires arguments or flags, not both.")),
+        (false, true) => {
+            return Err(Failure::new(
+                "Service registration requires at least one argument or flags.",
+            ));
+        }
+        (true, false) => {
+            return Err(Failure::new(
+                "Service registration requires arguments or flags, not both.",
+            ));
+        }
         (true, true) => vec![from_flags(parsed)?],
         (false, false) => super::from_files(&parsed.args)?,
     };
@@ -44,7 +64,10 @@ fn run(parsed: &Parsed) -> Outcome {
         for service in &services {
             let name = super::text(service, "Name");
             if let Err(error) = client.register_service(service).await {
-                return Err(Failure { done, ..Failure::new(format!("Error registering service {name:?}: {error}")) });
+                return Err(Failure {
+                    done,
+                    ..Failure::new(format!("Error registering service {name:?}: {error}"))
+                });
             }
             done.push_str(&format!("Registered service: {name}\n"));
         }
@@ -54,9 +77,13 @@ fn run(parsed: &Parsed) -> Outcome {
 
 fn from_flags(parsed: &Parsed) -> Result<Json, Failure> {
     let mut service = Map::new();
-    for (flag, field) in
-        [("id", "ID"), ("name", "Name"), ("address", "Address"), ("kind", "Kind"), ("socket", "SocketPath")]
-    {
+    for (flag, field) in [
+        ("id", "ID"),
+        ("name", "Name"),
+        ("address", "Address"),
+        ("kind", "Kind"),
+        ("socket", "SocketPath"),
+    ] {
         if let Some(text) = parsed.text(flag) {
             service.insert(field.to_owned(), text.into());
         }
@@ -74,7 +101,8 @@ fn from_flags(parsed: &Parsed) -> Result<Json, Failure> {
     }
     let mut tagged = Map::new();
     for (tag, address) in pairs(parsed.values("tagged-address")) {
-        let split = address.rsplit_once(':').and_then(|(ip, port)| Some((ip, port.parse::<u16>().ok()?)));
+        let split =
+            address.rsplit_once(':').and_then(|(ip, port)| Some((ip, port.parse::<u16>().ok()?)));
         let Some((ip, port)) = split else {
             return Err(Failure::new(format!(
                 "Error: -tagged-address {tag}={address:?} is not of the form tag=address:port"

@@ -1,6 +1,7 @@
 //! `consul snapshot agent`: snapshots at an interval, kept in a directory or in a bucket.
 //!
-//! Any number may run; a lock lets one work at a time, and another takes over when that one stops or its session ends.
+//! Any number may run; a lock lets one work at a time, and another takes over when that one stops
+//! or its session ends.
 
 use std::time::{Duration, SystemTime};
 
@@ -39,8 +40,12 @@ fn run(parsed: &Parsed) -> Outcome {
     let plan = plan(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
     let options = query_options(parsed);
     with_agent(parsed, async |client| {
-        let listen = |kind| signal(kind).map_err(|error| Failure::new(format!("Error listening for signals: {error}")));
-        let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+        let listen = |kind| {
+            signal(kind)
+                .map_err(|error| Failure::new(format!("Error listening for signals: {error}")))
+        };
+        let (mut terminate, mut interrupt) =
+            (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
         if plan.interval.is_zero() {
             let worker = Worker { plan: &plan, client: &client, options: &options };
             return worker.save().await.map(Report::line).map_err(Failure::new);
@@ -131,7 +136,8 @@ impl Worker<'_> {
         let receipt = self.plan.store.save(self.client, self.options, self.plan.retain).await?;
         if let Some(path) = &self.plan.receipt {
             let text = serde_json::to_string(&receipt).unwrap_or_default() + "\n";
-            std::fs::write(path, text).map_err(|error| format!("Cannot write {}: {error}", path.display()))?;
+            std::fs::write(path, text)
+                .map_err(|error| format!("Cannot write {}: {error}", path.display()))?;
         }
         Ok(format!("Saved and verified snapshot {}", self.plan.store.location(&receipt.name)))
     }

@@ -1,5 +1,6 @@
-//! Credentials for S3: keys, or a role that the environment names. Kubernetes gives roles to service accounts in two ways,
-//! IAM Roles for Service Accounts and EKS Pod Identity; the variables are those that Amazon's own programs read.
+//! Credentials for S3: keys, or a role that the environment names. Kubernetes gives roles to
+//! service accounts in two ways, IAM Roles for Service Accounts and EKS Pod Identity; the variables
+//! are those that Amazon's own programs read.
 
 use std::time::{Duration, Instant};
 
@@ -84,7 +85,10 @@ mod tests {
                 let count = stream.read(&mut buffer).expect("the request");
                 text.push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
-            let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len());
+            let head = format!(
+                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+                body.len()
+            );
             stream.write_all(format!("{head}{body}").as_bytes()).expect("the answer");
             text
         });
@@ -111,16 +115,23 @@ mod tests {
         };
         let provider = Provider::new(Source::role(variable, "eu-west-1").expect("a role"));
         let found = provider.get().await.expect("credentials");
-        assert_eq!((&*found.access_key, &*found.secret_key, &*found.session_token), ("a", "s", "t"));
+        assert_eq!(
+            (&*found.access_key, &*found.secret_key, &*found.session_token),
+            ("a", "s", "t")
+        );
         let asked = asked.join().expect("the request");
-        assert!(asked.contains(&format!("RoleArn={}", encoded("arn:aws:iam::1:role/backup"))), "{asked}");
+        assert!(
+            asked.contains(&format!("RoleArn={}", encoded("arn:aws:iam::1:role/backup"))),
+            "{asked}"
+        );
         // The second call uses the cache, because the server only handles one request.
         assert_eq!(provider.get().await.expect("credentials").access_key, "a");
     }
 
     #[tokio::test]
     async fn a_pod_identity_is_asked_for_at_its_agent() {
-        let ((url, asked), file) = (serve(r#"{"AccessKeyId": "a", "SecretAccessKey": "s", "Token": "t"}"#), token());
+        let ((url, asked), file) =
+            (serve(r#"{"AccessKeyId": "a", "SecretAccessKey": "s", "Token": "t"}"#), token());
         let path = file.path().display().to_string();
         let variable = |name: &str| match name {
             "AWS_CONTAINER_CREDENTIALS_FULL_URI" => Some(format!("{url}/v1/credentials")),
@@ -130,6 +141,9 @@ mod tests {
         let provider = Provider::new(Source::role(variable, "eu-west-1").expect("a role"));
         assert_eq!(provider.get().await.expect("credentials").session_token, "t");
         let asked = asked.join().expect("the request").to_lowercase();
-        assert!(asked.contains("get /v1/credentials") && asked.contains("authorization: token-end"), "{asked}");
+        assert!(
+            asked.contains("get /v1/credentials") && asked.contains("authorization: token-end"),
+            "{asked}"
+        );
     }
 }

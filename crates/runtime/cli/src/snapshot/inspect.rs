@@ -30,7 +30,11 @@ pub const COMMAND: Command = Command {
             must be in the same directory.",
     flags: &[
         Flag::new("format", ValueKind::Text("pretty|json"), "Output format."),
-        Flag::new("kvdepth", ValueKind::Uint, "Number of key segments by which -kvdetails groups. Defaults to 2."),
+        Flag::new(
+            "kvdepth",
+            ValueKind::Uint,
+            "Number of key segments by which -kvdetails groups. Defaults to 2.",
+        ),
         Flag::new("kvdetails", ValueKind::Bool, "Show the size of the data under each key prefix."),
         Flag::new("kvfilter", ValueKind::Text("string"), "Key prefix for -kvdetails."),
     ],
@@ -51,8 +55,12 @@ pub const DECODE: Command = Command {
 
 fn decode(parsed: &Parsed) -> Outcome {
     let Opened { meta, state, .. } = open(Path::new(super::file(parsed)?))?;
-    let mut report = Report::line(json!({"Type": "SnapshotHeader", "Data": {"LastIndex": meta.index}}).to_string());
-    state.write_json_to(&mut report.out).map_err(|error| Failure::new(format!("Error decoding snapshot: {error}")))?;
+    let mut report = Report::line(
+        json!({"Type": "SnapshotHeader", "Data": {"LastIndex": meta.index}}).to_string(),
+    );
+    state
+        .write_json_to(&mut report.out)
+        .map_err(|error| Failure::new(format!("Error decoding snapshot: {error}")))?;
     Ok(report)
 }
 
@@ -75,22 +83,35 @@ fn run(parsed: &Parsed) -> Outcome {
 
 fn open(path: &Path) -> Result<Opened, Failure> {
     let open = |path: &Path| {
-        let failed = |error| format!("Error opening snapshot file: open {}: {}", path.display(), os_error_text(&error));
+        let failed = |error| {
+            format!(
+                "Error opening snapshot file: open {}: {}",
+                path.display(),
+                os_error_text(&error)
+            )
+        };
         File::open(path).map(BufReader::new).map_err(|error| Failure::new(failed(error)))
     };
-    let unreadable = |error: &dyn std::fmt::Display| Failure::new(format!("Error verifying snapshot: {error}"));
+    let unreadable =
+        |error: &dyn std::fmt::Display| Failure::new(format!("Error verifying snapshot: {error}"));
     let file = open(path)?;
     if path.file_name().is_none_or(|name| name != RAW) {
         return archive::read(file).map_err(|error| unreadable(&error));
     }
-    let meta = serde_json::from_reader(open(&path.with_file_name("meta.json"))?).map_err(|error| unreadable(&error))?;
-    let (state, inventory) = state::Snapshot::read(file, archive::read_entry).map_err(|error| unreadable(&error))?;
+    let meta = serde_json::from_reader(open(&path.with_file_name("meta.json"))?)
+        .map_err(|error| unreadable(&error))?;
+    let (state, inventory) =
+        state::Snapshot::read(file, archive::read_entry).map_err(|error| unreadable(&error))?;
     Ok(Opened { meta, state, inventory })
 }
 
 fn kind_rows(opened: &Opened) -> Vec<Row> {
-    let mut rows: Vec<Row> =
-        opened.inventory.rows.iter().map(|(name, row)| ((*name).to_owned(), row.count, row.bytes)).collect();
+    let mut rows: Vec<Row> = opened
+        .inventory
+        .rows
+        .iter()
+        .map(|(name, row)| ((*name).to_owned(), row.count, row.bytes))
+        .collect();
     sort(&mut rows);
     rows
 }
@@ -99,14 +120,16 @@ fn key_rows(state: &state::Snapshot, depth: u64, filter: &str) -> Vec<Row> {
     let mut found: BTreeMap<String, (u64, u64)> = BTreeMap::new();
     for entry in state.entries().filter(|entry| entry.key.starts_with(filter.as_bytes())) {
         let key = entry.key.to_text();
-        let parts: Vec<&str> =
-            key.splitn(usize::try_from(depth).unwrap_or(usize::MAX).saturating_add(1), '/').collect();
+        let parts: Vec<&str> = key
+            .splitn(usize::try_from(depth).unwrap_or(usize::MAX).saturating_add(1), '/')
+            .collect();
         let retained = parts.len().min(usize::try_from(depth).unwrap_or(usize::MAX));
         let row = found.entry(parts[..retained].join("/")).or_default();
         row.0 += 1;
         row.1 += (entry.key.len() + entry.value.0.len()) as u64;
     }
-    let mut rows: Vec<Row> = found.into_iter().map(|(name, (count, bytes))| (name, count, bytes)).collect();
+    let mut rows: Vec<Row> =
+        found.into_iter().map(|(name, (count, bytes))| (name, count, bytes)).collect();
     sort(&mut rows);
     rows
 }
@@ -135,17 +158,23 @@ fn pretty(opened: &Opened, keys: Option<&[Row]>) -> Vec<String> {
         lines.extend(table("Key Name", keys));
     }
     for (name, row) in opened.inventory.rows.iter().filter(|(_, row)| row.is_left_out) {
-        lines.push(format!("A restore leaves out {} x {name}: there is no place for it in this version.", row.count));
+        lines.push(format!(
+            "A restore leaves out {} x {name}: there is no place for it in this version.",
+            row.count
+        ));
     }
     lines
 }
 
 fn table(what: &str, rows: &[Row]) -> Vec<String> {
     // As wide as Consul's, or wider for longer names.
-    let width = rows.iter().map(|(name, ..)| name.chars().count() + 2).max().unwrap_or_default().max(28);
+    let width =
+        rows.iter().map(|(name, ..)| name.chars().count() + 2).max().unwrap_or_default().max(28);
     let line = |name: &str, count: &str, bytes: &str| format!("{name:<width$}{count:<11}{bytes}");
     let mut lines = vec![line(what, "Count", "Size"), line("----", "----", "----")];
-    lines.extend(rows.iter().map(|(name, count, bytes)| line(name, &count.to_string(), &size(*bytes))));
+    lines.extend(
+        rows.iter().map(|(name, count, bytes)| line(name, &count.to_string(), &size(*bytes))),
+    );
     lines.push(line("----", "----", "----"));
     lines.push(line("Total", "", &size(rows.iter().map(|row| row.2).sum())));
     lines
@@ -153,7 +182,9 @@ fn table(what: &str, rows: &[Row]) -> Vec<String> {
 
 fn as_json(opened: &Opened, keys: Option<&[Row]>) -> Value {
     let rows = |rows: &[Row], name: &str| -> Value {
-        rows.iter().map(|(kind, count, bytes)| json!({name: kind, "Count": count, "Sum": bytes})).collect()
+        rows.iter()
+            .map(|(kind, count, bytes)| json!({name: kind, "Count": count, "Sum": bytes}))
+            .collect()
     };
     let total = |rows: &[Row]| rows.iter().map(|row| row.2).sum::<u64>();
     let (kinds, Meta { id, size, index, term, version, .. }) = (kind_rows(opened), &opened.meta);
@@ -180,7 +211,8 @@ mod tests {
         std::fs::write(&raw, include_bytes!("../../../../../fuzz/corpus/snapshot/consul")).unwrap();
         let error = open(&raw).err().unwrap();
         assert!(format!("{error:?}").contains("meta.json"), "{error:?}");
-        let meta = json!({"Version": 1, "ID": "2-15-1", "Index": 15, "Term": 2, "Size": 100, "CRC": "x"});
+        let meta =
+            json!({"Version": 1, "ID": "2-15-1", "Index": 15, "Term": 2, "Size": 100, "CRC": "x"});
         std::fs::write(dir.path().join("meta.json"), meta.to_string()).unwrap();
         let opened = open(&raw).unwrap();
         assert!(pretty(&opened, None).contains(&"Index        15".to_owned()));

@@ -52,7 +52,14 @@ pub fn size(bytes: u64) -> String {
 mod tests {
     #[test]
     fn sizes_are_for_people() {
-        let cases = [(0, "0B"), (1023, "1023B"), (1024, "1KB"), (3482, "3.4KB"), (5 << 30, "5GB"), (9 << 40, "9216GB")];
+        let cases = [
+            (0, "0B"),
+            (1023, "1023B"),
+            (1024, "1KB"),
+            (3482, "3.4KB"),
+            (5 << 30, "5GB"),
+            (9 << 40, "9216GB"),
+        ];
         for (bytes, text) in cases {
             assert_eq!(super::size(bytes), text);
         }

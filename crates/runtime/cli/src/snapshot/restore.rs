@@ -32,7 +32,9 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let name = super::file(parsed)?;
     let source = source(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
-    let fetched = source.as_ref().map(|(_, dir)| Scratch(dir.join(format!("restored.{:08x}", rand::random::<u32>()))));
+    let fetched = source
+        .as_ref()
+        .map(|(_, dir)| Scratch(dir.join(format!("restored.{:08x}", rand::random::<u32>()))));
     with_agent(parsed, async |client| {
         let mut path = Path::new(name);
         if let (Some((bucket, _)), Some(file)) = (&source, &fetched) {
@@ -40,7 +42,8 @@ fn run(parsed: &Parsed) -> Outcome {
             bucket.get(name, path).await.map_err(Failure::new)?;
         }
         let datacenter = parsed.value("datacenter").unwrap_or_default();
-        let restored = client.snapshot_restore(datacenter, futures::stream::iter(pieces(path)?)).await;
+        let restored =
+            client.snapshot_restore(datacenter, futures::stream::iter(pieces(path)?)).await;
         restored
             .map(|()| Report::line("Restored snapshot"))
             .map_err(|error| Failure::new(format!("Error restoring snapshot: {error}")))
@@ -50,7 +53,11 @@ fn run(parsed: &Parsed) -> Outcome {
 /// Streams a file in chunks.
 fn pieces(path: &Path) -> Result<impl Iterator<Item = io::Result<Bytes>> + Send + use<>, Failure> {
     let opening = |error| {
-        Failure::new(format!("Error opening snapshot file: open {}: {}", path.display(), os_error_text(&error)))
+        Failure::new(format!(
+            "Error opening snapshot file: open {}: {}",
+            path.display(),
+            os_error_text(&error)
+        ))
     };
     let mut file = File::open(path).map_err(opening)?;
     let mut progress = Progress::new("sent", file.metadata().ok().map(|it| it.len()));

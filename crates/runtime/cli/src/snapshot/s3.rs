@@ -1,4 +1,5 @@
-//! A bucket of a store that speaks S3: put, get, list and remove, signed, and tried again while the store is out of order.
+//! A bucket of a store that speaks S3: put, get, list and remove, signed, and tried again while the
+//! store is out of order.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,7 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the transfer of a snapshot.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Pauses before the tries after the first.
-const PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
+const PAUSES: [Duration; 3] =
+    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
 /// Maximum size of a response, in bytes. A list has at most 1000 names.
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Lists that are followed at most, of a thousand names each.
@@ -85,16 +87,22 @@ impl Bucket {
         if settings.endpoint.is_empty() {
             settings.endpoint = format!("https://s3.{}.amazonaws.com", settings.region);
         }
-        let wrong = || format!("the S3 endpoint {:?} is not of the form https://host:port", settings.endpoint);
+        let wrong = || {
+            format!("the S3 endpoint {:?} is not of the form https://host:port", settings.endpoint)
+        };
         let uri: Uri = settings.endpoint.trim_end_matches('/').parse().map_err(|_| wrong())?;
         let (is_tls, port) = match uri.scheme_str() {
             Some("https") => (true, 443),
             Some("http") => (false, 80),
             _ => return Err(wrong()),
         };
-        let (Some(host), Some(authority)) = (uri.host(), uri.authority()) else { return Err(wrong()) };
-        let front = if settings.host_style { format!("{}.", settings.bucket) } else { String::new() };
-        let (host, authority) = (format!("{front}{}", host.trim_matches(['[', ']'])), format!("{front}{authority}"));
+        let (Some(host), Some(authority)) = (uri.host(), uri.authority()) else {
+            return Err(wrong());
+        };
+        let front =
+            if settings.host_style { format!("{}.", settings.bucket) } else { String::new() };
+        let (host, authority) =
+            (format!("{front}{}", host.trim_matches(['[', ']'])), format!("{front}{authority}"));
         let port = uri.port_u16().unwrap_or(port);
         // As other programs for S3: an authority of one's own besides those of the system.
         let ca_file = std::env::var_os("AWS_CA_BUNDLE").map(Into::into);
@@ -116,16 +124,26 @@ impl Bucket {
         let reading = |error: std::io::Error| format!("cannot read {}: {error}", file.display());
         let (sum, length) = sum_file(file).await.map_err(reading)?;
         if length > OBJECT_BYTES_MAX {
-            return Err(format!("the snapshot has {length} bytes; a store takes {OBJECT_BYTES_MAX} at once at most"));
+            return Err(format!(
+                "the snapshot has {length} bytes; a store takes {OBJECT_BYTES_MAX} at once at most"
+            ));
         }
-        let call = Call { method: Method::PUT, key: &self.key(name), query: &[], sum: &sum, length: Some(length) };
+        let call = Call {
+            method: Method::PUT,
+            key: &self.key(name),
+            query: &[],
+            sum: &sum,
+            length: Some(length),
+        };
         let body = async || {
             let opened = tokio::fs::File::open(file).await.map_err(reading)?;
             let pieces = futures::stream::try_unfold(opened, |mut file| async move {
                 let mut bytes = vec![0; PIECE_BYTES];
                 let count = file.read(&mut bytes).await?;
                 bytes.truncate(count);
-                Ok::<_, std::io::Error>((count > 0).then(|| (Frame::data(Bytes::from(bytes)), file)))
+                Ok::<_, std::io::Error>(
+                    (count > 0).then(|| (Frame::data(Bytes::from(bytes)), file)),
+                )
             });
             Ok(StreamBody::new(pieces).boxed_unsync())
         };
@@ -138,7 +156,8 @@ impl Bucket {
     /// Returns the error of the store or the file system.
     pub async fn get(&self, name: &str, file: &Path) -> Result<(), String> {
         let sum = sum_of(b"");
-        let call = Call { method: Method::GET, key: &self.key(name), query: &[], sum: &sum, length: None };
+        let call =
+            Call { method: Method::GET, key: &self.key(name), query: &[], sum: &sum, length: None };
         self.retry(&call, UPLOAD_TIMEOUT, async || {
             let writing = |error: std::io::Error| S3Error {
                 text: format!("cannot write {}: {error}", file.display()),
@@ -180,7 +199,13 @@ impl Bucket {
                 query.push(("continuation-token", &token));
             }
             query.sort_unstable();
-            let call = Call { method: Method::GET, key: "", query: &query, sum: &sum_of(b""), length: None };
+            let call = Call {
+                method: Method::GET,
+                key: "",
+                query: &query,
+                sum: &sum_of(b""),
+                length: None,
+            };
             let response = self.send(&call, async || Ok(empty()), TIMEOUT).await?;
             let text = String::from_utf8_lossy(&response);
             let own = |key: String| Some(key.strip_prefix(&self.settings.prefix)?.to_owned());
@@ -199,7 +224,13 @@ impl Bucket {
     /// Returns the error of the store.
     pub async fn remove(&self, name: &str) -> Result<(), String> {
         let sum = sum_of(b"");
-        let call = Call { method: Method::DELETE, key: &self.key(name), query: &[], sum: &sum, length: None };
+        let call = Call {
+            method: Method::DELETE,
+            key: &self.key(name),
+            query: &[],
+            sum: &sum,
+            length: None,
+        };
         self.send(&call, async || Ok(empty()), TIMEOUT).await.map(drop)
     }
 
@@ -238,19 +269,33 @@ impl Bucket {
                 Err(failed) => failed,
             };
             let Some(pause) = pauses.next().filter(|_| is_passing) else {
-                let tries = if is_passing { format!(" ({} tries)", PAUSES.len() + 1) } else { String::new() };
-                return Err(format!("{} {}{}: {text}{tries}", call.method, self.location(), call.key));
+                let tries = if is_passing {
+                    format!(" ({} tries)", PAUSES.len() + 1)
+                } else {
+                    String::new()
+                };
+                return Err(format!(
+                    "{} {}{}: {text}{tries}",
+                    call.method,
+                    self.location(),
+                    call.key
+                ));
             };
             tokio::time::sleep(*pause).await;
         }
     }
 
-    /// Sends a request without retries and returns before the body is read. Dropping the last value closes the
-    /// connection.
-    async fn open(&self, call: &Call<'_>, body: Body) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), S3Error> {
+    /// Sends a request without retries and returns before the body is read. Dropping the last value
+    /// closes the connection.
+    async fn open(
+        &self,
+        call: &Call<'_>,
+        body: Body,
+    ) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), S3Error> {
         let choice = TlsChoice { server_name: String::new(), skip_verify: false };
         let tls = self.is_tls.then_some(&choice);
-        let (stream, proxy) = self.tls.connect_http(&self.host, self.port, tls).await.map_err(retryable)?;
+        let (stream, proxy) =
+            self.tls.connect_http(&self.host, self.port, tls).await.map_err(retryable)?;
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake.map_err(|error| retryable(error.to_string()))?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -258,22 +303,32 @@ impl Bucket {
             let _ = connection.await;
         }));
         let credentials = self.credentials.get().await.map_err(retryable)?;
-        let mut request = self.build(call, body, &credentials).map_err(|text| S3Error { text, is_passing: false })?;
+        let mut request = self
+            .build(call, body, &credentials)
+            .map_err(|text| S3Error { text, is_passing: false })?;
         if let Some(proxy) = proxy {
             proxy.address(&mut request);
         }
-        let response = sender.send_request(request).await.map_err(|error| retryable(error.to_string()))?;
+        let response =
+            sender.send_request(request).await.map_err(|error| retryable(error.to_string()))?;
         let (head, body) = response.into_parts();
         Ok((head, body, driver))
     }
 
-    fn build(&self, call: &Call<'_>, body: Body, credentials: &Credentials) -> Result<Request<Body>, String> {
+    fn build(
+        &self,
+        call: &Call<'_>,
+        body: Body,
+        credentials: &Credentials,
+    ) -> Result<Request<Body>, String> {
         let time = Stamp::of(SystemTime::now());
         let Call { method, key, query, sum, length } = call;
         let bucket = if self.settings.host_style { "" } else { &*self.settings.bucket };
         let path = if bucket.is_empty() { (*key).to_owned() } else { format!("{bucket}/{key}") };
         let path = format!("/{}", escape(path.trim_end_matches('/'), true));
-        let parts = query.iter().map(|(name, value)| format!("{}={}", escape(name, false), escape(value, false)));
+        let parts = query
+            .iter()
+            .map(|(name, value)| format!("{}={}", escape(name, false), escape(value, false)));
         let query = parts.collect::<Vec<_>>().join("&");
         let mut headers = BTreeMap::from([
             ("host", self.authority.clone()),
@@ -286,7 +341,8 @@ impl Bucket {
         if self.settings.encrypt && *method == Method::PUT {
             headers.insert("x-amz-server-side-encryption", "AES256".to_owned());
         }
-        let signed = Signed { method: method.as_str(), path: &path, query: &query, headers: &headers, sum };
+        let signed =
+            Signed { method: method.as_str(), path: &path, query: &query, headers: &headers, sum };
         let proof = authorization(&signed, credentials, &self.settings.region, "s3", &time);
         let mark = if query.is_empty() { "" } else { "?" };
         let mut request = Request::builder().method(method).uri(format!("{path}{mark}{query}"));
@@ -355,7 +411,8 @@ pub(super) async fn sum_file(path: &Path) -> std::io::Result<(String, u64)> {
     }
 }
 
-/// Returns the texts of all XML elements with this name, in order. S3 never nests elements with the same name.
+/// Returns the texts of all XML elements with this name, in order. S3 never nests elements with the
+/// same name.
 pub(super) fn elements<'a>(xml: &'a str, name: &'a str) -> impl Iterator<Item = String> + 'a {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut rest = xml;
@@ -363,7 +420,11 @@ pub(super) fn elements<'a>(xml: &'a str, name: &'a str) -> impl Iterator<Item = 
         let (_, after) = rest.split_once(&open)?;
         let (text, after) = after.split_once(&close)?;
         rest = after;
-        let text = text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&apos;", "'");
+        let text = text
+            .replace("&lt;", "<")
+            .replace("&gt;", ">")
+            .replace("&quot;", "\"")
+            .replace("&apos;", "'");
         Some(text.replace("&#34;", "\"").replace("&#39;", "'").replace("&amp;", "&"))
     })
 }
@@ -385,7 +446,13 @@ mod tests {
     }
 
     fn target(bucket: &Bucket, key: &str) -> (String, String) {
-        let call = Call { method: Method::PUT, key, query: &[("prefix", "a/")], sum: "x", length: Some(1) };
+        let call = Call {
+            method: Method::PUT,
+            key,
+            query: &[("prefix", "a/")],
+            sum: "x",
+            length: Some(1),
+        };
         let request = bucket.build(&call, empty(), &Credentials::default()).unwrap();
         (request.headers()["host"].to_str().unwrap().to_owned(), request.uri().to_string())
     }
@@ -393,9 +460,15 @@ mod tests {
     #[test]
     fn buckets_are_in_the_path_or_in_the_host() {
         let own = |key: &str, style| target(&bucket("http://127.0.0.1:9000/", style).unwrap(), key);
-        assert_eq!(own("a/x y", false), ("127.0.0.1:9000".to_owned(), "/b1/a/x%20y?prefix=a%2F".to_owned()));
+        assert_eq!(
+            own("a/x y", false),
+            ("127.0.0.1:9000".to_owned(), "/b1/a/x%20y?prefix=a%2F".to_owned())
+        );
         assert_eq!(own("", false).1, "/b1?prefix=a%2F");
-        assert_eq!(own("a/x", true), ("b1.127.0.0.1:9000".to_owned(), "/a/x?prefix=a%2F".to_owned()));
+        assert_eq!(
+            own("a/x", true),
+            ("b1.127.0.0.1:9000".to_owned(), "/a/x?prefix=a%2F".to_owned())
+        );
         assert_eq!(own("", true).1, "/?prefix=a%2F");
         let amazon = bucket("", true).unwrap();
         assert_eq!((&*amazon.host, amazon.port), ("b1.s3.eu-west-1.amazonaws.com", 443));

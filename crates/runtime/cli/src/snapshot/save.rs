@@ -43,10 +43,13 @@ async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<Pat
     if wanted.is_empty() {
         return Ok(path.to_owned());
     }
-    let about =
-        client.agent_self().await.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+    let about = client
+        .agent_self()
+        .await
+        .map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
     let config = &about["Config"];
-    let mut name = path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
+    let mut name =
+        path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
     for part in wanted.split(',') {
         let value = match part.trim() {
             "version" => config["Version"].as_str().unwrap_or_default(),
@@ -55,7 +58,9 @@ async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<Pat
             "status" if about["Stats"]["consul"]["leader"] == "true" => "leader",
             "status" => "follower",
             other => {
-                return Err(Failure::new(format!("-append-filename: {other:?} is none of version, dc, node, status")));
+                return Err(Failure::new(format!(
+                    "-append-filename: {other:?} is none of version, dc, node, status"
+                )));
             }
         };
         name.push('-');
@@ -79,7 +84,8 @@ pub async fn save(client: &Client, options: &QueryOptions, path: &Path) -> Resul
     save_to(client, options, &unverified.0, path).await
 }
 
-/// A file that is gone in the end, unless it has got its name: also when saving is given up in the middle.
+/// A file that is gone in the end, unless it has got its name: also when saving is given up in the
+/// middle.
 struct Unverified(PathBuf);
 
 impl Drop for Unverified {
@@ -89,9 +95,18 @@ impl Drop for Unverified {
     }
 }
 
-async fn save_to(client: &Client, options: &QueryOptions, unverified: &Path, path: &Path) -> Result<u64, String> {
+async fn save_to(
+    client: &Client,
+    options: &QueryOptions,
+    unverified: &Path,
+    path: &Path,
+) -> Result<u64, String> {
     let writing = |error: &std::io::Error| {
-        format!("Error writing unverified snapshot file: open {}: {}", unverified.display(), os_error_text(error))
+        format!(
+            "Error writing unverified snapshot file: open {}: {}",
+            unverified.display(),
+            os_error_text(error)
+        )
     };
     // A snapshot contains all tokens and the key of the CA.
     let created = File::options().write(true).create_new(true).mode(0o600).open(unverified);
@@ -103,12 +118,16 @@ async fn save_to(client: &Client, options: &QueryOptions, unverified: &Path, pat
     });
     let index = saved.await.map_err(|error| match error {
         SaveError::Agent(error) => format!("Error saving snapshot: {error}"),
-        SaveError::Local(error) => format!("Error writing unverified snapshot file: {}", os_error_text(&error)),
+        SaveError::Local(error) => {
+            format!("Error writing unverified snapshot file: {}", os_error_text(&error))
+        }
     })?;
     file.sync_all().map_err(|error| writing(&error))?;
     let written = File::open(unverified).map_err(|error| writing(&error))?;
-    archive::read_meta(BufReader::new(written)).map_err(|error| format!("Error verifying snapshot file: {error}"))?;
-    let renaming = |error: std::io::Error| format!("Error renaming snapshot file: {}", os_error_text(&error));
+    archive::read_meta(BufReader::new(written))
+        .map_err(|error| format!("Error verifying snapshot file: {error}"))?;
+    let renaming =
+        |error: std::io::Error| format!("Error renaming snapshot file: {}", os_error_text(&error));
     fs::rename(unverified, path).map_err(renaming)?;
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(renaming)?;

@@ -1,5 +1,6 @@
-//! Settings of `consul snapshot agent` from its flags, its configuration file and the environment variables of S3
-//! tools, in this order. The file has the format of Consul's snapshot agent; unsupported settings are reported.
+//! Settings of `consul snapshot agent` from its flags, its configuration file and the environment
+//! variables of S3 tools, in this order. The file has the format of Consul's snapshot agent;
+//! unsupported settings are reported.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,17 +20,26 @@ const LOCK_DEFAULT: &str = "consul-snapshot/lock";
 const PREFIX_DEFAULT: &str = "consul-snapshot";
 const REGION_DEFAULT: &str = "us-east-1";
 
-const KEY_ID: Flag =
-    Flag::new("aws-access-key-id", ValueKind::Text("string"), "Access key ID for S3. Also AWS_ACCESS_KEY_ID.");
-const ENDPOINT: Flag =
-    Flag::new("aws-s3-endpoint", ValueKind::Text("url"), "URL of an S3-compatible store. Defaults to Amazon S3.");
+const KEY_ID: Flag = Flag::new(
+    "aws-access-key-id",
+    ValueKind::Text("string"),
+    "Access key ID for S3. Also AWS_ACCESS_KEY_ID.",
+);
+const ENDPOINT: Flag = Flag::new(
+    "aws-s3-endpoint",
+    ValueKind::Text("url"),
+    "URL of an S3-compatible store. Defaults to Amazon S3.",
+);
 const KEY_PREFIX: Flag = Flag::new(
     "aws-s3-key-prefix",
     ValueKind::Text("string"),
     "Prefix of the object names. Defaults to consul-snapshot.",
 );
-const REGION: Flag =
-    Flag::new("aws-s3-region", ValueKind::Text("string"), "AWS region. Also AWS_REGION. Defaults to us-east-1.");
+const REGION: Flag = Flag::new(
+    "aws-s3-region",
+    ValueKind::Text("string"),
+    "AWS region. Also AWS_REGION. Defaults to us-east-1.",
+);
 const STYLE: Flag = Flag::new(
     "aws-s3-style",
     ValueKind::Text("path|host"),
@@ -40,7 +50,8 @@ const SECRET_KEY: Flag = Flag::new(
     ValueKind::Text("string"),
     "Secret access key for S3. Also AWS_SECRET_ACCESS_KEY.",
 );
-const SCRATCH: Flag = Flag::new("local-scratch-path", ValueKind::Text("path"), "Directory for temporary files.");
+const SCRATCH: Flag =
+    Flag::new("local-scratch-path", ValueKind::Text("path"), "Directory for temporary files.");
 
 /// The flags of the agent.
 pub const FLAGS: &[Flag] = &[
@@ -53,22 +64,38 @@ pub const FLAGS: &[Flag] = &[
     STYLE,
     SECRET_KEY,
     Flag::new("config-file", ValueKind::Text("path"), "File with these settings, in JSON or HCL."),
-    Flag::new("interval", ValueKind::Text("1h"), "Interval between snapshots. 0 saves one snapshot and exits."),
+    Flag::new(
+        "interval",
+        ValueKind::Text("1h"),
+        "Interval between snapshots. 0 saves one snapshot and exits.",
+    ),
     Flag::new("local-path", ValueKind::Text("path"), "Directory for snapshots."),
     SCRATCH,
-    Flag::new("lock-key", ValueKind::Text("string"), "Key prefix of the lock. Defaults to consul-snapshot/lock."),
+    Flag::new(
+        "lock-key",
+        ValueKind::Text("string"),
+        "Key prefix of the lock. Defaults to consul-snapshot/lock.",
+    ),
     Flag::new(
         "receipt",
         ValueKind::Text("path"),
         "File for the name, index, size and SHA-256 of the latest snapshot, as JSON.",
     ),
-    Flag::new("retain", ValueKind::Uint, "Number of snapshots to keep. Defaults to 30; 0 keeps all."),
+    Flag::new(
+        "retain",
+        ValueKind::Uint,
+        "Number of snapshots to keep. Defaults to 30; 0 keeps all.",
+    ),
 ];
 
 /// The flags of `consul snapshot restore`.
 pub const SOURCE_FLAGS: &[Flag] = &[
     KEY_ID,
-    Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Bucket that contains FILE, below the prefix."),
+    Flag::new(
+        "aws-s3-bucket",
+        ValueKind::Text("string"),
+        "Bucket that contains FILE, below the prefix.",
+    ),
     ENDPOINT,
     KEY_PREFIX,
     REGION,
@@ -144,8 +171,12 @@ fn read_file(path: &str) -> Result<FileAgent, String> {
 /// Blocks of HCL are lists of one object each; the settings here have none of several.
 fn unblocked(value: Json) -> Json {
     match value {
-        Json::Array(mut items) if items.len() == 1 && items[0].is_object() => unblocked(items.remove(0)),
-        Json::Object(fields) => fields.into_iter().map(|(name, value)| (name, unblocked(value))).collect(),
+        Json::Array(mut items) if items.len() == 1 && items[0].is_object() => {
+            unblocked(items.remove(0))
+        }
+        Json::Object(fields) => {
+            fields.into_iter().map(|(name, value)| (name, unblocked(value))).collect()
+        }
         other => other,
     }
 }
@@ -158,7 +189,9 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
     let interval = match text("interval", snapshot.interval).as_deref() {
         None => INTERVAL_DEFAULT,
         Some("0") => Duration::ZERO,
-        Some(text) => parse_duration(text).map_err(|error| format!("Invalid -interval: {error}"))?,
+        Some(text) => {
+            parse_duration(text).map_err(|error| format!("Invalid -interval: {error}"))?
+        }
     };
     let scratch = text("local-scratch-path", snapshot.local_scratch_path);
     let scratch = scratch.map_or_else(std::env::temp_dir, PathBuf::from);
@@ -167,18 +200,33 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
     let store = match (dir, bucket) {
         (Some(dir), None) => Store::Folder(PathBuf::from(dir)),
         (None, Some(settings)) => Store::Bucket(Box::new(Bucket::new(settings)?), scratch),
-        (None, None) => return Err("Give -local-path or -aws-s3-bucket: where are snapshots to be kept?".to_owned()),
-        (Some(_), Some(_)) => return Err("Give -local-path or -aws-s3-bucket, not both; run two agents".to_owned()),
+        (None, None) => {
+            return Err(
+                "Give -local-path or -aws-s3-bucket: where are snapshots to be kept?".to_owned()
+            );
+        }
+        (Some(_), Some(_)) => {
+            return Err("Give -local-path or -aws-s3-bucket, not both; run two agents".to_owned());
+        }
     };
     let retain = parsed.uint("retain").or(snapshot.retain).unwrap_or(RETAIN_DEFAULT);
     let lock = text("lock-key", snapshot.lock_key).unwrap_or_else(|| LOCK_DEFAULT.to_owned());
     let lock = lock.trim_matches('/').to_owned();
     let receipt = parsed.text("receipt").map(PathBuf::from);
-    Ok(Plan { store, interval, retain: usize::try_from(retain).unwrap_or(usize::MAX), lock, receipt })
+    Ok(Plan {
+        store,
+        interval,
+        retain: usize::try_from(retain).unwrap_or(usize::MAX),
+        lock,
+        receipt,
+    })
 }
 
 /// Returns the bucket from the flags and the download directory, or `None` without a bucket.
-pub fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Option<(Bucket, PathBuf)>, String> {
+pub fn source(
+    parsed: &Parsed,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Option<(Bucket, PathBuf)>, String> {
     let scratch = parsed.text("local-scratch-path").map_or_else(std::env::temp_dir, PathBuf::from);
     let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose()?;
     Ok(bucket.map(|bucket| (bucket, scratch)))
@@ -210,16 +258,29 @@ fn bucket(
     let region = text("aws-s3-region", file.s3_region);
     let region = region.or_else(|| set("AWS_REGION")).or_else(|| set("AWS_DEFAULT_REGION"));
     let region = region.unwrap_or_else(|| REGION_DEFAULT.to_owned());
-    let has_key = text("aws-access-key-id", file.access_key_id.clone()).or_else(|| set("AWS_ACCESS_KEY_ID")).is_some();
+    let has_key = text("aws-access-key-id", file.access_key_id.clone())
+        .or_else(|| set("AWS_ACCESS_KEY_ID"))
+        .is_some();
     let credentials = match Source::role(set, &region).filter(|_| !has_key) {
         Some(role) => role,
         None => Source::Keys(Credentials {
-            access_key: needed("access key", "aws-access-key-id", "AWS_ACCESS_KEY_ID", file.access_key_id)?,
-            secret_key: needed("secret", "aws-secret-access-key", "AWS_SECRET_ACCESS_KEY", file.secret_access_key)?,
+            access_key: needed(
+                "access key",
+                "aws-access-key-id",
+                "AWS_ACCESS_KEY_ID",
+                file.access_key_id,
+            )?,
+            secret_key: needed(
+                "secret",
+                "aws-secret-access-key",
+                "AWS_SECRET_ACCESS_KEY",
+                file.secret_access_key,
+            )?,
             session_token: set("AWS_SESSION_TOKEN").unwrap_or_default(),
         }),
     };
-    let prefix = text("aws-s3-key-prefix", file.s3_key_prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
+    let prefix =
+        text("aws-s3-key-prefix", file.s3_key_prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
     let prefix = prefix.trim_matches('/');
     Ok(Some(BucketSettings {
         endpoint,
@@ -238,7 +299,9 @@ mod tests {
 
     fn planned(flags: &[(&'static str, &str)], variables: &[(&str, &str)]) -> Result<Plan, String> {
         let flags = flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let found = |name: &str| variables.iter().find(|(it, _)| *it == name).map(|(_, value)| (*value).to_owned());
+        let found = |name: &str| {
+            variables.iter().find(|(it, _)| *it == name).map(|(_, value)| (*value).to_owned())
+        };
         plan(&Parsed { flags, args: Vec::new() }, found)
     }
 
@@ -251,8 +314,12 @@ mod tests {
         assert!(refusal(&[]).contains("-local-path"));
         assert!(refusal(&[("interval", "x"), ("local-path", "/x")]).contains("-interval"));
         assert!(refusal(&[("aws-s3-bucket", "b")]).contains("AWS_ACCESS_KEY_ID"));
-        assert!(refusal(&[("aws-s3-bucket", "b"), ("aws-access-key-id", "a")]).contains("AWS_SECRET_ACCESS_KEY"));
-        let both = [("aws-s3-bucket", "b"), ("aws-access-key-id", "a"), ("aws-secret-access-key", "s")];
+        assert!(
+            refusal(&[("aws-s3-bucket", "b"), ("aws-access-key-id", "a")])
+                .contains("AWS_SECRET_ACCESS_KEY")
+        );
+        let both =
+            [("aws-s3-bucket", "b"), ("aws-access-key-id", "a"), ("aws-secret-access-key", "s")];
         assert!(refusal(&[&both[..], &[("local-path", "/x")]].concat()).contains("not both"));
         assert!(refusal(&[&both[..], &[("aws-s3-style", "x")]].concat()).contains("path or host"));
         assert!(refusal(&[("config-file", "/none.json")]).contains("/none.json"));
@@ -266,13 +333,20 @@ mod tests {
                     aws_storage { s3_bucket = \"b\" s3_region = \"r1\" access_key_id = \"file\" } }";
         std::fs::write(&path, text).expect("it is written");
         let path = path.display().to_string();
-        let variables =
-            [("AWS_ACCESS_KEY_ID", "env"), ("AWS_SECRET_ACCESS_KEY", "secret"), ("AWS_SESSION_TOKEN", "token")];
+        let variables = [
+            ("AWS_ACCESS_KEY_ID", "env"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("AWS_SESSION_TOKEN", "token"),
+        ];
         let plan = planned(&[("config-file", &path), ("retain", "7")], &variables).expect("a plan");
-        assert_eq!((plan.interval, plan.retain, &*plan.lock), (Duration::from_secs(600), 7, LOCK_DEFAULT));
+        assert_eq!(
+            (plan.interval, plan.retain, &*plan.lock),
+            (Duration::from_secs(600), 7, LOCK_DEFAULT)
+        );
         let Store::Bucket(bucket, _) = plan.store else { panic!("it is a bucket") };
         assert_eq!(bucket.location(), "s3://b/consul-snapshot/");
-        std::fs::write(dir.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {}}}"#).expect("written");
+        std::fs::write(dir.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {}}}"#)
+            .expect("written");
         let bad = dir.path().join("bad.json").display().to_string();
         assert!(refusal(&[("config-file", &bad)]).contains("azure_storage"));
     }

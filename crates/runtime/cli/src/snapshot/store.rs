@@ -1,5 +1,5 @@
-//! Storage of `consul snapshot agent`: a directory or a bucket. File names contain the time. Files with other names are
-//! never changed.
+//! Storage of `consul snapshot agent`: a directory or a bucket. File names contain the time. Files
+//! with other names are never changed.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -40,7 +40,12 @@ pub struct Receipt {
 
 impl Store {
     /// Saves one snapshot and removes the oldest beyond `retain` (0 keeps all).
-    pub async fn save(&self, client: &Client, options: &QueryOptions, retain: usize) -> Result<Receipt, String> {
+    pub async fn save(
+        &self,
+        client: &Client,
+        options: &QueryOptions,
+        retain: usize,
+    ) -> Result<Receipt, String> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let name = format!("{PREFIX}{:015}{SUFFIX}", now.as_millis());
         let (index, sum, size) = match self {
@@ -79,13 +84,16 @@ impl Store {
 
     async fn remove(&self, name: &str) -> Result<(), String> {
         match self {
-            Self::Folder(dir) => std::fs::remove_file(dir.join(name)).map_err(|error| error.to_string()),
+            Self::Folder(dir) => {
+                std::fs::remove_file(dir.join(name)).map_err(|error| error.to_string())
+            }
             Self::Bucket(bucket, _) => bucket.remove(name).await,
         }
     }
 }
 
-/// Makes the folder if it is missing, but none above it: those may be of a disk that is not mounted.
+/// Makes the folder if it is missing, but none above it: those may be of a disk that is not
+/// mounted.
 fn make_dir(dir: &Path) -> Result<(), String> {
     match std::fs::create_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
@@ -96,7 +104,11 @@ fn make_dir(dir: &Path) -> Result<(), String> {
 }
 
 /// Saves to a file; the index of the state, the file's SHA-256 and its length.
-async fn save_and_sum(client: &Client, options: &QueryOptions, file: &Path) -> Result<(u64, String, u64), String> {
+async fn save_and_sum(
+    client: &Client,
+    options: &QueryOptions,
+    file: &Path,
+) -> Result<(u64, String, u64), String> {
     let index = save(client, options, file).await?;
     let summed = sum_file(file).await;
     let (sum, size) = summed.map_err(|error| format!("Cannot read {}: {error}", file.display()))?;
@@ -130,7 +142,9 @@ fn is_ours(name: &str) -> bool {
 fn list_dir(dir: &Path) -> Result<Vec<String>, String> {
     let failed = |error: std::io::Error| format!("Cannot list {}: {error}", dir.display());
     let entries = std::fs::read_dir(dir).map_err(failed)?;
-    entries.map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned())).collect()
+    entries
+        .map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -140,7 +154,8 @@ mod tests {
     #[test]
     fn the_oldest_of_ours_go() {
         let name = |number: u64| format!("consul-{number:015}.snap");
-        let names = vec![name(3), "mine.snap".to_owned(), name(1), "consul-1.snap".to_owned(), name(2)];
+        let names =
+            vec![name(3), "mine.snap".to_owned(), name(1), "consul-1.snap".to_owned(), name(2)];
         assert_eq!(too_old(names.clone(), 2), [name(1)]);
         assert!(too_old(names, 0).is_empty());
     }

@@ -1,8 +1,12 @@
 //! `consul tls ca create`.
 
-use rcgen::{BasicConstraints, DnType, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType};
+use rcgen::{
+    BasicConstraints, DnType, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType,
+};
 
-use super::files::{certificate_params, key_pem, new_key, refuse_existing, save_certificate, save_key};
+use super::files::{
+    certificate_params, key_pem, new_key, refuse_existing, save_certificate, save_key,
+};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -22,10 +26,18 @@ pub const CREATE: Command = Command {
             ValueKind::Text("value"),
             "Additional DNS name to permit with -name-constraint. May be repeated.",
         ),
-        Flag::new("cluster-id", ValueKind::Text("string"), "ID of the cluster, added as a SPIFFE URI."),
+        Flag::new(
+            "cluster-id",
+            ValueKind::Text("string"),
+            "ID of the cluster, added as a SPIFFE URI.",
+        ),
         Flag::new("common-name", ValueKind::Text("string"), "Common name of the CA."),
         Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 1825 (five years)."),
-        Flag::new("domain", ValueKind::Text("string"), "DNS domain of the cluster. Defaults to consul."),
+        Flag::new(
+            "domain",
+            ValueKind::Text("string"),
+            "DNS domain of the cluster. Defaults to consul.",
+        ),
         Flag::new(
             "name-constraint",
             ValueKind::Bool,
@@ -39,25 +51,34 @@ pub const CREATE: Command = Command {
 
 fn create(parsed: &Parsed) -> Outcome {
     let domain = parsed.text("domain").unwrap_or("consul");
-    let (cert_file, key_file) = (format!("{domain}-agent-ca.pem"), format!("{domain}-agent-ca-key.pem"));
+    let (cert_file, key_file) =
+        (format!("{domain}-agent-ca.pem"), format!("{domain}-agent-ca-key.pem"));
     refuse_existing(&cert_file)?;
     refuse_existing(&key_file)?;
     let failed = |error: rcgen::Error| Failure::new(format!("cannot make the authority: {error}"));
     let key = new_key()?;
     let (mut params, serial) = certificate_params(parsed, DAYS_DEFAULT, &key)?;
-    let name = parsed.text("common-name").map_or_else(|| format!("Consul Agent CA {serial}"), str::to_owned);
+    let name = parsed
+        .text("common-name")
+        .map_or_else(|| format!("Consul Agent CA {serial}"), str::to_owned);
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.key_usages = vec![
+        KeyUsagePurpose::DigitalSignature,
+        KeyUsagePurpose::KeyCertSign,
+        KeyUsagePurpose::CrlSign,
+    ];
     if let Some(id) = parsed.text("cluster-id") {
         let uri = format!("spiffe://{id}.{domain}").try_into().map_err(failed)?;
         params.subject_alt_names.push(SanType::URI(uri));
     }
     if parsed.is_set("name-constraint") {
         let names = parsed.values("additional-name-constraint").chain([domain, "localhost"]);
-        let permitted_subtrees = names.map(|name| GeneralSubtree::DnsName(name.to_owned())).collect();
-        params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+        let permitted_subtrees =
+            names.map(|name| GeneralSubtree::DnsName(name.to_owned())).collect();
+        params.name_constraints =
+            Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     }
     let certificate = params.self_signed(&key).map_err(failed)?;
     save_certificate(&cert_file, &super::files::pem("CERTIFICATE", certificate.der()))?;

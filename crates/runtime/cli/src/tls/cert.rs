@@ -30,16 +30,40 @@ pub const CREATE: Command = Command {
             -server, the files are DC-server-DOMAIN-0.pem and DC-server-DOMAIN-0-key.pem, with the first free \
             number.",
     flags: &[
-        Flag::new("additional-dnsname", ValueKind::Text("value"), "Additional DNS name. May be repeated."),
-        Flag::new("additional-ipaddress", ValueKind::Text("value"), "Additional IP address. May be repeated."),
-        Flag::new("ca", ValueKind::Text("string"), "CA certificate. Defaults to DOMAIN-agent-ca.pem."),
+        Flag::new(
+            "additional-dnsname",
+            ValueKind::Text("value"),
+            "Additional DNS name. May be repeated.",
+        ),
+        Flag::new(
+            "additional-ipaddress",
+            ValueKind::Text("value"),
+            "Additional IP address. May be repeated.",
+        ),
+        Flag::new(
+            "ca",
+            ValueKind::Text("string"),
+            "CA certificate. Defaults to DOMAIN-agent-ca.pem.",
+        ),
         Flag::new("cli", ValueKind::Bool, "Create a certificate for the command line."),
         Flag::new("client", ValueKind::Bool, "Create a certificate for client agents."),
         Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 365."),
         Flag::new("dc", ValueKind::Text("string"), "Datacenter. Defaults to dc1."),
-        Flag::new("domain", ValueKind::Text("string"), "DNS domain of the cluster. Defaults to consul."),
-        Flag::new("key", ValueKind::Text("string"), "Private key of the CA. Defaults to DOMAIN-agent-ca-key.pem."),
-        Flag::new("node", ValueKind::Text("string"), "Node name of the server. Adds the name NODE.server.DC.DOMAIN."),
+        Flag::new(
+            "domain",
+            ValueKind::Text("string"),
+            "DNS domain of the cluster. Defaults to consul.",
+        ),
+        Flag::new(
+            "key",
+            ValueKind::Text("string"),
+            "Private key of the CA. Defaults to DOMAIN-agent-ca-key.pem.",
+        ),
+        Flag::new(
+            "node",
+            ValueKind::Text("string"),
+            "Node name of the server. Adds the name NODE.server.DC.DOMAIN.",
+        ),
         Flag::new(
             "server",
             ValueKind::Bool,
@@ -84,8 +108,12 @@ impl Role {
     /// Returns the key usages in Consul's order.
     fn usages(self) -> Vec<ExtendedKeyUsagePurpose> {
         match self {
-            Self::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
-            Self::Client => vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth],
+            Self::Server => {
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+            }
+            Self::Client => {
+                vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth]
+            }
             Self::Cli => Vec::new(),
         }
     }
@@ -93,14 +121,19 @@ impl Role {
 
 fn create(parsed: &Parsed) -> Outcome {
     let role = Role::chosen(parsed)?;
-    let (dc, domain) = (parsed.text("dc").unwrap_or("dc1"), parsed.text("domain").unwrap_or("consul"));
+    let (dc, domain) =
+        (parsed.text("dc").unwrap_or("dc1"), parsed.text("domain").unwrap_or("consul"));
     let or = |flag: &str, ending: &str| {
-        parsed.text(flag).map_or_else(|| format!("{domain}-agent-{ending}"), |path| path.replace("#DOMAIN#", domain))
+        parsed.text(flag).map_or_else(
+            || format!("{domain}-agent-{ending}"),
+            |path| path.replace("#DOMAIN#", domain),
+        )
     };
     let (ca_file, ca_key_file) = (or("ca", "ca.pem"), or("key", "ca-key.pem"));
     let issuer = issuer(&ca_file, &ca_key_file)?;
     let names = names(parsed, role, dc, domain)?;
-    let failed = |error: rcgen::Error| Failure::new(format!("cannot make the certificate: {error}"));
+    let failed =
+        |error: rcgen::Error| Failure::new(format!("cannot make the certificate: {error}"));
     let key = new_key()?;
     let (mut params, _) = certificate_params(parsed, DAYS_DEFAULT, &key)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -132,13 +165,18 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
     names.push("localhost".to_owned());
     let mut all = Vec::new();
     for name in names {
-        let text = name.clone().try_into().map_err(|_| Failure::new(format!("{name:?} cannot be a DNS name")))?;
+        let text = name
+            .clone()
+            .try_into()
+            .map_err(|_| Failure::new(format!("{name:?} cannot be a DNS name")))?;
         all.push(SanType::DnsName(text));
     }
     for text in parsed.values("additional-ipaddress") {
-        let ip: IpAddr = text
-            .parse()
-            .map_err(|_| Failure::new(format!("{text:?} of -additional-ipaddress is no address such as 10.0.0.1")))?;
+        let ip: IpAddr = text.parse().map_err(|_| {
+            Failure::new(format!(
+                "{text:?} of -additional-ipaddress is no address such as 10.0.0.1"
+            ))
+        })?;
         all.push(SanType::IpAddress(ip));
     }
     if role != Role::Cli {
@@ -151,27 +189,36 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
 fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
     let read = |what: &str, path: &str| {
         let text = std::fs::read_to_string(path);
-        text.map_err(|error| Failure::new(format!("Error reading {what}: open {path}: {}", os_error_text(&error))))
+        text.map_err(|error| {
+            Failure::new(format!("Error reading {what}: open {path}: {}", os_error_text(&error)))
+        })
     };
     let certificate = read("CA", ca_file)?;
     let key = read("CA key", key_file)?;
-    let unusable = |path: &str, error: &dyn std::fmt::Display| Failure::new(format!("{path} cannot be used: {error}"));
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| unusable(key_file, &error))?;
+    let unusable = |path: &str, error: &dyn std::fmt::Display| {
+        Failure::new(format!("{path} cannot be used: {error}"))
+    };
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|error| unusable(key_file, &error))?;
     let key = KeyPair::try_from(&in_pkcs8(key)).map_err(|error| unusable(key_file, &error))?;
     Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| unusable(ca_file, &error))
 }
 
-/// Converts a P-256 key from SEC 1 to PKCS #8, the only format that the library reads. Other keys are unchanged.
+/// Converts a P-256 key from SEC 1 to PKCS #8, the only format that the library reads. Other keys
+/// are unchanged.
 fn in_pkcs8(key: PrivateKeyDer<'static>) -> PrivateKeyDer<'static> {
     /// An algorithm identifier: EC public key on the curve P-256.
     const ALGORITHM: &[u8] = &[
-        0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d,
-        0x03, 0x01, 0x07,
+        0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86,
+        0x48, 0xce, 0x3d, 0x03, 0x01, 0x07,
     ];
     let PrivateKeyDer::Sec1(sec1) = &key else { return key };
     let der = sec1.secret_sec1_der();
-    // The version has three bytes and the head of the inner envelope two, as long as a key is as short as those of P-256.
-    let (Ok(inner), Ok(content)) = (u8::try_from(der.len()), u8::try_from(der.len() + ALGORITHM.len() + 5)) else {
+    // The version has three bytes and the head of the inner envelope two, as long as a key is as
+    // short as those of P-256.
+    let (Ok(inner), Ok(content)) =
+        (u8::try_from(der.len()), u8::try_from(der.len() + ALGORITHM.len() + 5))
+    else {
         return key;
     };
     if inner >= 0x80 {
@@ -190,7 +237,9 @@ fn in_pkcs8(key: PrivateKeyDer<'static>) -> PrivateKeyDer<'static> {
 
 /// Returns the file names with the first number that no certificate or key uses.
 fn free_names(prefix: &str) -> (String, String) {
-    let names = |number: u64| (format!("{prefix}-{number}.pem"), format!("{prefix}-{number}-key.pem"));
-    let is_free = |(cert, key): &(String, String)| !Path::new(cert).exists() && !Path::new(key).exists();
+    let names =
+        |number: u64| (format!("{prefix}-{number}.pem"), format!("{prefix}-{number}-key.pem"));
+    let is_free =
+        |(cert, key): &(String, String)| !Path::new(cert).exists() && !Path::new(key).exists();
     (0..).map(names).find(is_free).unwrap_or_else(|| names(0))
 }

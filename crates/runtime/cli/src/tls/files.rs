@@ -1,4 +1,5 @@
-//! Shared parts of both commands: PEM files that are never overwritten, keys in Consul's format, and lifetimes.
+//! Shared parts of both commands: PEM files that are never overwritten, keys in Consul's format,
+//! and lifetimes.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -23,7 +24,8 @@ const KEY_MODE: u32 = 0o600;
 /// File mode of certificates.
 const CERT_MODE: u32 = 0o644;
 
-/// The beginning of an EC private key in PKCS #8 as `ring` makes it: version, then 32 bytes of key follow.
+/// The beginning of an EC private key in PKCS #8 as `ring` makes it: version, then 32 bytes of key
+/// follow.
 const EC_KEY_START: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
 /// Bytes of a P-256 private key.
 const EC_KEY_SIZE: usize = 32;
@@ -51,7 +53,8 @@ pub(super) fn certificate_params(
     params.not_after = (now + Duration::from_secs(days * 24 * 60 * 60)).into();
     params.serial_number = Some(SerialNumber::from_slice(&serial.to_be_bytes()));
     params.use_authority_key_identifier_extension = true;
-    params.key_identifier_method = KeyIdMethod::PreSpecified(sha256(key.subject_public_key_info()).as_ref().to_vec());
+    params.key_identifier_method =
+        KeyIdMethod::PreSpecified(sha256(key.subject_public_key_info()).as_ref().to_vec());
     Ok((params, serial))
 }
 
@@ -64,7 +67,9 @@ pub(super) fn key_pem(key: &KeyPair) -> Result<String, Failure> {
     let mut der = vec![0x30, 0x77, 0x02, 0x01, 0x01, 0x04, 0x20];
     der.extend_from_slice(secret);
     // The curve P-256, by its object identifier, then the public key as a bit string.
-    der.extend_from_slice(&[0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07]);
+    der.extend_from_slice(&[
+        0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07,
+    ]);
     der.extend_from_slice(&[0xa1, 0x44, 0x03, 0x42, 0x00]);
     der.extend_from_slice(key.der_bytes());
     Ok(pem("EC PRIVATE KEY", &der))

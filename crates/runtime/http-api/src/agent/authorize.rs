@@ -15,7 +15,9 @@ pub async fn author(call: &Call<'_>) -> Result<Author, Failure> {
 pub async fn of_registration(call: &Call<'_>, spec: &ServiceSpec) -> Result<Author, Failure> {
     let author = author(call).await?;
     match spec.sidecar().filter(|sidecar| sidecar.token != Token::default()) {
-        Some(sidecar) => Ok(author.with_sidecar(call.state.acl_resolver.caller(&sidecar.token).await?)),
+        Some(sidecar) => {
+            Ok(author.with_sidecar(call.state.acl_resolver.caller(&sidecar.token).await?))
+        }
         None => Ok(author),
     }
 }
@@ -23,22 +25,33 @@ pub async fn of_registration(call: &Call<'_>, spec: &ServiceSpec) -> Result<Auth
 /// Returns the author of a change to a service, which must exist.
 pub async fn of_service(call: &Call<'_>, id: &ServiceId) -> Result<Author, Failure> {
     let author = author(call).await?;
-    require("service", id, call.state.agent.local.with_registry(|registry| registry.services().contains_key(id)))?;
+    require(
+        "service",
+        id,
+        call.state.agent.local.with_registry(|registry| registry.services().contains_key(id)),
+    )?;
     Ok(author)
 }
 
 /// Returns the author of a change to a check, which must exist.
 pub async fn of_check(call: &Call<'_>, id: &CheckId) -> Result<Author, Failure> {
     let author = author(call).await?;
-    require("check", id, call.state.agent.local.with_registry(|registry| registry.checks().contains_key(id)))?;
+    require(
+        "check",
+        id,
+        call.state.agent.local.with_registry(|registry| registry.checks().contains_key(id)),
+    )?;
     Ok(author)
 }
 
-/// Refuses an unknown ID. Clients match the status and the text to decide whether they must register again.
+/// Refuses an unknown ID. Clients match the status and the text to decide whether they must
+/// register again.
 fn require(kind: &str, id: &str, is_known: bool) -> Result<(), Failure> {
     if is_known || id.is_empty() {
         return Ok(());
     }
-    let text = format!("Unknown {kind} ID {id:?}. Ensure that the {kind} ID is passed, not the {kind} name.");
+    let text = format!(
+        "Unknown {kind} ID {id:?}. Ensure that the {kind} ID is passed, not the {kind} name."
+    );
     Err(Failure::new(http::StatusCode::NOT_FOUND, text))
 }

@@ -25,7 +25,11 @@ impl RowFilter {
 }
 
 /// Returns the `?filter` of a list request, if any.
-pub fn filter_of(call: &Call<'_>, schema: &'static Schema, prefix: &str) -> Result<Option<RowFilter>, Failure> {
+pub fn filter_of(
+    call: &Call<'_>,
+    schema: &'static Schema,
+    prefix: &str,
+) -> Result<Option<RowFilter>, Failure> {
     match call.query.text("filter") {
         "" => Ok(None),
         text => match Filter::parse(text, schema) {
@@ -46,7 +50,8 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
             if !can_read(&caller, &entry.check.node, &entry.check.service_name) {
                 continue;
             }
-            let row = serde_json::to_value(&*entry.check).map_err(|error| Failure::internal(error.to_string()))?;
+            let row = serde_json::to_value(&*entry.check)
+                .map_err(|error| Failure::internal(error.to_string()))?;
             if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
                 rendered.insert(id.to_string(), row);
             }
@@ -60,8 +65,10 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let body = call.take_body().await?;
     let mut body = lenient::Node::parse(&body)?;
-    let (service_id, token) = (decode::take(&mut body, "ServiceID")?, decode::take(&mut body, "Token")?);
-    let mut spec = StandaloneCheckSpec { service_id, token, check: decode::read_definition(&body)? };
+    let (service_id, token) =
+        (decode::take(&mut body, "ServiceID")?, decode::take(&mut body, "Token")?);
+    let mut spec =
+        StandaloneCheckSpec { service_id, token, check: decode::read_definition(&body)? };
     if spec.token.secret().is_empty() {
         spec.token = call.token();
     }

@@ -1,8 +1,10 @@
-//! Content hash of a service for `?hash`. It equals Consul's, so that clients can switch between the two programs.
+//! Content hash of a service for `?hash`. It equals Consul's, so that clients can switch between
+//! the two programs.
 //!
-//! Consul hashes the object of its Go client with 64-bit FNV-1. A list combines the hashes of its elements in order. A
-//! map or structure combines its (name, value) pairs with XOR, and a structure adds the hash of its type name. Missing
-//! values count as the number 0. The result is tested against the value in the tests of Consul's Go client.
+//! Consul hashes the object of its Go client with 64-bit FNV-1. A list combines the hashes of its
+//! elements in order. A map or structure combines its (name, value) pairs with XOR, and a structure
+//! adds the hash of its type name. Missing values count as the number 0. The result is tested
+//! against the value in the tests of Consul's Go client.
 
 use model::{AgentService, Json};
 
@@ -75,7 +77,13 @@ const ACCESS_LOGS: Shape = (
 );
 const ENVOY_EXTENSION: Shape = (
     "EnvoyExtension",
-    &[("Name", Text), ("Required", Flag), ("Arguments", Map(&Free)), ("ConsulVersion", Text), ("EnvoyVersion", Text)],
+    &[
+        ("Name", Text),
+        ("Required", Flag),
+        ("Arguments", Map(&Free)),
+        ("ConsulVersion", Text),
+        ("EnvoyVersion", Text),
+    ],
 );
 const PROXY: Shape = (
     "AgentServiceConnectProxyConfig",
@@ -131,7 +139,9 @@ pub fn content_hash(service: &AgentService<'_>) -> String {
 
 /// Returns the 64-bit FNV-1 hash (Fowler, Noll, Vo).
 fn fnv(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| hash.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+        hash.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte)
+    })
 }
 
 fn folded(first: u64, second: u64) -> u64 {
@@ -226,7 +236,8 @@ mod tests {
         hashes.push(hash(&other, Some(&json!({"DestinationServiceName": "web"})), None));
         hashes.push(hash(&other, Some(&json!({"Config": {"a": 1}})), None));
         hashes.push(hash(&other, None, Some(&json!({"Native": true}))));
-        other.ports = vec![model::ServicePort { name: "http".to_owned(), port: 8000, default: true }];
+        other.ports =
+            vec![model::ServicePort { name: "http".to_owned(), port: 8000, default: true }];
         hashes.push(hash(&other, None, None));
         let count = hashes.len();
         hashes.sort();

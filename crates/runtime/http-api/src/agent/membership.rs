@@ -51,8 +51,9 @@ fn stats(context: &AgentContext) -> StatGroups {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
     };
     let (ttls, monitors) = context.local.running_checks();
-    let (services, checks) =
-        context.local.with_registry(|registry| (registry.services().len(), registry.checks().len()));
+    let (services, checks) = context
+        .local
+        .with_registry(|registry| (registry.services().len(), registry.checks().len()));
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut groups: StatGroups = (context.more_stats)();
     let mut add = |name: &str, group: TextMap| groups.insert(name.to_owned(), group);
@@ -101,21 +102,34 @@ fn go_architecture() -> &'static str {
 
 /// `GET /v1/agent/version`
 pub async fn version(_: &Call<'_>) -> HttpResult {
-    let context =
-        BTreeMap::from([("SHA", ""), ("BuildDate", BUILD_DATE), ("HumanVersion", CONSUL_API_VERSION), ("FIPS", "")]);
+    let context = BTreeMap::from([
+        ("SHA", ""),
+        ("BuildDate", BUILD_DATE),
+        ("HumanVersion", CONSUL_API_VERSION),
+        ("FIPS", ""),
+    ]);
     Reply::json_of(&context)
 }
 
 /// `GET /v1/agent/members`
 pub async fn members(call: &Call<'_>) -> HttpResult {
     if !matches!(call.query.text("segment"), "" | "_all") {
-        return Err(Failure::internal("Network segments are not supported in this version of Consul"));
+        return Err(Failure::internal(
+            "Network segments are not supported in this version of Consul",
+        ));
     }
     let caller = call.caller().await?;
-    let visible = |member: &&Arc<Member>| caller.allows(Resource::Node, member.name.as_bytes(), Level::Read);
-    let filter = filter_of(call, &filter::MEMBER, "Failed to create boolean expression evaluator: ")?;
+    let visible =
+        |member: &&Arc<Member>| caller.allows(Resource::Node, member.name.as_bytes(), Level::Read);
+    let filter =
+        filter_of(call, &filter::MEMBER, "Failed to create boolean expression evaluator: ")?;
     let mut listed: Vec<AgentMember> = match pool_of(call) {
-        Some(pool) => pool.members().iter().filter(visible).map(|member| member_tags::agent_member(member)).collect(),
+        Some(pool) => pool
+            .members()
+            .iter()
+            .filter(visible)
+            .map(|member| member_tags::agent_member(member))
+            .collect(),
         None => Vec::new(),
     };
     if let Some(filter) = filter {
@@ -138,7 +152,9 @@ fn is_wan(call: &Call<'_>) -> bool {
 pub async fn join(call: &Call<'_>) -> HttpResult {
     let address = tail_text(call);
     let Some(pool) = pool_of(call) else {
-        return Err(Failure::internal("this agent is not in the WAN pool: only servers are, when WAN gossip is on"));
+        return Err(Failure::internal(
+            "this agent is not in the WAN pool: only servers are, when WAN gossip is on",
+        ));
     };
     if address.is_empty() {
         let reason = multi_error(&["Failed to resolve : lookup : no such host"]);

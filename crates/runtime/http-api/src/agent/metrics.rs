@@ -24,7 +24,9 @@ pub async fn metrics(call: &Call<'_>) -> HttpResult {
     }
     if registry.retention().is_zero() {
         let reason = "Prometheus is not enabled since its retention time is not positive";
-        return Ok(Reply::text(StatusCode::OK, "").with_header(REASON, HeaderValue::from_static(reason)));
+        return Ok(
+            Reply::text(StatusCode::OK, "").with_header(REASON, HeaderValue::from_static(reason))
+        );
     }
     let text = telemetry::text(registry, SystemTime::now());
     let kind = HeaderValue::from_static(telemetry::CONTENT_TYPE);
@@ -55,7 +57,9 @@ fn revoked(call: &Call<'_>) -> impl Future<Output = ()> + use<> {
         loop {
             tokio::time::sleep(REAUTHORIZE_INTERVAL).await;
             let caller = resolver.caller(&token).await;
-            if !caller.is_ok_and(|caller| caller.allows(Resource::Agent, &**resolver.node(), Level::Read)) {
+            if !caller
+                .is_ok_and(|caller| caller.allows(Resource::Agent, &**resolver.node(), Level::Read))
+            {
                 return;
             }
         }
@@ -69,7 +73,10 @@ fn no_metrics() -> Failure {
 /// `GET /v1/agent/host`
 pub async fn host(_: &Call<'_>) -> HttpResult {
     let context = tokio::task::spawn_blocking(crate::host_info::describe).await;
-    Reply::json_of(&context.map_err(|error| Failure::internal(format!("cannot read host information: {error}")))?)
+    Reply::json_of(
+        &context
+            .map_err(|error| Failure::internal(format!("cannot read host information: {error}")))?,
+    )
 }
 
 /// `GET /v1/agent/monitor`: streams new log lines until the client disconnects.
@@ -94,15 +101,17 @@ pub async fn log_level(_: &Call<'_>) -> HttpResult {
     Reply::json_of(&json!({ "Level": log::level().ok_or_else(no_log)? }))
 }
 
-/// `PUT /v1/agent/log-level?level=`: changes the log level until the next reload, which restores the configured one.
+/// `PUT /v1/agent/log-level?level=`: changes the log level until the next reload, which restores
+/// the configured one.
 pub async fn set_log_level(call: &Call<'_>) -> HttpResult {
     let level = call.query.text("level");
     if level.is_empty() {
         return Err(Failure::bad_request("Missing level: one of trace, debug, info, warn, err"));
     }
     let before = log::level().ok_or_else(no_log)?;
-    log::set_level(level)
-        .map_err(|error| Failure::bad_request(format!("{error}. It is one of trace, debug, info, warn, err")))?;
+    log::set_level(level).map_err(|error| {
+        Failure::bad_request(format!("{error}. It is one of trace, debug, info, warn, err"))
+    })?;
     tracing::warn!(target: "agent::agent", before, now = level, "The log level was changed over the API");
     log_level(call).await
 }

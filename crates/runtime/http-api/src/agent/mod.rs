@@ -17,8 +17,8 @@ pub use context::{AgentContext, Identity, StatGroups};
 pub use membership::{force_leave, join, leave, members, reload, self_view, version};
 pub use metrics::{host, log_level, metrics, metrics_stream, monitor, set_log_level};
 pub use services::{
-    deregister_service, maintenance, register_service, service, service_health_by_id, service_health_by_name,
-    service_maintenance, services,
+    deregister_service, maintenance, register_service, service, service_health_by_id,
+    service_health_by_name, service_maintenance, services,
 };
 
 pub(crate) use checks::CheckUpdate;
@@ -31,7 +31,8 @@ use super::reply::{Failure, HttpResult, Reply};
 
 impl From<LocalError> for Failure {
     fn from(error: LocalError) -> Self {
-        let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status =
+            StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         Self::new(status, error.to_string())
     }
 }
@@ -50,8 +51,8 @@ fn done() -> HttpResult {
     Ok(Reply::empty(StatusCode::OK))
 }
 
-/// Returns the response to a changed registration, after it was written to the catalog if the servers are reachable, so
-/// that subsequent reads of the catalog include it.
+/// Returns the response to a changed registration, after it was written to the catalog if the
+/// servers are reachable, so that subsequent reads of the catalog include it.
 async fn registered(call: &Call<'_>) -> HttpResult {
     call.state.agent.local.wait_for_sync().await;
     done()
@@ -64,6 +65,8 @@ fn tail_text(call: &Call<'_>) -> String {
 
 /// Parses `?enable` of the maintenance endpoints.
 fn enable_of(call: &Call<'_>) -> Result<bool, Failure> {
-    let text = call.query.get("enable").ok_or_else(|| Failure::bad_request("Missing value for enable"))?;
-    parse_bool(text).ok_or_else(|| Failure::bad_request(format!("Invalid value for enable: {text:?}")))
+    let text =
+        call.query.get("enable").ok_or_else(|| Failure::bad_request("Missing value for enable"))?;
+    parse_bool(text)
+        .ok_or_else(|| Failure::bad_request(format!("Invalid value for enable: {text:?}")))
 }

@@ -27,16 +27,20 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 pub async fn services(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let caller = call.caller().await?;
-    let filter =
-        super::checks::filter_of(call, &filter::NODE_SERVICE, "Failed to create boolean expression evaluator: ")?;
+    let filter = super::checks::filter_of(
+        call,
+        &filter::NODE_SERVICE,
+        "Failed to create boolean expression evaluator: ",
+    )?;
     call.state.agent.local.with_registry(|registry| {
         let mut rendered = serde_json::Map::new();
         for (id, entry) in registry.services() {
             if !caller.allows(Resource::Service, &*entry.service.service, Level::Read) {
                 continue;
             }
-            let view = serde_json::to_value(AgentService::new(&entry.service, &call.state.datacenter))
-                .map_err(|error| Failure::internal(error.to_string()))?;
+            let view =
+                serde_json::to_value(AgentService::new(&entry.service, &call.state.datacenter))
+                    .map_err(|error| Failure::internal(error.to_string()))?;
             if filter.as_ref().is_none_or(|filter| filter.matches(&view)) {
                 rendered.insert(id.to_string(), view);
             }
@@ -52,7 +56,9 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
     let wanted = call.query.text("hash");
     let wait = match call.query.text("wait") {
         "" => WAIT_DEFAULT,
-        text => model::parse_duration(text).map_err(|_| Failure::bad_request("Invalid wait time"))?.min(WAIT_MAX),
+        text => model::parse_duration(text)
+            .map_err(|_| Failure::bad_request("Invalid wait time"))?
+            .min(WAIT_MAX),
     };
     let deadline = Instant::now() + wait;
     let local = &call.state.agent.local;
@@ -73,7 +79,8 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
         let reply = reply?;
         let timed_out = Instant::now() >= deadline;
         if wanted.is_empty() || wanted != hash || timed_out {
-            let value = HeaderValue::try_from(hash).map_err(|error| Failure::internal(error.to_string()))?;
+            let value = HeaderValue::try_from(hash)
+                .map_err(|error| Failure::internal(error.to_string()))?;
             return Ok(reply.with_header(CONTENT_HASH, value));
         }
         // After a change or the timeout, the service is read again.
@@ -84,7 +91,8 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
 /// `PUT /v1/agent/service/register`
 pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let mut spec: ServiceSpec = crate::decode::read_definition(&lenient::Node::parse(&call.take_body().await?)?)?;
+    let mut spec: ServiceSpec =
+        crate::decode::read_definition(&lenient::Node::parse(&call.take_body().await?)?)?;
     if spec.token == Token::default() {
         spec.token = call.token();
     }
@@ -113,7 +121,9 @@ pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
     let enable = enable_of(call)?;
     let author = authorize::of_service(call, &id).await?;
     let local = &call.state.agent.local;
-    local.set_service_maintenance(&id, enable, call.query.text("reason"), call.token(), &author).await?;
+    local
+        .set_service_maintenance(&id, enable, call.query.text("reason"), call.token(), &author)
+        .await?;
     registered(call).await
 }
 
@@ -121,7 +131,11 @@ pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
 pub async fn maintenance(call: &Call<'_>) -> HttpResult {
     let enable = enable_of(call)?;
     let author = authorize::author(call).await?;
-    call.state.agent.local.set_node_maintenance(enable, call.query.text("reason"), call.token(), &author).await?;
+    call.state
+        .agent
+        .local
+        .set_node_maintenance(enable, call.query.text("reason"), call.token(), &author)
+        .await?;
     registered(call).await
 }
 
@@ -139,7 +153,8 @@ pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
             let body = if is_text(call) {
                 Reply::json_of(&reason)?
             } else {
-                let none = HealthView { aggregated_status: "critical", service: None, checks: None };
+                let none =
+                    HealthView { aggregated_status: "critical", service: None, checks: None };
                 Reply::json_of(&none)?
             };
             return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
@@ -162,14 +177,17 @@ pub async fn service_health_by_name(call: &Call<'_>) -> HttpResult {
     caller.require(Resource::Service, &name, Level::Read)?;
     call.state.agent.local.with_registry(|registry| {
         let named = registry.services().values().filter(|entry| *entry.service.service == *name);
-        let all: Vec<HealthView<'_>> =
-            named.map(|entry| health_of(registry, &caller, &entry.service, &call.state.datacenter)).collect();
+        let all: Vec<HealthView<'_>> = named
+            .map(|entry| health_of(registry, &caller, &entry.service, &call.state.datacenter))
+            .collect();
         if all.is_empty() {
             let reason = format!("ServiceName {name} Not Found");
-            let body = if is_text(call) { plain_text(reason.clone()) } else { Reply::json_of(&all)? };
+            let body =
+                if is_text(call) { plain_text(reason.clone()) } else { Reply::json_of(&all)? };
             return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
         }
-        let worst = all.iter().map(|health| health.aggregated_status).max_by_key(|status| severity(status));
+        let worst =
+            all.iter().map(|health| health.aggregated_status).max_by_key(|status| severity(status));
         answer_health(call, worst.unwrap_or("passing"), Reply::json_of(&all)?)
     })
 }
@@ -180,7 +198,8 @@ fn is_text(call: &Call<'_>) -> bool {
 
 /// Returns text without a charset in the content type, as in Consul.
 fn plain_text(text: String) -> Reply {
-    Reply::text(StatusCode::OK, text).with_header(CONTENT_TYPE, HeaderValue::from_static("text/plain"))
+    Reply::text(StatusCode::OK, text)
+        .with_header(CONTENT_TYPE, HeaderValue::from_static("text/plain"))
 }
 
 fn reasoned(reply: Reply, reason: &str) -> HttpResult {
@@ -210,8 +229,8 @@ fn answer_health(call: &Call<'_>, status: &'static str, json: Reply) -> HttpResu
     reasoned(reply.with_status(code), status)
 }
 
-/// Returns the health of an instance: its own checks, then those of the node. Hidden checks of the node only count for
-/// the status, so that load balancers still notice its maintenance.
+/// Returns the health of an instance: its own checks, then those of the node. Hidden checks of the
+/// node only count for the status, so that load balancers still notice its maintenance.
 fn health_of<'a>(
     registry: &'a Registry,
     caller: &Caller,
@@ -219,12 +238,18 @@ fn health_of<'a>(
     datacenter: &'a str,
 ) -> HealthView<'a> {
     let of = |id: &str| -> Vec<&HealthCheck> {
-        registry.checks().values().map(|entry| &*entry.check).filter(|check| *check.service_id == *id).collect()
+        registry
+            .checks()
+            .values()
+            .map(|entry| &*entry.check)
+            .filter(|check| *check.service_id == *id)
+            .collect()
     };
     let mut checks = of(&service.id);
     checks.extend(of(""));
-    let is_visible =
-        |check: &&HealthCheck| !check.service_id.is_empty() || caller.allows(Resource::Node, &*check.node, Level::Read);
+    let is_visible = |check: &&HealthCheck| {
+        !check.service_id.is_empty() || caller.allows(Resource::Node, &*check.node, Level::Read)
+    };
     HealthView {
         aggregated_status: aggregate(checks.iter().copied()),
         service: Some(AgentService::new(service, datacenter)),

@@ -1,4 +1,5 @@
-//! Tests of the agent endpoints without servers: responses based on local registrations, and their wording.
+//! Tests of the agent endpoints without servers: responses based on local registrations, and their
+//! wording.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,12 @@ use crate::control::ControlRequest;
 use crate::dispatch::handle;
 use crate::standalone::StandaloneAgent;
 
-async fn send_request(state: &Arc<HttpState>, method: &str, path: &str, body: &str) -> (u16, String) {
+async fn send_request(
+    state: &Arc<HttpState>,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> (u16, String) {
     let request = Request::builder()
         .method(method)
         .uri(format!("/v1/agent/{path}"))
@@ -76,8 +82,20 @@ const EXCHANGES: &[(&str, &str, &str, u16, &str)] = &[
     ("PUT", "check/warn/service:web?note=hot", "", 200, ""),
     ("GET", "health/service/id/web?format=text", "", 429, "warning"),
     ("PUT", "check/update/service:web", r#"{"Status":"x"}"#, 400, "Invalid check status: 'x'"),
-    ("PUT", "check/update/service:web", "", 400, "Request decode failed: invalid JSON: the text is empty"),
-    ("PUT", "check/update/service:web", r#"{"Status":"passing","Output":"0123456789abcdefghij"}"#, 200, ""),
+    (
+        "PUT",
+        "check/update/service:web",
+        "",
+        400,
+        "Request decode failed: invalid JSON: the text is empty",
+    ),
+    (
+        "PUT",
+        "check/update/service:web",
+        r#"{"Status":"passing","Output":"0123456789abcdefghij"}"#,
+        200,
+        "",
+    ),
     (
         "GET",
         "checks",
@@ -101,8 +119,20 @@ const EXCHANGES: &[(&str, &str, &str, u16, &str)] = &[
         400,
         r#"Request decode failed: TTL: time: missing unit in duration "60""#,
     ),
-    ("PUT", "check/register", r#"{"Name":"c","TTL":"1s","ServiceID":"zzz"}"#, 404, r#"ServiceID "zzz" does not exist"#),
-    ("PUT", "check/register", r#"{"Name":"c","TTL":true}"#, 400, "Invalid check: TTL must be > 0 for TTL checks"),
+    (
+        "PUT",
+        "check/register",
+        r#"{"Name":"c","TTL":"1s","ServiceID":"zzz"}"#,
+        404,
+        r#"ServiceID "zzz" does not exist"#,
+    ),
+    (
+        "PUT",
+        "check/register",
+        r#"{"Name":"c","TTL":true}"#,
+        400,
+        "Invalid check: TTL must be > 0 for TTL checks",
+    ),
     ("PUT", "check/register", r#"{"Name":"c","TTL":1.5}"#, 200, ""),
     ("PUT", "check/deregister/c", "", 200, ""),
     (
@@ -126,7 +156,13 @@ const EXCHANGES: &[(&str, &str, &str, u16, &str)] = &[
     ("PUT", "service/maintenance/web?enable=true", "", 200, ""),
     ("GET", "health/service/name/web?format=text", "", 503, "maintenance"),
     ("PUT", "service/maintenance/web?enable=0", "", 200, ""),
-    ("GET", "health/service/id/none", "", 404, r#"{"AggregatedStatus":"critical","Service":null,"Checks":null}"#),
+    (
+        "GET",
+        "health/service/id/none",
+        "",
+        404,
+        r#"{"AggregatedStatus":"critical","Service":null,"Checks":null}"#,
+    ),
     ("GET", "health/service/id/none?format=text", "", 404, r#""ServiceId none not found""#),
     ("GET", "health/service/name/none", "", 404, "[]"),
     ("GET", "health/service/id/", "", 500, "Bad request: Missing serviceID"),
@@ -145,7 +181,13 @@ const EXCHANGES: &[(&str, &str, &str, u16, &str)] = &[
     ("PUT", "service/deregister//a//b", "", 200, ""),
     ("GET", "services", "", 200, "{}"),
     ("GET", "checks", "", 200, "{}"),
-    ("PUT", "join/", "", 500, "1 error occurred:\n\t* Failed to resolve : lookup : no such host\n\n"),
+    (
+        "PUT",
+        "join/",
+        "",
+        500,
+        "1 error occurred:\n\t* Failed to resolve : lookup : no such host\n\n",
+    ),
     ("PUT", "force-leave/zz", "", 500, "agent: No node found with name 'zz'"),
     ("PUT", "services", "", 405, "method PUT not allowed"),
 ];
@@ -166,16 +208,19 @@ async fn a_hash_query_waits_for_a_change_of_the_service() {
     let (_, before) = send_request(&agent.state, "GET", "service/web", "").await;
     let after = before.split(r#""ContentHash":""#).nth(1).expect("a hash");
     let hash = after.split('"').next().expect("its end").to_owned();
-    let (_, same) = send_request(&agent.state, "GET", &format!("service/web?hash={hash}&wait=10ms"), "").await;
+    let (_, same) =
+        send_request(&agent.state, "GET", &format!("service/web?hash={hash}&wait=10ms"), "").await;
     assert_eq!(same, before);
 
     let state = Arc::clone(&agent.state);
-    let waiting =
-        tokio::spawn(
-            async move { send_request(&state, "GET", &format!("service/web?hash={hash}&wait=60s"), "").await },
-        );
+    let waiting = tokio::spawn(async move {
+        send_request(&state, "GET", &format!("service/web?hash={hash}&wait=60s"), "").await
+    });
     send_request(&agent.state, "PUT", "service/register", r#"{"Name":"web","Port":2}"#).await;
-    let (_, after) = tokio::time::timeout(Duration::from_secs(10), waiting).await.expect("woken").expect("answered");
+    let (_, after) = tokio::time::timeout(Duration::from_secs(10), waiting)
+        .await
+        .expect("woken")
+        .expect("answered");
     assert!(after.contains(r#""Port":2"#), "{after}");
 }
 
@@ -194,7 +239,10 @@ async fn self_and_members_identify_the_agent() {
     let members: Vec<model::AgentMember> = serde_json::from_str(&text).expect("members");
     assert_eq!(members.len(), 1);
     assert_eq!((members[0].name.as_str(), members[0].status), ("n1", 1));
-    assert_eq!(send_request(&agent.state, "GET", "members?wan=1", "").await, (200, "[]".to_owned()));
+    assert_eq!(
+        send_request(&agent.state, "GET", "members?wan=1", "").await,
+        (200, "[]".to_owned())
+    );
 }
 
 #[tokio::test]
@@ -206,7 +254,9 @@ async fn leave_and_reload_are_sent_to_the_agent() {
         (refused, send_request(&state, "PUT", "leave", "").await)
     });
     match agent.control.recv().await {
-        Some(ControlRequest::Reload(response)) => response.send(Err("bad".to_owned())).expect("still waiting"),
+        Some(ControlRequest::Reload(response)) => {
+            response.send(Err("bad".to_owned())).expect("still waiting")
+        }
         other => panic!("not a reload: {other:?}"),
     }
     match agent.control.recv().await {

@@ -27,7 +27,8 @@ pub struct HealthView<'a> {
     pub checks: Option<Vec<Json>>,
 }
 
-/// Returns a check in the format of the local health endpoints: without its type, with an empty definition.
+/// Returns a check in the format of the local health endpoints: without its type, with an empty
+/// definition.
 #[must_use]
 pub fn check_of_health(check: &HealthCheck) -> Json {
     json!({
@@ -55,7 +56,9 @@ pub fn check_of_health(check: &HealthCheck) -> Json {
 #[must_use]
 pub fn aggregate<'a>(checks: impl Iterator<Item = &'a HealthCheck>) -> &'static str {
     let rank = |check: &HealthCheck| {
-        if &*check.check_id == NODE_MAINTENANCE || check.check_id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
+        if &*check.check_id == NODE_MAINTENANCE
+            || check.check_id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+        {
             return 3;
         }
         match check.status.known() {
@@ -79,7 +82,8 @@ mod tests {
 
     #[test]
     fn the_worst_check_counts_and_maintenance_is_the_worst() {
-        let (good, hot, bad) = (check("a", "passing"), check("b", "warning"), check("c", "critical"));
+        let (good, hot, bad) =
+            (check("a", "passing"), check("b", "warning"), check("c", "critical"));
         let maintenance = check("_service_maintenance:web", "critical");
         assert_eq!(aggregate([].into_iter()), "passing");
         assert_eq!(aggregate([&good, &hot].into_iter()), "warning");

@@ -1,5 +1,5 @@
-//! Dispatching of requests: finds the endpoint, checks its conditions and calls its handler. The responses 404, 405
-//! with `Allow`, `OPTIONS` and redirects are derived from the route table.
+//! Dispatching of requests: finds the endpoint, checks its conditions and calls its handler. The
+//! responses 404, 405 with `Allow`, `OPTIONS` and redirects are derived from the route table.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -57,7 +57,10 @@ fn find(path: &[u8]) -> RouteMatch<'_> {
     }
     match best {
         Some((route, tail)) => RouteMatch::Route(route, tail),
-        None if routes.iter().any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) => {
+        None if routes
+            .iter()
+            .any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) =>
+        {
             RouteMatch::AddSlash
         }
         None => RouteMatch::Nothing,
@@ -80,7 +83,8 @@ impl Route {
 pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>) -> Response {
     let (head, body) = request.into_parts();
     if head.version == Version::HTTP_11 && !head.headers.contains_key(HOST) {
-        let failure = Failure::bad_request("400 Bad Request: missing required Host header").closing();
+        let failure =
+            Failure::bad_request("400 Bad Request: missing required Host header").closing();
         return plain(Err(failure)).await;
     }
     let raw_query = head.uri.query().unwrap_or_default();
@@ -94,38 +98,53 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
         Path::Bad => return plain(Err(Failure::bad_request("400 Bad Request"))).await,
     };
     let (route, path_suffix) = match find(&path) {
-        RouteMatch::Route(route, suffix) if is_literal(route.pattern, suffix, head.uri.path()) => (route, suffix),
-        _ if path.windows(2).any(|pair| pair == b"//") => return redirect(&head.method, shortest(&path), raw_query),
+        RouteMatch::Route(route, suffix) if is_literal(route.pattern, suffix, head.uri.path()) => {
+            (route, suffix)
+        }
+        _ if path.windows(2).any(|pair| pair == b"//") => {
+            return redirect(&head.method, shortest(&path), raw_query);
+        }
         RouteMatch::Route(route, suffix) => (route, suffix),
         RouteMatch::AddSlash => {
             let target = format!("{}/", super::escape::encode_path(&path));
             return redirect(&head.method, target, raw_query);
         }
         RouteMatch::Nothing if let Some(ui) = &state.ui => return page(ui, &head, &path).await,
-        RouteMatch::Nothing if *path == *b"/" => return plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
+        RouteMatch::Nothing if *path == *b"/" => {
+            return plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await;
+        }
         RouteMatch::Nothing => return plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     };
     let query = match Query::parse(raw_query) {
         Ok(query) => query,
-        Err(error) => return plain(Err(Failure::bad_request(format!("Bad request: {error}")))).await,
+        Err(error) => {
+            return plain(Err(Failure::bad_request(format!("Bad request: {error}")))).await;
+        }
     };
-    let render_options =
-        RenderOptions { pretty: state.pretty_always || query.has("pretty"), gzip: gzip::is_accepted(&head.headers) };
+    let render_options = RenderOptions {
+        pretty: state.pretty_always || query.has("pretty"),
+        gzip: gzip::is_accepted(&head.headers),
+    };
     if let Err(failure) = state.policy.check_blocked(&path) {
         return render_with_headers(&state, Err(failure), render_options).await;
     }
-    let Some(endpoint) = route.endpoints.iter().find(|endpoint| endpoint.method == head.method) else {
+    let Some(endpoint) = route.endpoints.iter().find(|endpoint| endpoint.method == head.method)
+    else {
         let reply = match head.method {
-            Method::OPTIONS => Ok(Reply::empty(StatusCode::OK).with_header(http::header::ALLOW, route.allowed())),
+            Method::OPTIONS => {
+                Ok(Reply::empty(StatusCode::OK).with_header(http::header::ALLOW, route.allowed()))
+            }
             _ => Err(Failure::method_not_allowed(&head.method, route.allowed())),
         };
         return render_with_headers(&state, reply, render_options).await;
     };
     let client = head.extensions.get::<Client>().map(|client| client.0);
-    let is_discovery = ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
+    let is_discovery =
+        ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
     let (headers, body) = (&head.headers, Mutex::new(body));
     let forwarding = Forwarding::new(route.pattern);
-    let mut call = Call { state: &state, path_suffix, is_discovery, query, headers, client, body, forwarding };
+    let mut call =
+        Call { state: &state, path_suffix, is_discovery, query, headers, client, body, forwarding };
     // The route decides, because a path has many spellings.
     let logged_path = if precedes_secret(route.pattern) { route.pattern } else { head.uri.path() };
     let record = match &state.audit {
@@ -134,7 +153,9 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
     };
     let started = Instant::now();
     // The span contains neither the path nor the query string, because both may contain secrets.
-    let span = Span::of_request(traceparent(&head.headers), || format!("{} {}", head.method, route.pattern));
+    let span = Span::of_request(traceparent(&head.headers), || {
+        format!("{} {}", head.method, route.pattern)
+    });
     let reply = span.run(answer(endpoint, &mut call, &head)).await;
     series_of(endpoint, route.pattern).since(started);
     count_catalog(route.pattern, reply.is_ok());
@@ -150,7 +171,11 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
 }
 
 /// Returns the response of the handler, or that of Consul during a migration.
-async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &http::request::Parts) -> HttpResult {
+async fn answer(
+    endpoint: &Endpoint,
+    call: &mut Call<'_>,
+    head: &http::request::Parts,
+) -> HttpResult {
     loop {
         let reply = permitted(call.state, endpoint, call).await;
         if !call.must_forward() {
@@ -192,10 +217,16 @@ fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCod
 }
 
 /// Renders a response and adds the configured headers.
-async fn render_with_headers(state: &HttpState, reply: HttpResult, render_options: RenderOptions) -> Response {
+async fn render_with_headers(
+    state: &HttpState,
+    reply: HttpResult,
+    render_options: RenderOptions,
+) -> Response {
     let mut response = render(reply, render_options).await;
     if state.translate_wan_addresses {
-        response.headers_mut().insert("x-consul-translate-addresses", HeaderValue::from_static("true"));
+        response
+            .headers_mut()
+            .insert("x-consul-translate-addresses", HeaderValue::from_static("true"));
     }
     state.policy.add_headers(response.headers_mut());
     response
@@ -219,7 +250,8 @@ fn count_catalog(pattern: &str, ok: bool) {
     }
 }
 
-/// Returns the timer of an endpoint, `api.http` with its method and the path as `v1_kv_`. It is created once.
+/// Returns the timer of an endpoint, `api.http` with its method and the path as `v1_kv_`. It is
+/// created once.
 fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Timer {
     static TIMERS: Mutex<BTreeMap<usize, &'static Timer>> = Mutex::new(BTreeMap::new());
     let mut timers = TIMERS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -233,7 +265,8 @@ fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Tim
 
 /// Serves the web UI, and redirects `/` to it.
 async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
-    let is_way = path == b"/" || ui.base().strip_suffix('/').is_some_and(|base| base.as_bytes() == path);
+    let is_way =
+        path == b"/" || ui.base().strip_suffix('/').is_some_and(|base| base.as_bytes() == path);
     if is_way && ui.base() != "/" {
         return redirect(&head.method, ui.base().to_owned(), "");
     }

@@ -4,7 +4,9 @@ use super::*;
 
 fn route_of(path: &str) -> Option<(&'static str, String)> {
     match find(path.as_bytes()) {
-        RouteMatch::Route(route, tail) => Some((route.pattern, String::from_utf8_lossy(tail).into_owned())),
+        RouteMatch::Route(route, tail) => {
+            Some((route.pattern, String::from_utf8_lossy(tail).into_owned()))
+        }
         RouteMatch::AddSlash | RouteMatch::Nothing => None,
     }
 }
@@ -13,7 +15,10 @@ fn route_of(path: &str) -> Option<(&'static str, String)> {
 fn path_suffixes_follow_the_pattern() {
     assert_eq!(route_of("/v1/kv/a/b"), Some(("/v1/kv/", "a/b".to_owned())));
     assert_eq!(route_of("/v1/kv/"), Some(("/v1/kv/", String::new())));
-    assert_eq!(route_of("/v1/catalog/node-services/n"), Some(("/v1/catalog/node-services/", "n".to_owned())));
+    assert_eq!(
+        route_of("/v1/catalog/node-services/n"),
+        Some(("/v1/catalog/node-services/", "n".to_owned()))
+    );
     assert_eq!(route_of("/v1/catalog/nodes/"), None);
     assert_eq!(route_of("/v1/nope"), None);
     assert_eq!(route_of("/v2/kv/a"), None);

@@ -31,14 +31,14 @@ use tower::Service;
 use self::raw_target::Escaping;
 use super::extract::Client;
 use super::limits::{
-    ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
-    STOP_WAIT,
+    ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX,
+    LINGER_WAIT, STOP_WAIT,
 };
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
 use super::{HttpState, dispatch};
 
-/// Serves the API on all sockets until `stop` is canceled, then waits briefly for requests in progress. Unix sockets
-/// are removed at the end.
+/// Serves the API on all sockets until `stop` is canceled, then waits briefly for requests in
+/// progress. Unix sockets are removed at the end.
 ///
 /// # Errors
 /// If a socket cannot be registered with the runtime.
@@ -51,7 +51,8 @@ pub fn serve(
     Box::pin(async move {
         let configured = state.limits.configured;
         let router = Router::new().fallback(dispatch::handle).with_state(state);
-        let waits = Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT };
+        let waits =
+            Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT };
         Server { configured, ..Server::new(router, limiter, waits, stop) }.run(listeners).await
     })
 }
@@ -80,7 +81,12 @@ struct Server {
 }
 
 impl Server {
-    fn new(router: Router, limiter: Arc<ConnectionLimiter>, waits: Timeouts, stop: CancellationToken) -> Self {
+    fn new(
+        router: Router,
+        limiter: Arc<ConnectionLimiter>,
+        waits: Timeouts,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
             router,
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -132,12 +138,13 @@ impl Server {
     async fn serve_accepted(self, accepted: Accepted, permit: OwnedSemaphorePermit) {
         let _permit = permit;
         match accepted {
-            // Unix sockets are protected by their permissions and have no client address for the connection limit.
+            // Unix sockets are protected by their permissions and have no client address for the
+            // connection limit.
             Accepted::Unix(stream) => self.serve_until_shutdown(stream, None).await,
             Accepted::Tcp(stream, peer, tls) => {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
-                    // The rejection is not encrypted even if TLS is enabled, because a handshake would be too
-                    // expensive.
+                    // The rejection is not encrypted even if TLS is enabled, because a handshake
+                    // would be too expensive.
                     refuse(stream).await;
                     return;
                 };
@@ -146,8 +153,8 @@ impl Server {
                 }
                 match tls {
                     None => self.serve_until_shutdown(stream, Some(peer)).await,
-                    // Boxed, because a TLS connection needs five times the memory, which would otherwise be reserved
-                    // for all connections.
+                    // Boxed, because a TLS connection needs five times the memory, which would
+                    // otherwise be reserved for all connections.
                     Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls)).await,
                 }
             }
@@ -171,7 +178,8 @@ impl Server {
     async fn serve_connection<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
         let (router, write_timeout) = (self.router.clone(), self.configured.write_timeout);
         let (least, most) = HEAD_BYTES_BOUNDS;
-        let head_bytes = self.configured.head_bytes.map_or(HEAD_BYTES_MAX, |bytes| bytes.clamp(least, most));
+        let head_bytes =
+            self.configured.head_bytes.map_or(HEAD_BYTES_MAX, |bytes| bytes.clamp(least, most));
         let (stream, body_length) = Escaping::new(stream);
         let service = service_fn(move |mut request: Request<Incoming>| {
             body_length.report(request.body().size_hint().exact());
@@ -186,7 +194,9 @@ impl Server {
             // An error closes the connection.
             match write_timeout {
                 None => Either::Left(response.map_err(|never| -> Elapsed { match never {} })),
-                Some(limit) => Either::Right(Box::pin(timeout(limit, response)).map_ok(|Ok(response)| response)),
+                Some(limit) => Either::Right(
+                    Box::pin(timeout(limit, response)).map_ok(|Ok(response)| response),
+                ),
             }
         });
         let mut connection = http1::Builder::new()
@@ -214,7 +224,8 @@ fn may_wait<T>(request: &Request<T>) -> bool {
     request.uri().query().is_some_and(|query| query.contains("index="))
 }
 
-/// Copies the headers out of the read buffer. Otherwise thousands of blocking queries would each keep their buffer.
+/// Copies the headers out of the read buffer. Otherwise thousands of blocking queries would each
+/// keep their buffer.
 fn detach<T>(request: &mut Request<T>) {
     if let Ok(uri) = Uri::try_from(request.uri().to_string()) {
         *request.uri_mut() = uri;
@@ -226,8 +237,9 @@ fn detach<T>(request: &mut Request<T>) {
     }
 }
 
-/// Closes a connection after the client has received the last response. Closing it with unread data would reset the
-/// connection, and the client could lose a response that it has not read yet, such as the rejection of a large body.
+/// Closes a connection after the client has received the last response. Closing it with unread data
+/// would reset the connection, and the client could lose a response that it has not read yet, such
+/// as the rejection of a large body.
 async fn close<S: Wire>(mut stream: S) {
     let unread = async {
         stream.shutdown().await?;
@@ -247,7 +259,8 @@ async fn close<S: Wire>(mut stream: S) {
 }
 
 async fn refuse(mut stream: TcpStream) {
-    const ANSWER: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
+    const ANSWER: &[u8] =
+        b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
         Your IP is issuing too many concurrent connections, please rate limit your calls\n";
     // Ignore errors, because the client may have disconnected.
     let _ = stream.write_all(ANSWER).await;

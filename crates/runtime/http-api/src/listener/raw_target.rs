@@ -1,10 +1,11 @@
 //! Escaping of request targets before the HTTP library parses them.
 //!
-//! People type `?filter=Node=="n1"` as it is, and Consul accepts it. The library refuses some of these characters, and
-//! cuts a target at `#`.
+//! People type `?filter=Node=="n1"` as it is, and Consul accepts it. The library refuses some of
+//! these characters, and cuts a target at `#`.
 //!
-//! Only the library decides where a request ends: it reports the length of each body through [`BodyLength`]. After a
-//! body without a known length, the rest of the connection is passed on unchanged. So no body is ever modified.
+//! Only the library decides where a request ends: it reports the length of each body through
+//! [`BodyLength`]. After a body without a known length, the rest of the connection is passed on
+//! unchanged. So no body is ever modified.
 
 use std::io;
 use std::pin::Pin;
@@ -52,7 +53,9 @@ impl Part {
         let mut at = 0;
         while let Some(byte) = bytes.get(at) {
             let (next, length) = match (*self, byte) {
-                (Self::HeadEnd, _) | (Self::Target, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..) => break,
+                (Self::HeadEnd, _) | (Self::Target, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..) => {
+                    break;
+                }
                 (Self::Unknown, _) => return bytes.len(),
                 (Self::Body(0), _) => (Self::Method, 0),
                 (Self::Body(left), _) => {
@@ -60,7 +63,9 @@ impl Part {
                     (Self::Body(left - length), length as usize)
                 }
                 (Self::Method, b' ') => (Self::Target, 1),
-                (Self::Target | Self::Line, b'\n') | (Self::LineStart, b'\r') => (Self::LineStart, 1),
+                (Self::Target | Self::Line, b'\n') | (Self::LineStart, b'\r') => {
+                    (Self::LineStart, 1)
+                }
                 (Self::LineStart, b'\n') => (Self::HeadEnd, 1),
                 (Self::Target, b' ') | (Self::LineStart, _) => (Self::Line, 1),
                 (same @ (Self::Method | Self::Target | Self::Line), _) => (same, 1),
@@ -88,7 +93,16 @@ impl<S> Escaping<S> {
     pub(super) fn new(stream: S) -> (Self, BodyLength) {
         let length = BodyLength(Arc::new(AtomicU64::new(UNKNOWN)));
         let body_length = length.clone();
-        (Self { stream, part: Part::Method, body_length, escape: Bytes::new(), held: Bytes::new() }, length)
+        (
+            Self {
+                stream,
+                part: Part::Method,
+                body_length,
+                escape: Bytes::new(),
+                held: Bytes::new(),
+            },
+            length,
+        )
     }
 
     /// Returns the connection.
@@ -117,7 +131,11 @@ impl<S> Escaping<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.part == Part::HeadEnd {
             this.part = this.body_length.take().map_or(Part::Unknown, Part::Body);
@@ -135,7 +153,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

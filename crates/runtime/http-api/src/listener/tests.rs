@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 use super::super::sockets::bind;
 use super::*;
 
-const WAITS: Timeouts = Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400) };
+const WAITS: Timeouts =
+    Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400) };
 
 struct Running {
     address: SocketAddr,
@@ -25,8 +26,10 @@ fn start(router: Router, per_client_max: usize, waits: Timeouts) -> Running {
     let listeners = bind(&[address.parse().expect("an address")], None).expect("a free port");
     let address = listeners[0].local_addr().expect("bound");
     let stop = CancellationToken::new();
-    let ended =
-        tokio::spawn(Server::new(router, ConnectionLimiter::new(per_client_max), waits, stop.clone()).run(listeners));
+    let ended = tokio::spawn(
+        Server::new(router, ConnectionLimiter::new(per_client_max), waits, stop.clone())
+            .run(listeners),
+    );
     Running { address, stop, ended }
 }
 
@@ -64,7 +67,9 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
     read_ok(&mut first).await;
     let refused = read_all(TcpStream::connect(running.address).await.expect("listening")).await;
     assert!(refused.starts_with("HTTP/1.1 429 "), "{refused}");
-    assert!(refused.ends_with("Your IP is issuing too many concurrent connections, please rate limit your calls\n"));
+    assert!(refused.ends_with(
+        "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
+    ));
     // The first connection can still be used.
     first.write_all(OK).await.expect("connected");
     read_ok(&mut first).await;
@@ -72,7 +77,8 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
 
 #[tokio::test]
 async fn an_answer_arrives_although_the_request_was_not_read() {
-    let router = Router::new().route("/refuse", put(|| async { ([("connection", "close")], "no") }));
+    let router =
+        Router::new().route("/refuse", put(|| async { ([("connection", "close")], "no") }));
     let running = start(router, 0, WAITS);
     let head = b"PUT /refuse HTTP/1.1\r\nHost: x\r\nContent-Length: 2000000\r\n\r\n";
     let mut stream = connect(running.address, head).await;
@@ -157,12 +163,20 @@ async fn stopping_waits_for_requests_and_then_aborts_them() {
 #[tokio::test]
 async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
     let echo = |uri: Uri, body: String| async move { format!("[{uri} {body}]") };
-    let server = Server::new(Router::new().fallback(echo), ConnectionLimiter::new(1), WAITS, CancellationToken::new());
+    let server = Server::new(
+        Router::new().fallback(echo),
+        ConnectionLimiter::new(1),
+        WAITS,
+        CancellationToken::new(),
+    );
     let decoy = "\r\n\r\nGET /\"<> HTTP/1.1\r\n\r\n";
     let requests = [
         "\r\nGET /a<b>`#?f=N==\"é\" HTTP/1.1\r\nX: a \"b\"\r\n\r\n".to_owned(),
         format!("PUT /\" HTTP/1.1\nContent-Length: {}\n\n{decoy}", decoy.len()),
-        format!("PUT /< HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{decoy}\r\n0\r\n\r\n", decoy.len()),
+        format!(
+            "PUT /< HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{decoy}\r\n0\r\n\r\n",
+            decoy.len()
+        ),
         "GET /end HTTP/1.1\r\nConnection: close\r\n\r\n".to_owned(),
     ];
     let requests = requests.concat();
@@ -178,7 +192,9 @@ async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
         );
         assert!(written.is_ok() && read.is_ok());
         let first = "[/a%3Cb%3E%60%23?f=N==%22%C3%A9%22 ]".to_owned();
-        for echoed in [first, format!("[/%22 {decoy}]"), format!("[/%3C {decoy}]"), "[/end ]".to_owned()] {
+        for echoed in
+            [first, format!("[/%22 {decoy}]"), format!("[/%3C {decoy}]"), "[/end ]".to_owned()]
+        {
             assert!(text.contains(&echoed), "{capacity}: {echoed:?} is not in {text:?}");
         }
     }

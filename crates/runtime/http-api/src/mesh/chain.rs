@@ -16,7 +16,8 @@ pub async fn compile(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let overrides = if body.is_empty() { Overrides::default() } else { read_overrides(&body)? };
     let datacenter = [call.query.text("compile-dc"), call.query.text("dc"), &call.state.datacenter];
-    let datacenter = datacenter.into_iter().find(|name| !name.is_empty()).unwrap_or_default().to_owned();
+    let datacenter =
+        datacenter.into_iter().find(|name| !name.is_empty()).unwrap_or_default().to_owned();
     let query = Query::Mesh(MeshQuery::Chain { service, datacenter, overrides });
     let reply = call.catalog_read(options, query).await?;
     Ok(call.mark_uncached(reply))
@@ -32,7 +33,9 @@ pub(crate) struct ChainOverrides {
 }
 
 fn read_overrides(body: &[u8]) -> Result<Overrides, Failure> {
-    let wrong = |error: String| Failure::bad_request(format!("Bad request: Request decoding failed: {error}"));
+    let wrong = |error: String| {
+        Failure::bad_request(format!("Bad request: Request decoding failed: {error}"))
+    };
     let given: ChainOverrides = read(body).map_err(|error| wrong(error.to_string()))?;
     let connect_timeout = given.override_connect_timeout.0;
     let mesh_gateway = given.override_mesh_gateway.mode;

@@ -13,7 +13,9 @@ use crate::reply::{Failure, HttpResult, Reply};
 /// Writes a config entry.
 pub async fn put(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
-    let wrong = |error: String| Failure::bad_request(format!("Bad request: Request decoding failed: {error}"));
+    let wrong = |error: String| {
+        Failure::bad_request(format!("Bad request: Request decoding failed: {error}"))
+    };
     let body = call.take_body().await?;
     let body: model::Json = read(&body).map_err(|error| wrong(error.to_string()))?;
     let parsed = ::config::read_entry(&body).map_err(|error| wrong(error.to_string()))?;
@@ -39,11 +41,15 @@ fn cas_of(call: &Call<'_>) -> Result<Option<u64>, Failure> {
 pub async fn get(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let path = String::from_utf8_lossy(call.path_suffix).into_owned();
-    let kind_of = |text: &str| text.parse::<EntryKind>().map_err(|error| Failure::internal(error.to_string()));
+    let kind_of = |text: &str| {
+        text.parse::<EntryKind>().map_err(|error| Failure::internal(error.to_string()))
+    };
     let Some((kind, name)) = path.split_once('/') else {
         let kind = if path.is_empty() { None } else { Some(kind_of(&path)?) };
         let (meta, reply) = send_request(call, MeshQuery::ConfigEntries { kind }).await?;
-        return Ok(reply.unwrap_or_else(|| Reply::json(Bytes::from_static(b"[]"))).with_read(&meta));
+        return Ok(reply
+            .unwrap_or_else(|| Reply::json(Bytes::from_static(b"[]")))
+            .with_read(&meta));
     };
     let query = MeshQuery::ConfigEntry { kind: kind_of(kind)?, name: name.to_owned() };
     let (meta, reply) = send_request(call, query).await?;
@@ -59,9 +65,13 @@ pub async fn delete(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let path = String::from_utf8_lossy(call.path_suffix).into_owned();
     let Some((kind, name)) = path.split_once('/') else {
-        return Err(Failure::new(StatusCode::NOT_FOUND, "Must provide both a kind and name to delete"));
+        return Err(Failure::new(
+            StatusCode::NOT_FOUND,
+            "Must provide both a kind and name to delete",
+        ));
     };
-    let kind = kind.parse::<EntryKind>().map_err(|error| Failure::bad_request(error.to_string()))?;
+    let kind =
+        kind.parse::<EntryKind>().map_err(|error| Failure::bad_request(error.to_string()))?;
     let cas = cas_of(call)?;
     let write = MeshWrite::DeleteEntry { kind, name: name.to_owned(), cas };
     let is_done = call.write_in(call.query.text("dc"), write.into()).await?;

@@ -18,9 +18,14 @@ async fn known(call: &Call<'_>) -> Result<Option<Json>, Failure> {
     if active.is_none_or(str::is_empty) { Ok(None) } else { Ok(roots) }
 }
 
-/// Returns an error if the mesh is disabled on this agent and the servers have no certificate authority.
+/// Returns an error if the mesh is disabled on this agent and the servers have no certificate
+/// authority.
 async fn require(call: &Call<'_>) -> Result<(), Failure> {
-    if call.state.has_mesh || known(call).await?.is_some() { Ok(()) } else { Err(Failure::internal(DISABLED)) }
+    if call.state.has_mesh || known(call).await?.is_some() {
+        Ok(())
+    } else {
+        Err(Failure::internal(DISABLED))
+    }
 }
 
 /// Returns the roots of the mesh.
@@ -36,12 +41,18 @@ pub async fn roots(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the root certificates in PEM format.
 async fn certificates(call: &Call<'_>) -> HttpResult {
-    let roots = read_json(call, MeshQuery::CaRoots).await?.and_then(|mut roots| roots.get_mut("Roots").map(Json::take));
-    let roots: Vec<CaRoot> = serde_json::from_value(roots.unwrap_or_default())
-        .map_err(|error| Failure::internal(format!("invalid response from the servers: {error}")))?;
+    let roots = read_json(call, MeshQuery::CaRoots)
+        .await?
+        .and_then(|mut roots| roots.get_mut("Roots").map(Json::take));
+    let roots: Vec<CaRoot> =
+        serde_json::from_value(roots.unwrap_or_default()).map_err(|error| {
+            Failure::internal(format!("invalid response from the servers: {error}"))
+        })?;
     let chain: String = roots
         .iter()
-        .flat_map(|root| std::iter::once(&root.root_cert).chain(root.intermediate_certs.iter().flatten()))
+        .flat_map(|root| {
+            std::iter::once(&root.root_cert).chain(root.intermediate_certs.iter().flatten())
+        })
         .map(String::as_str)
         .collect();
     let kind = HeaderValue::from_static("application/pem-certificate-chain");
@@ -64,14 +75,18 @@ pub async fn configuration(call: &mut Call<'_>) -> HttpResult {
 /// Changes the configuration of the certificate authority.
 pub async fn configure(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
-    let wrong = |error| Failure::bad_request(format!("Bad request: Request decode failed: {error}"));
-    let CaBody { provider, config, state, force_without_cross_signing } = read(&body).map_err(wrong)?;
+    let wrong =
+        |error| Failure::bad_request(format!("Bad request: Request decode failed: {error}"));
+    let CaBody { provider, config, state, force_without_cross_signing } =
+        read(&body).map_err(wrong)?;
     let (config, state) = (Json::clone(&config), state.as_ref().map(model::to_value));
     let change = CaChange { provider, config, state, force_without_cross_signing };
     if call.write_in(call.query.text("dc"), MeshWrite::SetCa(change).into()).await? {
         return Ok(Reply::empty(StatusCode::OK));
     }
-    Err(Failure::internal("the certificate authority was changed by another request meanwhile; try again"))
+    Err(Failure::internal(
+        "the certificate authority was changed by another request meanwhile; try again",
+    ))
 }
 
 /// Returns the leaf certificate of a service with its private key.
@@ -90,14 +105,18 @@ pub async fn leaf(call: &mut Call<'_>) -> HttpResult {
         let roots = known(call).await?.ok_or_else(|| Failure::internal(DISABLED))?;
         let trust_domain = roots["TrustDomain"].as_str().unwrap_or_default().to_owned();
         let datacenter = call.state.datacenter.clone();
-        let uri = Identity::Service { trust_domain, datacenter, name: service.clone() }.uri().replace("%2F", "/");
+        let uri = Identity::Service { trust_domain, datacenter, name: service.clone() }
+            .uri()
+            .replace("%2F", "/");
         return Err(Failure::internal(format!("SPIFFE ID is not in the expected format: {uri}")));
     }
     let options = call.read_options_of_all()?;
     let wait = server::blocking::wait_time(options.wait_ms, rand::random());
     let (leaf_certificates, backend) = (&call.state.leaf_certificates, &call.state.backend);
     let deadline = Instant::now() + wait;
-    let (leaf, is_hit) = leaf_certificates.get(backend, (&service, &[]), &token, options.min_index, deadline).await?;
+    let (leaf, is_hit) = leaf_certificates
+        .get(backend, (&service, &[]), &token, options.min_index, deadline)
+        .await?;
     if options.min_index > 0 {
         // The permissions may have changed during the wait.
         call.caller().await?.require(resource, &service, level)?;
@@ -107,7 +126,9 @@ pub async fn leaf(call: &mut Call<'_>) -> HttpResult {
     if !is_hit {
         return Ok(reply.with_header(name, HeaderValue::from_static("MISS")));
     }
-    Ok(reply.with_header(name, HeaderValue::from_static("HIT")).with_header(http::header::AGE, HeaderValue::from(0)))
+    Ok(reply
+        .with_header(name, HeaderValue::from_static("HIT"))
+        .with_header(http::header::AGE, HeaderValue::from(0)))
 }
 
 /// Change of the certificate authority.

@@ -21,7 +21,8 @@ const ATTEMPTS_MAX: usize = 5;
 /// Lists the services that are exported to other clusters, or imported from them.
 pub async fn list(call: &mut Call<'_>, query: MeshQuery) -> HttpResult {
     let (meta, reply) = send_request(call, query).await?;
-    let reply = reply.ok_or_else(|| Failure::internal("the server did not return a list of services"))?;
+    let reply =
+        reply.ok_or_else(|| Failure::internal("the server did not return a list of services"))?;
     Ok(reply.with_read(&meta))
 }
 
@@ -33,35 +34,43 @@ struct Assignment {
     manual_vips: Option<Vec<String>>,
 }
 
-/// Assigns virtual IP addresses to a service. Addresses of other services are reassigned, and these services are
-/// returned.
+/// Assigns virtual IP addresses to a service. Addresses of other services are reassigned, and these
+/// services are returned.
 pub async fn assign_virtual_ips(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
-    let given: Assignment = read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
+    let given: Assignment =
+        read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
     let addresses: BTreeSet<String> = given.manual_vips.unwrap_or_default().into_iter().collect();
     if given.service.is_empty() {
         return Err(wrong("Service is required".to_owned()));
     }
     if addresses.len() > MANUAL_ADDRESSES_MAX {
-        return Err(wrong(format!("a service can have at most {MANUAL_ADDRESSES_MAX} manual virtual IPs")));
+        return Err(wrong(format!(
+            "a service can have at most {MANUAL_ADDRESSES_MAX} manual virtual IPs"
+        )));
     }
     if let Some(address) = addresses.iter().find(|address| address.parse::<Ipv4Addr>().is_err()) {
         return Err(wrong(format!("{address:?} is not a valid IPv4 address")));
     }
     let service = ServiceName::new(given.service);
     for _ in 0..ATTEMPTS_MAX {
-        let query = MeshQuery::VirtualIpChange { service: service.clone(), addresses: addresses.clone() };
+        let query =
+            MeshQuery::VirtualIpChange { service: service.clone(), addresses: addresses.clone() };
         let Some(holders) = read_json(call, query).await? else {
             return Reply::json_of(&json!({"Found": false, "UnassignedFrom": null}));
         };
-        let holders: Vec<String> = Vec::deserialize(holders)
-            .map_err(|error| Failure::internal(format!("invalid response from the servers: {error}")))?;
+        let holders: Vec<String> = Vec::deserialize(holders).map_err(|error| {
+            Failure::internal(format!("invalid response from the servers: {error}"))
+        })?;
         let taken_from = holders.iter().map(|name| ServiceName::from(name.as_str())).collect();
-        let change = VirtualIpChange { service: service.clone(), addresses: addresses.clone(), taken_from };
+        let change =
+            VirtualIpChange { service: service.clone(), addresses: addresses.clone(), taken_from };
         if call.write_in(call.query.text("dc"), MeshWrite::AssignVirtualIps(change).into()).await? {
-            let rendered: Vec<Json> =
-                holders.iter().map(|name| json!({"ServiceName": {"Name": name}, "Peer": ""})).collect();
+            let rendered: Vec<Json> = holders
+                .iter()
+                .map(|name| json!({"ServiceName": {"Name": name}, "Peer": ""}))
+                .collect();
             let rendered = if rendered.is_empty() { Json::Null } else { Json::Array(rendered) };
             return Reply::json_of(&json!({"Found": true, "UnassignedFrom": rendered}));
         }

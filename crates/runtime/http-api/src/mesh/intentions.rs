@@ -21,9 +21,14 @@ const BAD_ID: &str = "failed intention lookup: index error: UUID must be 36 char
 
 async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
     let body = call.take_body().await?;
-    let wrong = |error: lenient::Error| Failure::internal(format!("Failed to decode request body: {error}"));
+    let wrong = |error: lenient::Error| {
+        Failure::internal(format!("Failed to decode request body: {error}"))
+    };
     let mut given = Node::parse(&body).map_err(wrong)?;
-    decode::discard(&mut given, &["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"]);
+    decode::discard(
+        &mut given,
+        &["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"],
+    );
     for field in ["SourcePartition", "DestinationPartition"] {
         if !decode::is_default_tenancy(&decode::take::<String>(&mut given, field).map_err(wrong)?) {
             return Err(Failure::bad_request(format!(
@@ -42,7 +47,8 @@ async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
 fn read_permissions(permissions: Json) -> Result<Vec<Permission>, Failure> {
     let source = Json::from_iter([("Permissions", permissions)]);
     let entry = json!({"Kind": EntryKind::ServiceIntentions, "Sources": [source]});
-    let parsed = ::config::read_entry(&entry).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let parsed =
+        ::config::read_entry(&entry).map_err(|error| Failure::bad_request(error.to_string()))?;
     if let Some(refusal) = parsed.refusal() {
         return Err(Failure::bad_request(refusal));
     }
@@ -51,12 +57,14 @@ fn read_permissions(permissions: Json) -> Result<Vec<Permission>, Failure> {
 
 /// Returns all intentions.
 pub async fn list(call: &mut Call<'_>) -> HttpResult {
-    let (meta, reply) = send_request(call, MeshQuery::Intentions).await.map_err(Failure::with_read_headers)?;
+    let (meta, reply) =
+        send_request(call, MeshQuery::Intentions).await.map_err(Failure::with_read_headers)?;
     let reply = reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))?;
     Ok(reply.with_read(&meta))
 }
 
-/// Creates an intention. The ID is generated here, so that retrying the request does not create a duplicate.
+/// Creates an intention. The ID is generated here, so that retrying the request does not create a
+/// duplicate.
 pub async fn create(call: &mut Call<'_>) -> HttpResult {
     let mut intention = take(call).await?;
     if !intention.id.is_empty() {
@@ -103,7 +111,8 @@ pub async fn delete(call: &mut Call<'_>) -> HttpResult {
 /// Returns the source and destination in the parameters of a request for an exact intention.
 fn exact_ends(call: &Call<'_>) -> Result<(String, String), Failure> {
     let name = |parameter| {
-        let missing = || Failure::bad_request(format!("required query parameter '{parameter}' not set"));
+        let missing =
+            || Failure::bad_request(format!("required query parameter '{parameter}' not set"));
         let text = call.query.get(parameter).ok_or_else(missing)?;
         match split_name(text)? {
             (namespace, name) if namespace == DEFAULT_NAMESPACE => Ok(name),
@@ -118,7 +127,8 @@ fn exact_ends(call: &Call<'_>) -> Result<(String, String), Failure> {
 /// Returns the intention between two services.
 pub async fn get_exact(call: &mut Call<'_>) -> HttpResult {
     let (source, destination) = exact_ends(call)?;
-    let (meta, reply) = send_request(call, MeshQuery::ExactIntention { source, destination }).await?;
+    let (meta, reply) =
+        send_request(call, MeshQuery::ExactIntention { source, destination }).await?;
     let missing = || Reply::text(StatusCode::NOT_FOUND, "Intention not found");
     Ok(reply.unwrap_or_else(missing).with_read(&meta))
 }
@@ -131,8 +141,12 @@ pub async fn put_exact(call: &mut Call<'_>) -> HttpResult {
         return Err(Failure::bad_request("ID must not be specified"));
     }
     let differs = |given: &str, wanted: &str| !given.is_empty() && given != wanted;
-    if differs(&intention.source_name, &source) || differs(&intention.destination_name, &destination) {
-        return Err(Failure::bad_request("the names in the body are others than those of source and destination"));
+    if differs(&intention.source_name, &source)
+        || differs(&intention.destination_name, &destination)
+    {
+        return Err(Failure::bad_request(
+            "the names in the body are others than those of source and destination",
+        ));
     }
     (intention.source_name, intention.destination_name) = (source, destination);
     call.write_in(call.query.text("dc"), MeshWrite::PutIntention(intention).into()).await?;
@@ -154,7 +168,8 @@ fn required<'c>(call: &'c Call<'_>, name: &'static str) -> Result<&'c str, Failu
 
 /// Parses the namespace and name in `[namespace/]name`.
 fn split_name(text: &str) -> Result<(String, String), Failure> {
-    let (namespace, name) = model::split_name(text).map_err(|error| Failure::internal(error.to_string()))?;
+    let (namespace, name) =
+        model::split_name(text).map_err(|error| Failure::internal(error.to_string()))?;
     Ok((namespace.to_owned(), name.to_owned()))
 }
 
@@ -163,7 +178,11 @@ pub async fn matching(call: &mut Call<'_>) -> HttpResult {
     let side = match required(call, "by")? {
         "source" => IntentionSide::Source,
         "destination" => IntentionSide::Destination,
-        _ => return Err(Failure::internal("'by' parameter must be one of 'source' or 'destination'")),
+        _ => {
+            return Err(Failure::internal(
+                "'by' parameter must be one of 'source' or 'destination'",
+            ));
+        }
     };
     required(call, "name")?;
     let names: Vec<String> = call.query.all("name").map(str::to_owned).collect();
@@ -171,7 +190,9 @@ pub async fn matching(call: &mut Call<'_>) -> HttpResult {
         split_name(name)?;
     }
     let (meta, reply) = send_request(call, MeshQuery::IntentionMatch { side, names }).await?;
-    Ok(reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))?.with_read(&meta))
+    Ok(reply
+        .ok_or_else(|| Failure::internal("the server has no list of intentions"))?
+        .with_read(&meta))
 }
 
 /// Returns whether an intention allows a connection between two services.
@@ -181,8 +202,11 @@ pub async fn check(call: &mut Call<'_>) -> HttpResult {
     if !matches!(kind, "" | "consul") {
         return Err(Failure::internal(format!("unsupported SourceType: \"{kind}\"")));
     }
-    let check =
-        IntentionCheck { source: split_name(source)?, destination: split_name(destination)?, is_for_admission: false };
+    let check = IntentionCheck {
+        source: split_name(source)?,
+        destination: split_name(destination)?,
+        is_for_admission: false,
+    };
     let verdict = verdict(call, check).await?;
     Reply::json_of(&json!({"Allowed": verdict.allowed}))
 }
@@ -190,9 +214,12 @@ pub async fn check(call: &mut Call<'_>) -> HttpResult {
 /// Returns the action of the decisive intention, or else the default.
 async fn verdict(call: &Call<'_>, check: IntentionCheck) -> Result<IntentionVerdict, Failure> {
     let found = read_json(call, MeshQuery::IntentionCheck(check)).await?.unwrap_or_default();
-    let IntentionVerdict { allowed, decisive } = serde_json::from_value(found)
-        .map_err(|error| Failure::internal(format!("invalid response from the servers: {error}")))?;
-    let allowed = call.state.default_intention_allow.filter(|_| decisive.is_none()).unwrap_or(allowed);
+    let IntentionVerdict { allowed, decisive } =
+        serde_json::from_value(found).map_err(|error| {
+            Failure::internal(format!("invalid response from the servers: {error}"))
+        })?;
+    let allowed =
+        call.state.default_intention_allow.filter(|_| decisive.is_none()).unwrap_or(allowed);
     Ok(IntentionVerdict { allowed, decisive })
 }
 
@@ -211,14 +238,19 @@ pub(crate) struct Authorize {
 pub async fn authorize(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
-    let given: Authorize = decode::read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
+    let given: Authorize =
+        decode::read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
     if given.target.is_empty() {
         return Err(wrong("Target service must be specified".to_owned()));
     }
     let source = match identity(&given.client_cert_uri) {
         Identity::Service(service) => (DEFAULT_NAMESPACE.to_owned(), service),
-        Identity::Other => return Err(wrong("ClientCertURI not a valid Service identifier".to_owned())),
-        Identity::None => return Err(wrong("ClientCertURI not a valid Connect identifier".to_owned())),
+        Identity::Other => {
+            return Err(wrong("ClientCertURI not a valid Service identifier".to_owned()));
+        }
+        Identity::None => {
+            return Err(wrong("ClientCertURI not a valid Connect identifier".to_owned()));
+        }
     };
     let destination = (DEFAULT_NAMESPACE.to_owned(), given.target);
     let check = IntentionCheck { source, destination, is_for_admission: true };
@@ -246,8 +278,8 @@ enum Identity {
     None,
 }
 
-/// Parses `spiffe://DOMAIN/ns/NAMESPACE/dc/DATACENTER/svc/NAME` and the identities of agents and certificate
-/// authorities.
+/// Parses `spiffe://DOMAIN/ns/NAMESPACE/dc/DATACENTER/svc/NAME` and the identities of agents and
+/// certificate authorities.
 fn identity(uri: &str) -> Identity {
     let Some(rest) = uri.strip_prefix("spiffe://") else { return Identity::None };
     if let Ok(connect_ca::Identity::Service { name, .. }) = connect_ca::Identity::parse(uri) {
@@ -255,7 +287,10 @@ fn identity(uri: &str) -> Identity {
     }
     let parts: Vec<&str> = rest.split('/').collect();
     match parts.as_slice() {
-        [_, "ns", _, "dc", _, "svc", _] | [_, "agent", "client", "dc", _, "id", _] | [_] | [_, ""] => Identity::Other,
+        [_, "ns", _, "dc", _, "svc", _]
+        | [_, "agent", "client", "dc", _, "id", _]
+        | [_]
+        | [_, ""] => Identity::Other,
         _ => Identity::None,
     }
 }

@@ -1,4 +1,5 @@
-//! Endpoints of the service mesh: config entries, intentions, discovery chains and the certificate authority.
+//! Endpoints of the service mesh: config entries, intentions, discovery chains and the certificate
+//! authority.
 
 pub mod chain;
 pub mod config;
@@ -14,7 +15,10 @@ use super::extract::Call;
 use super::reply::{Failure, Reply};
 
 /// Reads an object. Returns `None` if it does not exist.
-async fn send_request(call: &Call<'_>, query: MeshQuery) -> Result<(ReadMeta, Option<Reply>), Failure> {
+async fn send_request(
+    call: &Call<'_>,
+    query: MeshQuery,
+) -> Result<(ReadMeta, Option<Reply>), Failure> {
     call.document(Query::Mesh(query)).await
 }
 

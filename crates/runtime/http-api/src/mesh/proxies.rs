@@ -9,7 +9,9 @@ use crate::reply::{Failure, HttpResult, Reply};
 /// The connected proxies, with what they rejected.
 pub async fn list(call: &mut Call<'_>) -> HttpResult {
     let caller = call.caller().await?;
-    Reply::json_of(&call.state.proxies.list(|service| caller.allows(Resource::Service, service, Level::Read)))
+    Reply::json_of(
+        &call.state.proxies.list(|service| caller.allows(Resource::Service, service, Level::Read)),
+    )
 }
 
 /// The configuration of a proxy as JSON of Envoy, by type and name, without its private key.
@@ -19,7 +21,8 @@ pub async fn configuration(call: &mut Call<'_>) -> HttpResult {
         let text = format!("no proxy with the ID {id:?} is connected to this agent");
         Failure::new(StatusCode::NOT_FOUND, text)
     };
-    let (service, configuration) = call.state.proxies.configuration(&id).await.ok_or_else(unknown)?;
+    let (service, configuration) =
+        call.state.proxies.configuration(&id).await.ok_or_else(unknown)?;
     // It contains data of other services, which was read with the proxy's token.
     call.caller().await?.require(Resource::Service, &service, Level::Write)?;
     Reply::json_of(&configuration)

@@ -1,7 +1,8 @@
 //! `/v1/openapi.json`: the OpenAPI description of the API.
 //!
-//! A test generates `openapi.json` from the route table, from `operations` and from the types of the bodies, and fails
-//! if the file is outdated. The agent contains only the file, not the code that generates schemas.
+//! A test generates `openapi.json` from the route table, from `operations` and from the types of
+//! the bodies, and fails if the file is outdated. The agent contains only the file, not the code
+//! that generates schemas.
 
 #[cfg(test)]
 mod operations;

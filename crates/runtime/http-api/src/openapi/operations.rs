@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use http::Method;
 use local::{CheckSpec, ServiceSpec};
 use model::{
-    AclAuthMethod, AclBindingRule, AclExplanation, AclPolicy, AclRole, AclToken, AgentMember, AgentService,
-    AutopilotConfig, AutopilotHealth, AutopilotState, CaConfiguration, CaRoots, ChainResponse, CheckServiceNode,
-    ConnectVerdict, DatacenterCoordinates, Deregistration, EntryKind, GatewayLink, HealthCheck, Intention, Json,
-    Keyword as _, KvEntry, LegacyAclToken, ListedPolicy, MigrationStatus, Node, NodeCoordinate, NodeService,
-    NodeServices, PeeringDocument, PolicyTemplate, PreparedQuery, QueryExecution, RaftConfiguration, Registration,
-    Session, TemplateVariables,
+    AclAuthMethod, AclBindingRule, AclExplanation, AclPolicy, AclRole, AclToken, AgentMember,
+    AgentService, AutopilotConfig, AutopilotHealth, AutopilotState, CaConfiguration, CaRoots,
+    ChainResponse, CheckServiceNode, ConnectVerdict, DatacenterCoordinates, Deregistration,
+    EntryKind, GatewayLink, HealthCheck, Intention, Json, Keyword as _, KvEntry, LegacyAclToken,
+    ListedPolicy, MigrationStatus, Node, NodeCoordinate, NodeService, NodeServices,
+    PeeringDocument, PolicyTemplate, PreparedQuery, QueryExecution, RaftConfiguration,
+    Registration, Session, TemplateVariables,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
@@ -78,10 +79,17 @@ macro_rules! schema {
 }
 
 fn properties<T: JsonSchema>(generator: &mut SchemaGenerator) -> Object {
-    T::json_schema(generator).get("properties").and_then(Json::as_object).cloned().unwrap_or_default()
+    T::json_schema(generator)
+        .get("properties")
+        .and_then(Json::as_object)
+        .cloned()
+        .unwrap_or_default()
 }
 
-schema!(Created, |_| json_schema!({"type": "object", "properties": {"ID": {"type": "string"}}, "required": ["ID"]}));
+schema!(
+    Created,
+    |_| json_schema!({"type": "object", "properties": {"ID": {"type": "string"}}, "required": ["ID"]})
+);
 
 schema!(KvResult, |generator| json_schema!({
     "description": "Entries, or the names of keys with `keys`.",
@@ -91,7 +99,9 @@ schema!(KvResult, |generator| json_schema!({
 
 schema!(CheckRegistration, |generator| {
     let mut all = properties::<CheckSpec>(generator);
-    for (name, description) in [("ID", "Check ID."), ("ServiceID", "Service instance; empty for a node check.")] {
+    for (name, description) in
+        [("ID", "Check ID."), ("ServiceID", "Service instance; empty for a node check.")]
+    {
         all.insert(name.to_owned(), json!({"type": "string", "description": description}));
     }
     json_schema!({"description": "Definition of a check that is registered separately.", "type": "object", "properties": all})
@@ -116,7 +126,9 @@ schema!(Entry, |generator| {
     let of_kind = |kind: &EntryKind| {
         let mut schema = kind.schema(generator).to_value();
         schema["properties"]["Kind"] = json!({"const": kind});
-        for (name, json_type) in [("Name", "string"), ("CreateIndex", "integer"), ("ModifyIndex", "integer")] {
+        for (name, json_type) in
+            [("Name", "string"), ("CreateIndex", "integer"), ("ModifyIndex", "integer")]
+        {
             schema["properties"][name] = json!({"type": json_type});
         }
         schema["required"] = json!(["Kind"]);
@@ -176,7 +188,11 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("recurse", FLAG, "Applies to all keys with this prefix."),
     ("relay-factor", "integer", "Number of members that relay each response, 0 to 5."),
     ("release", "string", "Session that releases the lock of the key."),
-    ("replace-existing-checks", FLAG, "Removes the checks of the service that the definition does not have."),
+    (
+        "replace-existing-checks",
+        FLAG,
+        "Removes the checks of the service that the definition does not have.",
+    ),
     ("resource", "string", "Type of the object, such as `key` or `service`."),
     ("role", "string", "ID of a role."),
     ("seconds", "integer", "Duration of the profile."),
@@ -193,7 +209,8 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
 
 const READ: &str = "dc index wait stale consistent";
 const LIST: &str = "dc index wait stale consistent filter";
-const INSTANCES: &str = "dc index wait stale consistent filter cached tag near node-meta peer merge-central-config";
+const INSTANCES: &str =
+    "dc index wait stale consistent filter cached tag near node-meta peer merge-central-config";
 
 /// Builds the table from rows `METHOD path [parameters] request => response, summary;`.
 macro_rules! operations {

@@ -14,9 +14,12 @@ const INTRODUCTION: &str = "The HTTP API of Concord, which is that of Consul wit
 
 /// Returns the pattern of the route that handles a path: the longest one that matches.
 fn route_of(operation: &Operation) -> Option<(&'static str, &'static str)> {
-    let routes = FAMILIES.iter().flat_map(|(family, routes)| routes.iter().map(move |route| (*family, route.pattern)));
-    let matches =
-        |pattern: &str| operation.path == pattern || (pattern.ends_with('/') && operation.path.starts_with(pattern));
+    let routes = FAMILIES
+        .iter()
+        .flat_map(|(family, routes)| routes.iter().map(move |route| (*family, route.pattern)));
+    let matches = |pattern: &str| {
+        operation.path == pattern || (pattern.ends_with('/') && operation.path.starts_with(pattern))
+    };
     routes.filter(|(_, pattern)| matches(pattern)).max_by_key(|(_, pattern)| pattern.len())
 }
 
@@ -34,13 +37,19 @@ fn content(content: &Content, generator: &mut SchemaGenerator) -> Option<Json> {
 fn describe(operation: &Operation, family: &str, generator: &mut SchemaGenerator) -> Json {
     let Operation { method, path, summary, parameters, request, response } = operation;
     let in_path = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
-    let in_path =
-        in_path.map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}}));
+    let in_path = in_path.map(
+        |name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}}),
+    );
     let in_query = parameters.iter().flat_map(|names| names.split_whitespace()).map(|name| {
-        assert!(PARAMETERS.iter().any(|(known, ..)| *known == name), "{path}: describe the parameter {name}");
+        assert!(
+            PARAMETERS.iter().any(|(known, ..)| *known == name),
+            "{path}: describe the parameter {name}"
+        );
         json!({"$ref": format!("#/components/parameters/{name}")})
     });
-    let words = path.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !["", "v1"].contains(word));
+    let words = path
+        .split(|letter: char| !letter.is_ascii_alphanumeric())
+        .filter(|word| !["", "v1"].contains(word));
     let mut described = json!({
         "operationId": format!("{}_{}", method.as_str().to_lowercase(), words.collect::<Vec<_>>().join("_")),
         "summary": summary,
@@ -74,23 +83,28 @@ fn tidy(value: &mut Json) {
     }
 }
 
-/// Returns the document with one line for each operation, parameter and schema, which keeps it small and its changes readable.
+/// Returns the document with one line for each operation, parameter and schema, which keeps it
+/// small and its changes readable.
 fn text(value: &Json, depth: usize) -> String {
     let Some(fields) = value.as_object().filter(|_| depth < 3) else { return value.to_string() };
     let indent = "  ".repeat(depth);
-    let lines: Vec<_> =
-        fields.iter().map(|(name, it)| format!("{indent}  {}: {}", json!(name), text(it, depth + 1))).collect();
+    let lines: Vec<_> = fields
+        .iter()
+        .map(|(name, it)| format!("{indent}  {}: {}", json!(name), text(it, depth + 1)))
+        .collect();
     format!("{{\n{}\n{indent}}}", lines.join(",\n"))
 }
 
 fn generate() -> String {
-    let settings =
-        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut generator = settings.into_generator();
     let mut paths = json!({});
     for operation in OPERATIONS {
-        let (family, _) = route_of(operation).unwrap_or_else(|| panic!("{} has no route", operation.path));
-        paths[operation.path][operation.method.as_str().to_lowercase()] = describe(operation, family, &mut generator);
+        let (family, _) =
+            route_of(operation).unwrap_or_else(|| panic!("{} has no route", operation.path));
+        paths[operation.path][operation.method.as_str().to_lowercase()] =
+            describe(operation, family, &mut generator);
     }
     let parameter = |(name, kind, description): &(&str, &str, &str)| {
         let described = json!({"name": name, "in": "query", "description": description, "schema": {"type": kind}});
@@ -135,7 +149,11 @@ fn the_operations_are_those_of_the_route_table() {
 fn the_file_is_current() {
     let generated = generate();
     if std::env::var_os("UPDATE").is_some() {
-        return std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json"), generated).unwrap();
+        return std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json"), generated)
+            .unwrap();
     }
-    assert!(generated == super::DESCRIPTION, "openapi.json is outdated; run `UPDATE=1 cargo test -p http-api openapi`");
+    assert!(
+        generated == super::DESCRIPTION,
+        "openapi.json is outdated; run `UPDATE=1 cargo test -p http-api openapi`"
+    );
 }

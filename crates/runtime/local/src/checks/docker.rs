@@ -1,7 +1,8 @@
-//! Docker checks: run a program in a container through the Docker API and evaluate its exit status like a script check.
+//! Docker checks: run a program in a container through the Docker API and evaluate its exit status
+//! like a script check.
 //!
-//! A check sends three requests to the daemon's socket: create an exec instance, start it (the response is its output),
-//! and inspect its exit status.
+//! A check sends three requests to the daemon's socket: create an exec instance, start it (the
+//! response is its output), and inspect its exit status.
 
 use bytes::Bytes;
 use client::dial::{Wire, dial, split};
@@ -35,29 +36,48 @@ pub async fn run(host: &str, container: &str, args: &[String], limit: usize) -> 
     }
 }
 
-async fn execute(host: &str, container: &str, args: &[String], limit: usize) -> Result<Outcome, String> {
+async fn execute(
+    host: &str,
+    container: &str,
+    args: &[String],
+    limit: usize,
+) -> Result<Outcome, String> {
     let daemon = Daemon { host };
     let create = json!({ "AttachStdin": false, "AttachStdout": true, "AttachStderr": true, "Tty": false, "Cmd": args });
     let failed = |reason: String| format!("create exec failed for container {container}: {reason}");
     let path = format!("/containers/{}/exec", escaped(container));
     let created = daemon.send_request(Method::POST, &path, create).await.map_err(failed)?;
-    let id = created["Id"].as_str().map(str::to_owned).ok_or_else(|| failed("the answer has no Id".to_owned()))?;
+    let id = created["Id"]
+        .as_str()
+        .map(str::to_owned)
+        .ok_or_else(|| failed("the answer has no Id".to_owned()))?;
 
     let failed = |reason: String| format!("start exec failed for container {container}: {reason}");
     let start = json!({ "Detach": false, "Tty": false });
-    let output = daemon.output(&format!("/exec/{}/start", escaped(&id)), start, limit).await.map_err(failed)?;
+    let output = daemon
+        .output(&format!("/exec/{}/start", escaped(&id)), start, limit)
+        .await
+        .map_err(failed)?;
 
-    let failed = |reason: String| format!("inspect exec failed for container {container}: {reason}");
-    let ended =
-        daemon.send_request(Method::GET, &format!("/exec/{}/json", escaped(&id)), Json::Null).await.map_err(failed)?;
-    let code = ended["ExitCode"].as_i64().ok_or_else(|| failed("the response has no ExitCode".to_owned()))?;
+    let failed =
+        |reason: String| format!("inspect exec failed for container {container}: {reason}");
+    let ended = daemon
+        .send_request(Method::GET, &format!("/exec/{}/json", escaped(&id)), Json::Null)
+        .await
+        .map_err(failed)?;
+    let code = ended["ExitCode"]
+        .as_i64()
+        .ok_or_else(|| failed("the response has no ExitCode".to_owned()))?;
     Ok(Outcome { status: status_of(i32::try_from(code).ok()), output: output.into_noted_text() })
 }
 
-/// Percent-encodes a container name for use in a URL path. Valid container IDs and names do not change.
+/// Percent-encodes a container name for use in a URL path. Valid container IDs and names do not
+/// change.
 fn escaped(name: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    name.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    name.bytes()
+        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
 }
 
 struct Daemon<'a> {
@@ -68,9 +88,9 @@ impl Daemon<'_> {
     async fn connect(&self) -> Result<Box<dyn Wire>, String> {
         if let Some(path) = self.host.strip_prefix("unix://") {
             let stream = UnixStream::connect(path).await;
-            return Ok(Box::new(
-                stream.map_err(|error| format!("dial unix {path}: connect: {}", os_error_text(&error)))?,
-            ));
+            return Ok(Box::new(stream.map_err(|error| {
+                format!("dial unix {path}: connect: {}", os_error_text(&error))
+            })?));
         }
         let address = self.host.split_once("://").map_or(self.host, |(_, address)| address);
         let (host, port) = split(address.trim_end_matches('/'))?;
@@ -85,8 +105,9 @@ impl Daemon<'_> {
         body: &Json,
     ) -> Result<(Response<Incoming>, AbortOnDropHandle<()>), String> {
         let stream = self.connect().await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| error.to_string())?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             // The request reports the error.
             let _ = connection.await;

@@ -1,6 +1,6 @@
-//! Damping of flapping checks. Each status change adds a penalty that decays exponentially. While the penalty is high,
-//! the worst status of that period is reported, so that an unstable instance gets no traffic until it is stable.
-//! Disabled unless `check_flap_half_life` is set.
+//! Damping of flapping checks. Each status change adds a penalty that decays exponentially. While
+//! the penalty is high, the worst status of that period is reported, so that an unstable instance
+//! gets no traffic until it is stable. Disabled unless `check_flap_half_life` is set.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ const PER_CHANGE: f64 = 1.0;
 const HOLD_FROM: f64 = 2.5;
 /// Penalty below which improvements are reported again.
 const RELEASE_BELOW: f64 = 1.5;
-/// Maximum penalty. It limits the suppression after the last change to two half-lives, regardless of how long the check
-/// was flapping.
+/// Maximum penalty. It limits the suppression after the last change to two half-lives, regardless
+/// of how long the check was flapping.
 const PENALTY_MAX: f64 = 6.0;
 
 /// Damping state of one check.
@@ -39,7 +39,8 @@ impl FlapDamper {
         if self.half_life.is_zero() {
             return status;
         }
-        let halvings = now.saturating_duration_since(self.at).as_secs_f64() / self.half_life.as_secs_f64();
+        let halvings =
+            now.saturating_duration_since(self.at).as_secs_f64() / self.half_life.as_secs_f64();
         self.at = now;
         self.penalty *= (-halvings).exp2();
         if self.last.replace(status).is_some_and(|last| last != status) {
@@ -71,7 +72,8 @@ mod tests {
         let second = Duration::from_secs(1);
         let mut reported = Vec::new();
         for at in 0..6 {
-            reported.push(damper.take(STATUSES[if at % 2 == 0 { 0 } else { 2 }], start + second * at));
+            reported
+                .push(damper.take(STATUSES[if at % 2 == 0 { 0 } else { 2 }], start + second * at));
         }
         let (good, bad) = (Status::Passing, Status::Critical);
         assert_eq!(reported, [good, bad, good, bad, bad, bad], "three changes are let through");
@@ -93,8 +95,8 @@ mod tests {
                 prop_assert!((0.0..=PENALTY_MAX).contains(&damper.penalty));
             }
             damper.take(STATUSES[last], now);
-            // After two half-lives the maximum penalty has decayed to the release threshold; one more second is below
-            // it.
+            // After two half-lives the maximum penalty has decayed to the release threshold; one
+            // more second is below it.
             now += HALF_LIFE * 2 + Duration::from_secs(1);
             prop_assert_eq!(damper.take(STATUSES[last], now), STATUSES[last]);
         }

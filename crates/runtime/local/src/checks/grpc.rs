@@ -1,7 +1,7 @@
 //! gRPC checks: call `grpc.health.v1.Health/Check`; only SERVING passes.
 //!
-//! The request and the response are small protobuf messages and are encoded here, which avoids a dependency on a gRPC
-//! library.
+//! The request and the response are small protobuf messages and are encoded here, which avoids a
+//! dependency on a gRPC library.
 
 use bytes::{Bytes, BytesMut};
 use client::dial::{CheckTls, split};
@@ -45,10 +45,15 @@ const CODES: [&str; 17] = [
 pub async fn run(probe: &GrpcProbe, tls: &CheckTls) -> Outcome {
     let target = &probe.target;
     match send_request(probe, tls).await {
-        Ok(1) => Outcome { status: Status::Passing, output: format!("gRPC check {target}: success") },
+        Ok(1) => {
+            Outcome { status: Status::Passing, output: format!("gRPC check {target}: success") }
+        }
         Ok(state) => {
             let state = STATES.get(state as usize).copied().unwrap_or("UNKNOWN");
-            Outcome { status: Status::Critical, output: format!("gRPC {target} serving status: {state}") }
+            Outcome {
+                status: Status::Critical,
+                output: format!("gRPC {target} serving status: {state}"),
+            }
         }
         Err(output) => Outcome { status: Status::Critical, output },
     }
@@ -61,8 +66,11 @@ fn unavailable(reason: &str) -> String {
 async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, String> {
     let (address, service) = probe.target.split_once('/').unwrap_or((&probe.target, ""));
     let dialled = |reason: String| {
-        let reason = if reason.starts_with("address ") { format!("dial tcp: {reason}") } else { reason };
-        unavailable(&format!("connection error: desc = \"transport: Error while dialing {reason}\""))
+        let reason =
+            if reason.starts_with("address ") { format!("dial tcp: {reason}") } else { reason };
+        unavailable(&format!(
+            "connection error: desc = \"transport: Error while dialing {reason}\""
+        ))
     };
     let (host, port) = split(address).map_err(dialled)?;
     let stream = tls.connect(host, port, probe.tls.as_ref(), true).await.map_err(dialled)?;
@@ -84,7 +92,11 @@ async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, String> 
     exchange(sender, request, question(service)).await
 }
 
-async fn exchange(sender: SendRequest<Bytes>, request: Request<()>, question: Bytes) -> Result<u64, String> {
+async fn exchange(
+    sender: SendRequest<Bytes>,
+    request: Request<()>,
+    question: Bytes,
+) -> Result<u64, String> {
     let closed = |error: h2::Error| unavailable(&format!("connection closed: {error}"));
     let mut sender = sender.ready().await.map_err(closed)?;
     let (response, mut body) = sender.send_request(request, false).map_err(closed)?;
@@ -92,7 +104,9 @@ async fn exchange(sender: SendRequest<Bytes>, request: Request<()>, question: By
     let response = response.await.map_err(closed)?;
     if response.status() != 200 {
         let code = response.status().as_u16();
-        return Err(format!("rpc error: code = Unknown desc = the server answered with HTTP status {code}"));
+        return Err(format!(
+            "rpc error: code = Unknown desc = the server answered with HTTP status {code}"
+        ));
     }
     // A response without a message has its status in the headers.
     refusal(response.headers())?;
@@ -101,7 +115,9 @@ async fn exchange(sender: SendRequest<Bytes>, request: Request<()>, question: By
     while let Some(data) = body.data().await {
         let data = data.map_err(closed)?;
         if reply.len() + data.len() > RESPONSE_BYTES_MAX {
-            return Err("rpc error: code = ResourceExhausted desc = the response is too long".to_owned());
+            return Err(
+                "rpc error: code = ResourceExhausted desc = the response is too long".to_owned()
+            );
         }
         body.flow_control().release_capacity(data.len()).map_err(closed)?;
         reply.extend_from_slice(&data);
@@ -119,7 +135,12 @@ fn refusal(headers: &HeaderMap) -> Result<(), String> {
     match text("grpc-status") {
         None | Some("0") => Ok(()),
         Some(code) => {
-            let code = code.parse::<usize>().ok().and_then(|code| CODES.get(code)).copied().unwrap_or("Unknown");
+            let code = code
+                .parse::<usize>()
+                .ok()
+                .and_then(|code| CODES.get(code))
+                .copied()
+                .unwrap_or("Unknown");
             let message = text("grpc-message").unwrap_or_default();
             Err(format!("rpc error: code = {code} desc = {}", unescape(message)))
         }
@@ -147,7 +168,8 @@ fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&plain).into_owned()
 }
 
-/// Encodes a `HealthCheckRequest`: the service name as field 1, with the gRPC header (not compressed, length).
+/// Encodes a `HealthCheckRequest`: the service name as field 1, with the gRPC header (not
+/// compressed, length).
 fn question(service: &str) -> Bytes {
     let mut message = Vec::new();
     if !service.is_empty() {
@@ -166,8 +188,8 @@ fn question(service: &str) -> Bytes {
     Bytes::from(framed)
 }
 
-/// Decodes the state in a `HealthCheckResponse` with its gRPC header: field 1, or 0 if absent. Returns `None` if the
-/// message is malformed.
+/// Decodes the state in a `HealthCheckResponse` with its gRPC header: field 1, or 0 if absent.
+/// Returns `None` if the message is malformed.
 fn answer_state(framed: &[u8]) -> Option<u64> {
     let (head, mut message) = framed.split_at_checked(5)?;
     if head[0] != 0 || u32::from_be_bytes(head[1..].try_into().ok()?) as usize != message.len() {
@@ -223,8 +245,14 @@ mod tests {
     fn answers_are_read_and_anything_else_is_not() {
         assert_eq!(answer_state(&[0, 0, 0, 0, 2, 8, 1]), Some(1));
         assert_eq!(answer_state(&[0, 0, 0, 0, 0]), Some(0));
-        assert_eq!(answer_state(&[0, 0, 0, 0, 7, 0x12, 1, b'x', 8, 2, 0x18, 0]), Some(2), "unknown fields are skipped");
-        for wrong in [&[][..], &[0, 0], &[1, 0, 0, 0, 2, 8, 1], &[0, 0, 0, 0, 9, 8, 1], &[0, 0, 0, 0, 1, 8]] {
+        assert_eq!(
+            answer_state(&[0, 0, 0, 0, 7, 0x12, 1, b'x', 8, 2, 0x18, 0]),
+            Some(2),
+            "unknown fields are skipped"
+        );
+        for wrong in
+            [&[][..], &[0, 0], &[1, 0, 0, 0, 2, 8, 1], &[0, 0, 0, 0, 9, 8, 1], &[0, 0, 0, 0, 1, 8]]
+        {
             assert_eq!(answer_state(wrong), None, "{wrong:?}");
         }
     }

@@ -10,7 +10,9 @@ use crate::H2Probe;
 /// Connects and sends one ping.
 pub async fn run(probe: &H2Probe, tls: &CheckTls) -> Outcome {
     match ping(probe, tls).await {
-        Ok(()) => Outcome { status: Status::Passing, output: "HTTP2 ping was successful".to_owned() },
+        Ok(()) => {
+            Outcome { status: Status::Passing, output: "HTTP2 ping was successful".to_owned() }
+        }
         Err(reason) => {
             let output = format!("HTTP2 ping of {} failed: {reason}", probe.address);
             Outcome { status: Status::Critical, output }
@@ -22,7 +24,8 @@ async fn ping(probe: &H2Probe, tls: &CheckTls) -> Result<(), String> {
     let (host, port) = split(&probe.address)?;
     let stream = tls.connect(host, port, probe.tls.as_ref(), true).await?;
     // The connection is closed when the sender is dropped.
-    let (_sender, mut connection) = h2::client::handshake(stream).await.map_err(|error| error.to_string())?;
+    let (_sender, mut connection) =
+        h2::client::handshake(stream).await.map_err(|error| error.to_string())?;
     let mut pings = connection.ping_pong().ok_or("no response to the ping")?;
     let _driver = AbortOnDropHandle::new(tokio::spawn(async move {
         // The ping reports the error.

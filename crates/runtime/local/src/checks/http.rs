@@ -1,7 +1,7 @@
 //! HTTP and HTTPS checks: status 2xx is passing, 429 is warning, everything else is critical.
 //!
-//! Requests behave like those of Go's HTTP client, which Consul uses: credentials in the URL, proxy environment
-//! variables, gzip and redirects.
+//! Requests behave like those of Go's HTTP client, which Consul uses: credentials in the URL, proxy
+//! environment variables, gzip and redirects.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -11,8 +11,9 @@ use client::dial::CheckTls;
 use client::proxy::basic_authorization;
 use flate2::write::GzDecoder;
 use http::header::{
-    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, COOKIE, HOST, HeaderName,
-    HeaderValue, LOCATION, RANGE, REFERER, TRAILER, TRANSFER_ENCODING, USER_AGENT, WWW_AUTHENTICATE,
+    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, COOKIE,
+    HOST, HeaderName, HeaderValue, LOCATION, RANGE, REFERER, TRAILER, TRANSFER_ENCODING,
+    USER_AGENT, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
@@ -41,7 +42,9 @@ const SECRET_HEADERS: [HeaderName; 3] = [AUTHORIZATION, COOKIE, WWW_AUTHENTICATE
 pub async fn run(probe: &HttpProbe, tls: &CheckTls, timeout: Duration, limit: usize) -> Outcome {
     let deadline = Instant::now() + timeout;
     let fetched = timeout_at(deadline, fetch(probe, tls)).await;
-    let timed_out = || Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".to_owned());
+    let timed_out = || {
+        Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".to_owned())
+    };
     let (method, url) = (&probe.method, without_password(&probe.url));
     match fetched.unwrap_or_else(|_| timed_out()) {
         Ok(fetched) => {
@@ -53,21 +56,29 @@ pub async fn run(probe: &HttpProbe, tls: &CheckTls, timeout: Duration, limit: us
             };
             let reason = code.canonical_reason().unwrap_or_default();
             let body = fetched.read(deadline, limit).await;
-            Outcome { status, output: format!("HTTP {method} {url}: {} {reason} Output: {body}", code.as_u16()) }
+            Outcome {
+                status,
+                output: format!("HTTP {method} {url}: {} {reason} Output: {body}", code.as_u16()),
+            }
         }
-        Err(reason) => {
-            Outcome { status: Status::Critical, output: format!("{} {url:?}: {reason}", title_case(method)) }
-        }
+        Err(reason) => Outcome {
+            status: Status::Critical,
+            output: format!("{} {url:?}: {reason}", title_case(method)),
+        },
     }
 }
 
 /// Returns the method as in Go's error messages: `Get` for `GET`.
 fn title_case(method: &str) -> String {
     let mut letters = method.chars();
-    letters.next().map(|first| first.to_string() + &letters.as_str().to_lowercase()).unwrap_or_default()
+    letters
+        .next()
+        .map(|first| first.to_string() + &letters.as_str().to_lowercase())
+        .unwrap_or_default()
 }
 
-/// Removes the password from a URL, because check output is visible to everyone with access to the catalog.
+/// Removes the password from a URL, because check output is visible to everyone with access to the
+/// catalog.
 fn without_password(url: &str) -> String {
     model::without_password(url, "***")
 }
@@ -75,7 +86,8 @@ fn without_password(url: &str) -> String {
 /// Response whose body has not been read yet, with its connection.
 struct Fetched {
     response: Response<Incoming>,
-    /// True if the body must be decompressed: compression was requested by default, and the output must be readable.
+    /// True if the body must be decompressed: compression was requested by default, and the output
+    /// must be readable.
     decompresses: bool,
     _driver: AbortOnDropHandle<()>,
 }
@@ -84,7 +96,8 @@ impl Fetched {
     /// Reads the body until its end, the deadline or the limit. The status is already known.
     async fn read(self, deadline: Instant, limit: usize) -> String {
         let (head, mut body) = self.response.into_parts();
-        let encoding = head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes).unwrap_or_default();
+        let encoding =
+            head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes).unwrap_or_default();
         let mut output = match self.decompresses && encoding.eq_ignore_ascii_case(b"gzip") {
             true => Output::Gzip(Box::new(GzDecoder::new(Tail::new(limit)))),
             false => Output::Plain(Tail::new(limit)),
@@ -155,14 +168,16 @@ struct Call {
 
 impl Call {
     fn first(probe: &HttpProbe) -> Result<Self, String> {
-        let url =
-            Url::parse(&probe.url).map_err(|error| format!("parse {:?}: {error}", without_password(&probe.url)))?;
+        let url = Url::parse(&probe.url)
+            .map_err(|error| format!("parse {:?}: {error}", without_password(&probe.url)))?;
         let mut headers = HeaderMap::new();
         let mut host = None;
         for (name, values) in &probe.header {
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| format!("header {name:?}: {error}"))?;
+            let name = HeaderName::from_bytes(name.as_bytes())
+                .map_err(|error| format!("header {name:?}: {error}"))?;
             for value in values {
-                let value = HeaderValue::from_str(value).map_err(|error| format!("header {name}: {error}"))?;
+                let value = HeaderValue::from_str(value)
+                    .map_err(|error| format!("header {name}: {error}"))?;
                 match OWN_HEADERS.contains(&name) {
                     true if name == HOST && !value.is_empty() => host = Some(value),
                     true => {}
@@ -172,7 +187,8 @@ impl Call {
         }
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("Consul Health Check"));
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("text/plain, text/*, */*"));
-        let method = Method::from_bytes(probe.method.as_bytes()).map_err(|error| error.to_string())?;
+        let method =
+            Method::from_bytes(probe.method.as_bytes()).map_err(|error| error.to_string())?;
         let first_host = url.host_str().unwrap_or_default().to_owned();
         Ok(Self { url, method, headers, host, body: Bytes::from(probe.body.clone()), first_host })
     }
@@ -183,7 +199,8 @@ impl Call {
             "https" => Some(&probe.tls),
             other => return Err(format!("unsupported protocol scheme {other:?}")),
         };
-        let host = self.url.host_str().filter(|host| !host.is_empty()).ok_or("no Host in request URL")?;
+        let host =
+            self.url.host_str().filter(|host| !host.is_empty()).ok_or("no Host in request URL")?;
         let port = self.url.port_or_known_default().unwrap_or_default();
         let (mut request, decompresses) = self.request()?;
         let (stream, proxy) = tls.connect_http(host.trim_matches(['[', ']']), port, choice).await?;
@@ -192,8 +209,10 @@ impl Call {
         }
         let mut builder = hyper::client::conn::http1::Builder::new();
         builder.max_buf_size(HEAD_BYTES_MAX);
-        let (mut sender, connection) =
-            builder.handshake(TokioIo::new(stream)).await.map_err(|error: hyper::Error| error.to_string())?;
+        let (mut sender, connection) = builder
+            .handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error: hyper::Error| error.to_string())?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::trace!(target: "agent::checks", %error, "connection of an HTTP check failed");
@@ -206,7 +225,8 @@ impl Call {
     /// Returns the request, and whether compression was requested by default.
     fn request(&self) -> Result<(Request<Full<Bytes>>, bool), String> {
         let target = &self.url[Position::BeforePath..Position::AfterQuery];
-        let request = Request::builder().method(&self.method).uri(target).body(Full::new(self.body.clone()));
+        let request =
+            Request::builder().method(&self.method).uri(target).body(Full::new(self.body.clone()));
         let mut request = request.map_err(|error| error.to_string())?;
         let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
         let own_host = value(&self.url[Position::BeforeHost..Position::AfterPort])?;
@@ -217,12 +237,14 @@ impl Call {
         if !userinfo.is_empty() && !headers.contains_key(AUTHORIZATION) {
             headers.insert(AUTHORIZATION, value(&basic_authorization(userinfo))?);
         }
-        let decompresses =
-            !headers.contains_key(ACCEPT_ENCODING) && !headers.contains_key(RANGE) && self.method != Method::HEAD;
+        let decompresses = !headers.contains_key(ACCEPT_ENCODING)
+            && !headers.contains_key(RANGE)
+            && self.method != Method::HEAD;
         if decompresses {
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        if self.body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&self.method) {
+        if self.body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&self.method)
+        {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
@@ -241,7 +263,10 @@ impl Call {
 
     fn to(&self, location: &HeaderValue, keeps_method: bool) -> Result<Self, String> {
         let text = String::from_utf8_lossy(location.as_bytes());
-        let url = self.url.join(&text).map_err(|error| format!("failed to parse Location header {text:?}: {error}"))?;
+        let url = self
+            .url
+            .join(&text)
+            .map_err(|error| format!("failed to parse Location header {text:?}: {error}"))?;
         let mut next = Self { url, ..self.clone() };
         if !keeps_method && next.method != Method::HEAD {
             next.method = Method::GET;
@@ -260,7 +285,10 @@ impl Call {
             from.set_fragment(None);
             // Both calls fail only for URLs that cannot have credentials.
             let _ = (from.set_username(""), from.set_password(None));
-            next.headers.insert(REFERER, HeaderValue::from_str(from.as_str()).map_err(|error| error.to_string())?);
+            next.headers.insert(
+                REFERER,
+                HeaderValue::from_str(from.as_str()).map_err(|error| error.to_string())?,
+            );
         }
         Ok(next)
     }

@@ -1,5 +1,5 @@
-//! Health checks. Each file implements one type, with a function that runs the check once. `check_runner` schedules
-//! them.
+//! Health checks. Each file implements one type, with a function that runs the check once.
+//! `check_runner` schedules them.
 
 mod docker;
 pub mod flapping;
@@ -47,8 +47,8 @@ pub struct CheckContext {
 }
 
 impl CheckContext {
-    /// Creates the context with the TLS settings for all checks. The address of the Docker daemon is read from
-    /// `DOCKER_HOST`.
+    /// Creates the context with the TLS settings for all checks. The address of the Docker daemon
+    /// is read from `DOCKER_HOST`.
     #[must_use]
     pub fn new(tls: TlsSettings) -> Self {
         let docker = std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty());
@@ -60,9 +60,11 @@ impl CheckContext {
         }
     }
 
-    /// Runs a check once, after waiting for a free slot. The timeout does not include the waiting time.
+    /// Runs a check once, after waiting for a free slot. The timeout does not include the waiting
+    /// time.
     pub async fn run(&self, action: &Action, timeout: Duration, limit: usize) -> Outcome {
-        let is_program = matches!(action, Action::Script(_) | Action::Docker { .. } | Action::OsService(_));
+        let is_program =
+            matches!(action, Action::Script(_) | Action::Docker { .. } | Action::OsService(_));
         // The semaphores are never closed, so this always returns a permit.
         let _turn = if is_program { &self.programs } else { &self.probes }.acquire().await;
         match action {
@@ -71,15 +73,27 @@ impl CheckContext {
             Action::Script(args) => script::run(args, timeout, limit).await,
             Action::OsService(service) => os_service::run("systemctl", service, timeout).await,
             Action::Tcp { address, tls } => {
-                within(timeout, &format!("dial tcp {address}"), tcp::run(address, tls.as_ref(), &self.tls)).await
+                within(
+                    timeout,
+                    &format!("dial tcp {address}"),
+                    tcp::run(address, tls.as_ref(), &self.tls),
+                )
+                .await
             }
-            Action::Udp(address) => within(timeout, &format!("dial udp {address}"), udp::run(address)).await,
+            Action::Udp(address) => {
+                within(timeout, &format!("dial udp {address}"), udp::run(address)).await
+            }
             Action::Grpc(probe) => {
                 let what = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";
                 within(timeout, what, grpc::run(probe, &self.tls)).await
             }
             Action::H2Ping(probe) => {
-                within(timeout, &format!("HTTP2 ping of {}", probe.address), h2ping::run(probe, &self.tls)).await
+                within(
+                    timeout,
+                    &format!("HTTP2 ping of {}", probe.address),
+                    h2ping::run(probe, &self.tls),
+                )
+                .await
             }
             Action::Docker { container, args } => {
                 let what = format!("Timed out ({}) running check", format_duration(timeout));

@@ -1,5 +1,5 @@
-//! OS service checks: the state of a unit according to the service manager. Supports Linux with systemd (`systemctl
-//! is-active`).
+//! OS service checks: the state of a unit according to the service manager. Supports Linux with
+//! systemd (`systemctl is-active`).
 
 use std::time::Duration;
 
@@ -20,7 +20,9 @@ pub async fn run(program: &str, service: &str, timeout: Duration) -> Outcome {
             let state = text.trim();
             Outcome { status: status_of(state), output: format!("OS service {service}: {state}") }
         }
-        Err(reason) => Outcome { status: Status::Critical, output: format!("OS service {service}: {reason}") },
+        Err(reason) => {
+            Outcome { status: Status::Critical, output: format!("OS service {service}: {reason}") }
+        }
     }
 }
 
@@ -28,7 +30,9 @@ pub async fn run(program: &str, service: &str, timeout: Duration) -> Outcome {
 fn status_of(state: &str) -> Status {
     match state {
         "active" => Status::Passing,
-        "activating" | "deactivating" | "reloading" | "refreshing" | "maintenance" => Status::Warning,
+        "activating" | "deactivating" | "reloading" | "refreshing" | "maintenance" => {
+            Status::Warning
+        }
         _ => Status::Critical,
     }
 }

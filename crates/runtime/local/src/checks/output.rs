@@ -1,6 +1,7 @@
 //! Truncation of check output at character boundaries.
 
-/// Returns the first `limit` bytes, with a note if the text was truncated. Used for TTL and HTTP checks.
+/// Returns the first `limit` bytes, with a note if the text was truncated. Used for TTL and HTTP
+/// checks.
 #[must_use]
 pub fn truncate(text: &str, limit: usize) -> String {
     if text.len() <= limit {
@@ -58,7 +59,11 @@ impl Tail {
     pub fn into_noted_text(self) -> String {
         let (limit, total) = (self.limit, self.total);
         let retained = self.into_text();
-        if total <= limit as u64 { retained } else { format!("Captured {limit} of {total} bytes\n...\n{retained}") }
+        if total <= limit as u64 {
+            retained
+        } else {
+            format!("Captured {limit} of {total} bytes\n...\n{retained}")
+        }
     }
 }
 

@@ -1,7 +1,8 @@
-//! Script checks: exit status 0 is passing, 1 is warning, all others are critical. The output is what the program
-//! prints.
+//! Script checks: exit status 0 is passing, 1 is warning, all others are critical. The output is
+//! what the program prints.
 //!
-//! The program runs in its own process group, which is killed after the timeout or when the check is removed.
+//! The program runs in its own process group, which is killed after the timeout or when the check
+//! is removed.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -49,7 +50,9 @@ pub struct ProgramResult {
 /// Runs the program once.
 pub async fn run(args: &[String], timeout: Duration, limit: usize) -> Outcome {
     match execute(args, timeout, limit).await {
-        Ok(ended) => Outcome { status: status_of(ended.code), output: ended.output.into_noted_text() },
+        Ok(ended) => {
+            Outcome { status: status_of(ended.code), output: ended.output.into_noted_text() }
+        }
         Err(output) => Outcome { status: Status::Critical, output },
     }
 }
@@ -67,40 +70,53 @@ pub fn status_of(code: Option<i32>) -> Status {
 /// Runs a program until it exits.
 ///
 /// # Errors
-/// If the program cannot be started or does not exit in time. The message is used as the check output.
-pub async fn execute(args: &[String], timeout: Duration, limit: usize) -> Result<ProgramResult, String> {
+/// If the program cannot be started or does not exit in time. The message is used as the check
+/// output.
+pub async fn execute(
+    args: &[String],
+    timeout: Duration,
+    limit: usize,
+) -> Result<ProgramResult, String> {
     let name = args.first().map_or("", String::as_str);
     let failed = |error: io::Error| format!("fork/exec {name}: {}", os_error_text(&error));
     let (mut child, mut printed) = start(args).map_err(failed)?;
     let mut group = Group(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
     let mut output = Tail::new(limit);
-    let finished = tokio::time::timeout(timeout, collect_output(&mut child, &mut printed, &mut output)).await;
+    let finished =
+        tokio::time::timeout(timeout, collect_output(&mut child, &mut printed, &mut output)).await;
     let Ok(ended) = finished else {
         group.kill();
         // The process was killed by the timeout, so this only reaps it.
         let _ = child.wait().await;
         return Err(format!("Timed out ({}) running check", format_duration(timeout)));
     };
-    // Do not kill processes that the program left running on purpose. The ID of its group may also have been reused.
+    // Do not kill processes that the program left running on purpose. The ID of its group may also
+    // have been reused.
     group.0 = None;
     Ok(ProgramResult { code: ended.map_err(failed)?.code(), output })
 }
 
 fn start(args: &[String]) -> io::Result<(Child, pipe::Receiver)> {
-    let (program, rest) =
-        args.split_first().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is given"))?;
+    let (program, rest) = args
+        .split_first()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is given"))?;
     let (reader, writer) = io::pipe()?;
     let printed = pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?;
     let mut command = Command::new(program);
     command.args(rest).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
     command.stdout(writer.try_clone()?).stderr(writer);
-    // Drop the command, which holds the write ends of the pipe; otherwise the output would never end.
+    // Drop the command, which holds the write ends of the pipe; otherwise the output would never
+    // end.
     Ok((command.spawn()?, printed))
 }
 
-/// Reads until the program has exited and its output has ended. If a remaining child process keeps the output open,
-/// reading stops shortly after the program exits.
-async fn collect_output(child: &mut Child, printed: &mut pipe::Receiver, output: &mut Tail) -> io::Result<ExitStatus> {
+/// Reads until the program has exited and its output has ended. If a remaining child process keeps
+/// the output open, reading stops shortly after the program exits.
+async fn collect_output(
+    child: &mut Child,
+    printed: &mut pipe::Receiver,
+    output: &mut Tail,
+) -> io::Result<ExitStatus> {
     let ended = tokio::select! {
         biased;
         all = drain(printed, output) => {

@@ -12,7 +12,9 @@ pub async fn run(address: &str, choice: Option<&TlsChoice>, tls: &CheckTls) -> O
         Err(reason) => Err(format!("dial tcp: {reason}")),
     };
     match result {
-        Ok(()) => Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") },
+        Ok(()) => {
+            Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") }
+        }
         Err(output) => Outcome { status: Status::Critical, output },
     }
 }

@@ -45,13 +45,23 @@ mod tests {
         failures_before_warning: u32,
         failures_before_critical: u32,
     ) -> Thresholds {
-        Thresholds::new(Counts { success_before_passing, failures_before_warning, failures_before_critical })
+        Thresholds::new(Counts {
+            success_before_passing,
+            failures_before_warning,
+            failures_before_critical,
+        })
     }
 
     #[test]
     fn results_count_only_in_a_row() {
         let mut counted = thresholds(2, 3, 3);
-        let results = [Status::Critical, Status::Critical, Status::Passing, Status::Critical, Status::Critical];
+        let results = [
+            Status::Critical,
+            Status::Critical,
+            Status::Passing,
+            Status::Critical,
+            Status::Critical,
+        ];
         assert!(results.iter().all(|status| counted.take(*status).is_none()));
         assert_eq!(counted.take(Status::Critical), Some(Status::Critical));
         assert_eq!(counted.take(Status::Passing), None);

@@ -1,5 +1,5 @@
-//! UDP checks: passing unless the host rejects an empty datagram. No response counts as passing, because most services
-//! ignore it.
+//! UDP checks: passing unless the host rejects an empty datagram. No response counts as passing,
+//! because most services ignore it.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -14,7 +14,9 @@ use crate::limits::UDP_SILENCE;
 /// Sends one datagram and waits briefly for a rejection.
 pub async fn run(address: &str) -> Outcome {
     match send_request(address).await {
-        Ok(()) => Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") },
+        Ok(()) => {
+            Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") }
+        }
         Err(output) => Outcome { status: Status::Critical, output },
     }
 }

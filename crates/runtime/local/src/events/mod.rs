@@ -1,5 +1,5 @@
-//! User events: named messages to all agents of the datacenter. They are only sent through gossip, and neither stored
-//! nor replicated. Each agent buffers the recent events that match it.
+//! User events: named messages to all agents of the datacenter. They are only sent through gossip,
+//! and neither stored nor replicated. Each agent buffers the recent events that match it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,7 +41,11 @@ impl Events {
     /// Returns the buffered events, oldest first, optionally filtered by name.
     #[must_use]
     pub fn list(&self, name: &str) -> Vec<Arc<UserEvent>> {
-        self.recent().iter().filter(|event| name.is_empty() || event.name == name).cloned().collect()
+        self.recent()
+            .iter()
+            .filter(|event| name.is_empty() || event.name == name)
+            .cloned()
+            .collect()
     }
 
     /// Returns a receiver that is notified when an event is buffered.
@@ -51,7 +55,8 @@ impl Events {
     }
 
     fn recent(&self) -> MutexGuard<'_, VecDeque<Arc<UserEvent>>> {
-        // The lock only protects single push and pop operations, so a panic cannot leave the buffer inconsistent.
+        // The lock only protects single push and pop operations, so a panic cannot leave the buffer
+        // inconsistent.
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -69,13 +74,14 @@ impl Events {
     fn is_for_us(&self, event: &UserEvent) -> bool {
         self.local.with_registry(|registry| {
             let services = registry.services().values();
-            let services = services.map(|entry| (entry.service.service.as_str(), entry.service.tags.as_slice()));
+            let services = services
+                .map(|entry| (entry.service.service.as_str(), entry.service.tags.as_slice()));
             event.filters.accept(&self.local.node().node, services)
         })
     }
 
-    /// Receives events from the pool until the task is canceled. `arrived` must be subscribed before the first event
-    /// is sent. `exec` runs remote commands if they are enabled.
+    /// Receives events from the pool until the task is canceled. `arrived` must be subscribed
+    /// before the first event is sent. `exec` runs remote commands if they are enabled.
     pub async fn run(
         self: Arc<Self>,
         mut arrived: tokio::sync::broadcast::Receiver<PoolEvent>,
@@ -105,7 +111,9 @@ impl Events {
                     self.remember(event);
                 }
                 Some(_) => {}
-                None => tracing::debug!(target: "agent::events", name = event.name, "invalid user event"),
+                None => {
+                    tracing::debug!(target: "agent::events", name = event.name, "invalid user event")
+                }
             }
         }
     }
@@ -118,6 +126,8 @@ fn handle_exec_event(exec: Option<Arc<RemoteExec>>, event: UserEvent) {
             tracing::debug!(target: "agent::exec", id = %event.id, "received remote exec event");
             tokio::spawn(async move { exec.handle_exec_event(&event.payload).await });
         }
-        None => tracing::info!(target: "agent::exec", id = %event.id, "ignoring remote exec event, disabled."),
+        None => {
+            tracing::info!(target: "agent::exec", id = %event.id, "ignoring remote exec event, disabled.")
+        }
     }
 }

@@ -1,5 +1,6 @@
-//! Execution of commands from `consul exec`, compatible with Consul. The event contains a session, and a key of that
-//! session contains the command. Output and exit status are written to keys locked by the session. Disabled by default.
+//! Execution of commands from `consul exec`, compatible with Consul. The event contains a session,
+//! and a key of that session contains the command. Output and exit status are written to keys
+//! locked by the session. Disabled by default.
 
 mod program;
 
@@ -10,7 +11,9 @@ use backend::Backend;
 use backend::tokens::Tokens;
 use model::{Blob, Key, KvChange, KvVerb, NodeName, SessionId};
 use serde::Deserialize;
-use server::request::{Action, Answer as Rows, Body, Form, Query, ReadOptions, Request, Response, Write};
+use server::request::{
+    Action, Answer as Rows, Body, Form, Query, ReadOptions, Request, Response, Write,
+};
 use tokio::sync::Semaphore;
 
 use self::program::{Program, ProgramEvent};
@@ -52,7 +55,8 @@ impl RemoteExec {
         Self { backend, tokens, node, running: Arc::new(Semaphore::new(RUNNING_MAX)) }
     }
 
-    /// Runs the command of an event. Returns after the command has exited and its result was written.
+    /// Runs the command of an event. Returns after the command has exited and its result was
+    /// written.
     pub async fn handle_exec_event(&self, payload: &[u8]) {
         let Ok(call) = serde_json::from_slice::<Call>(payload) else {
             tracing::error!(target: "agent::exec", "invalid remote execution event");
@@ -67,8 +71,11 @@ impl RemoteExec {
             prefix => format!("{prefix}/{}", call.session),
         };
         let Some(program) = self.read(&format!("{dir}/job")).await else { return };
-        let location =
-            ResultLocation { exec: self, dir: format!("{dir}/{}", self.node), session: SessionId::new(&call.session) };
+        let location = ResultLocation {
+            exec: self,
+            dir: format!("{dir}/{}", self.node),
+            session: SessionId::new(&call.session),
+        };
         if !location.write("ack", Vec::new()).await {
             return;
         }
@@ -80,7 +87,8 @@ impl RemoteExec {
     async fn read(&self, key: &str) -> Option<Program> {
         for _ in 0..READ_TRIES {
             let query = Query::KvGet { key: Key::from(key), times: false };
-            let action = Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, query);
+            let action =
+                Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, query);
             let request = Request { datacenter: String::new(), token: self.tokens.agent(), action };
             match self.backend.call(request).await {
                 Ok(Response::Read(_, Body::Rows(Rows::Kv(entries)))) => {
@@ -95,7 +103,9 @@ impl RemoteExec {
                     }
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(target: "agent::exec", %error, "cannot read a remote execution"),
+                Err(error) => {
+                    tracing::warn!(target: "agent::exec", %error, "cannot read a remote execution")
+                }
             }
             tokio::time::sleep(READ_PAUSE).await;
         }
@@ -122,7 +132,8 @@ impl ResultLocation<'_> {
             ..KvChange::default()
         };
         let action = Action::Write(Write::Kv(change));
-        let request = Request { datacenter: String::new(), token: self.exec.tokens.agent(), action };
+        let request =
+            Request { datacenter: String::new(), token: self.exec.tokens.agent(), action };
         match self.exec.backend.call(request).await {
             Ok(Response::Written(true) | Response::Locked { .. }) => true,
             Ok(_) => {
@@ -139,7 +150,8 @@ impl ResultLocation<'_> {
         }
     }
 
-    /// Runs the program and writes its output. If writing fails, the program continues without its output being stored.
+    /// Runs the program and writes its output. If writing fails, the program continues without its
+    /// output being stored.
     async fn run(&self, program: Program) -> i32 {
         let heartbeat = program.wait();
         let mut running = match program.start() {
@@ -161,7 +173,9 @@ impl ResultLocation<'_> {
             }
             written += piece.len();
             if written > OUTPUT_MAX {
-                is_delivered = self.write(&format!("out/{number:05x}"), b"(output truncated)\n".to_vec()).await;
+                is_delivered = self
+                    .write(&format!("out/{number:05x}"), b"(output truncated)\n".to_vec())
+                    .await;
                 written = 0;
                 continue;
             }

@@ -21,7 +21,8 @@ use crate::watch::handler::shell;
 const PIECE_MAX: usize = 4 * 1024;
 /// Maximum time to wait until a chunk is full.
 const PIECE_TIME: Duration = Duration::from_millis(500);
-/// Maximum time to wait for remaining output after the program has exited, if child processes keep it open.
+/// Maximum time to wait for remaining output after the program has exited, if child processes keep
+/// it open.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 /// Minimum interval between heartbeats.
 const WAIT_MIN: Duration = Duration::from_millis(100);
@@ -61,12 +62,17 @@ impl Program {
 
     /// Returns the heartbeat interval: half of the time after which the client stops waiting.
     pub(super) fn wait(&self) -> Duration {
-        if self.wait == 0 { WAIT_DEFAULT } else { Duration::from_nanos(self.wait / 2).max(WAIT_MIN) }
+        if self.wait == 0 {
+            WAIT_DEFAULT
+        } else {
+            Duration::from_nanos(self.wait / 2).max(WAIT_MIN)
+        }
     }
 
     /// Starts the program. A script is written to a file first.
     pub(super) fn start(self) -> io::Result<RunningProgram> {
-        let script = if self.script.is_empty() { None } else { Some(ScriptFile::write(&self.script)?) };
+        let script =
+            if self.script.is_empty() { None } else { Some(ScriptFile::write(&self.script)?) };
         let words = match (&script, self.args.is_empty()) {
             (Some(file), _) => shell(&file.0.display().to_string()),
             (None, true) => shell(&self.command),
@@ -75,13 +81,22 @@ impl Program {
         let (reader, writer) = io::pipe()?;
         let output = pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?;
         let (program, rest) = words.split_first().ok_or_else(|| io::Error::other("no program"))?;
-        // Drop the command, which holds the write ends of the pipe; otherwise the output would never end.
+        // Drop the command, which holds the write ends of the pipe; otherwise the output would
+        // never end.
         let child = {
             let mut command = Command::new(program);
             command.args(rest).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-            command.spawn().map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?
+            command
+                .spawn()
+                .map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?
         };
-        Ok(RunningProgram { child, output: Some(output), pending: Vec::new(), ended: None, _script: script })
+        Ok(RunningProgram {
+            child,
+            output: Some(output),
+            pending: Vec::new(),
+            ended: None,
+            _script: script,
+        })
     }
 }
 
@@ -90,9 +105,11 @@ struct ScriptFile(PathBuf);
 
 impl ScriptFile {
     fn write(base64: &str) -> io::Result<Self> {
-        let bytes = base64::engine::general_purpose::STANDARD.decode(base64).map_err(io::Error::other)?;
+        let bytes =
+            base64::engine::general_purpose::STANDARD.decode(base64).map_err(io::Error::other)?;
         let path = std::env::temp_dir().join(format!("rexec{}", uuid::Uuid::new_v4().simple()));
-        let mut file = std::fs::File::options().write(true).create_new(true).mode(0o700).open(&path)?;
+        let mut file =
+            std::fs::File::options().write(true).create_new(true).mode(0o700).open(&path)?;
         let script = Self(path);
         io::Write::write_all(&mut file, &bytes)?;
         Ok(script)
@@ -133,7 +150,9 @@ impl RunningProgram {
                 Some(ended) => ended,
                 None => self.child.wait().await,
             };
-            let code = |status: ExitStatus| status.code().unwrap_or(if status.signal().is_some() { -1 } else { 255 });
+            let code = |status: ExitStatus| {
+                status.code().unwrap_or(if status.signal().is_some() { -1 } else { 255 })
+            };
             return ProgramEvent::Ended(ended.map_or(255, code));
         };
         if self.pending.is_empty() {
@@ -184,13 +203,22 @@ mod tests {
 
     #[tokio::test]
     async fn lines_words_and_scripts_are_run() {
-        let script = base64::engine::general_purpose::STANDARD.encode("#!/bin/sh\necho script\nexit 4\n");
+        let script =
+            base64::engine::general_purpose::STANDARD.encode("#!/bin/sh\necho script\nexit 4\n");
         for (json, printed, code) in [
             ("{\"Command\": \"echo a; echo b >&2; exit 3\"}".to_owned(), "a\nb\n".to_owned(), 3),
-            ("{\"Args\": [\"echo\", \"a  b\", \"$HOME\"]}".to_owned(), "a  b $HOME\n".to_owned(), 0),
+            (
+                "{\"Args\": [\"echo\", \"a  b\", \"$HOME\"]}".to_owned(),
+                "a  b $HOME\n".to_owned(),
+                0,
+            ),
             (format!("{{\"Script\": \"{script}\"}}"), "script\n".to_owned(), 4),
             ("{\"Command\": \"kill -9 $$\"}".to_owned(), String::new(), -1),
-            ("{\"Command\": \"seq 1 3000\"}".to_owned(), (1..=3000).map(|n| format!("{n}\n")).collect(), 0),
+            (
+                "{\"Command\": \"seq 1 3000\"}".to_owned(),
+                (1..=3000).map(|n| format!("{n}\n")).collect(),
+                0,
+            ),
         ] {
             assert_eq!(all(&json).await, (printed, code), "{json}");
         }

@@ -1,5 +1,5 @@
-//! Watch handlers: a program that receives the result on stdin, or a URL that receives it in a request. Both have a
-//! timeout, and the end of their output is logged.
+//! Watch handlers: a program that receives the result on stdin, or a URL that receives it in a
+//! request. Both have a timeout, and the end of their output is logged.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -37,7 +37,10 @@ pub enum Handler {
 /// Returns the arguments that run a line in the shell.
 #[must_use]
 pub fn shell(line: &str) -> Vec<String> {
-    let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty()).unwrap_or_else(|| "/bin/sh".to_owned());
+    let shell = std::env::var("SHELL")
+        .ok()
+        .filter(|shell| !shell.is_empty())
+        .unwrap_or_else(|| "/bin/sh".to_owned());
     vec![shell, "-c".to_owned(), line.to_owned()]
 }
 
@@ -54,9 +57,14 @@ pub fn body(change: &Change) -> Result<Vec<u8>, String> {
 /// Returns the command that will receive the result of the watch.
 #[must_use]
 pub fn command(args: &[String], index: u64) -> Command {
-    let (program, rest) = args.split_first().map_or(("", &[][..]), |(program, rest)| (program.as_str(), rest));
+    let (program, rest) =
+        args.split_first().map_or(("", &[][..]), |(program, rest)| (program.as_str(), rest));
     let mut command = Command::new(program);
-    command.args(rest).env("CONSUL_INDEX", index.to_string()).stdin(Stdio::piped()).kill_on_drop(true);
+    command
+        .args(rest)
+        .env("CONSUL_INDEX", index.to_string())
+        .stdin(Stdio::piped())
+        .kill_on_drop(true);
     command
 }
 
@@ -80,16 +88,24 @@ pub fn feed(mut command: Command, rows: Vec<u8>) -> std::io::Result<tokio::proce
 /// # Errors
 /// If there is no handler, more than one, or an invalid one.
 pub fn parse(parameters: &mut Map<String, Value>) -> Result<Handler, String> {
-    let kind = parameters.remove("handler_type").and_then(|kind| kind.as_str().map(str::to_owned)).unwrap_or_default();
+    let kind = parameters
+        .remove("handler_type")
+        .and_then(|kind| kind.as_str().map(str::to_owned))
+        .unwrap_or_default();
     let script = parameters.remove("handler");
     let args = parameters.remove("args");
     let request = parameters.remove("http_handler_config");
     match (kind.as_str(), script, args, request) {
         ("http", None, None, Some(request)) => parse_request(&request),
-        ("http", ..) => Err("Handler type 'http' requires 'http_handler_config' to be set".to_owned()),
-        ("" | "script", Some(Value::String(line)), None, None) => Ok(Handler::Program(shell(&line))),
+        ("http", ..) => {
+            Err("Handler type 'http' requires 'http_handler_config' to be set".to_owned())
+        }
+        ("" | "script", Some(Value::String(line)), None, None) => {
+            Ok(Handler::Program(shell(&line)))
+        }
         ("" | "script", None, Some(Value::Array(args)), None) => {
-            let args: Option<Vec<String>> = args.iter().map(|arg| arg.as_str().map(str::to_owned)).collect();
+            let args: Option<Vec<String>> =
+                args.iter().map(|arg| arg.as_str().map(str::to_owned)).collect();
             match args {
                 Some(args) if !args.is_empty() => Ok(Handler::Program(args)),
                 _ => Err("args must be a list of strings, starting with the program".to_owned()),
@@ -114,7 +130,8 @@ fn parse_request(request: &Value) -> Result<Handler, String> {
     }
     let timeout = match text("timeout").as_str() {
         "" => REQUEST_TIME_DEFAULT,
-        text => model::parse_duration(text).map_err(|error| format!("Failed to parse timeout: {error}"))?,
+        text => model::parse_duration(text)
+            .map_err(|error| format!("Failed to parse timeout: {error}"))?,
     };
     let header = match &request["header"] {
         Value::Null => Map::new(),
@@ -125,7 +142,9 @@ fn parse_request(request: &Value) -> Result<Handler, String> {
         let items = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
         items.iter().filter_map(|item| item.as_str().map(str::to_owned)).collect()
     };
-    let method = Some(text("method")).filter(|method| !method.is_empty()).unwrap_or_else(|| "POST".to_owned());
+    let method = Some(text("method"))
+        .filter(|method| !method.is_empty())
+        .unwrap_or_else(|| "POST".to_owned());
     let probe = HttpProbe {
         url,
         method,
@@ -173,7 +192,11 @@ impl Handler {
                 set("Content-Type", "application/json".to_owned());
                 set("X-Consul-Index", change.index.to_string());
                 let outcome = checks::http_request(&probe, tls, *timeout, OUTPUT_MAX).await;
-                if outcome.status == Status::Passing { Ok(outcome.output) } else { Err(outcome.output) }
+                if outcome.status == Status::Passing {
+                    Ok(outcome.output)
+                } else {
+                    Err(outcome.output)
+                }
             }
         }
     }
@@ -187,11 +210,19 @@ mod tests {
     #[test]
     fn handlers_are_read_and_refused() {
         let parsed = |value: Value| parse(&mut value.as_object().cloned().unwrap_or_default());
-        assert_eq!(parsed(json!({"args": ["a", "b"]})), Ok(Handler::Program(vec!["a".into(), "b".into()])));
-        assert!(matches!(parsed(json!({"handler": "x"})), Ok(Handler::Program(args)) if args[1..] == ["-c", "x"]));
-        let request =
-            parsed(json!({"handler_type": "http", "http_handler_config": {"path": "http://a/", "timeout": "3s"}}));
-        assert!(matches!(request, Ok(Handler::Request { timeout, .. }) if timeout == Duration::from_secs(3)));
+        assert_eq!(
+            parsed(json!({"args": ["a", "b"]})),
+            Ok(Handler::Program(vec!["a".into(), "b".into()]))
+        );
+        assert!(
+            matches!(parsed(json!({"handler": "x"})), Ok(Handler::Program(args)) if args[1..] == ["-c", "x"])
+        );
+        let request = parsed(
+            json!({"handler_type": "http", "http_handler_config": {"path": "http://a/", "timeout": "3s"}}),
+        );
+        assert!(
+            matches!(request, Ok(Handler::Request { timeout, .. }) if timeout == Duration::from_secs(3))
+        );
         for (parameters, part) in [
             (json!({}), "Must define a watch handler"),
             (json!({"handler": "x", "args": ["y"]}), "Only one watch handler"),

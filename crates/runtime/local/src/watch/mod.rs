@@ -1,5 +1,5 @@
-//! Watches: queries that are repeated, with a handler that is called after every change. `consul watch` runs a single
-//! watch; an agent runs those in its configuration.
+//! Watches: queries that are repeated, with a handler that is called after every change.
+//! `consul watch` runs a single watch; an agent runs those in its configuration.
 
 pub mod handler;
 pub mod run;
@@ -69,7 +69,11 @@ pub fn parse(parameters: &mut Map<String, Value>) -> Result<Watch, String> {
     let kind = take_text(parameters, "type")?;
     let mut needed = |key: &str, what: &str| {
         let value = take_text(parameters, key)?;
-        if value.is_empty() { Err(format!("Must specify a single {what} to watch")) } else { Ok(value) }
+        if value.is_empty() {
+            Err(format!("Must specify a single {what} to watch"))
+        } else {
+            Ok(value)
+        }
     };
     let view = match kind.as_str() {
         "" => return Err("Watch type must be specified".to_owned()),
@@ -120,50 +124,72 @@ fn take_texts(parameters: &mut Map<String, Value>, key: &str) -> Result<Vec<Stri
     match parameters.remove(key) {
         None | Some(Value::Null) => Ok(Vec::new()),
         Some(Value::String(text)) => Ok(vec![text]),
-        Some(Value::Array(items)) => {
-            items.into_iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(wrong)).collect()
-        }
+        Some(Value::Array(items)) => items
+            .into_iter()
+            .map(|item| item.as_str().map(str::to_owned).ok_or_else(wrong))
+            .collect(),
         Some(_) => Err(wrong()),
     }
 }
 
 impl Watch {
-    /// Runs the query once. Waits for an index above `index` unless it is 0. `hash` is the hash of the last result, for
-    /// queries without an index.
+    /// Runs the query once. Waits for an index above `index` unless it is 0. `hash` is the hash of
+    /// the last result, for queries without an index.
     async fn read(&self, client: &Client, index: u64, hash: &str) -> Result<(u64, Value), Error> {
-        let options =
-            QueryOptions { datacenter: self.datacenter.clone(), stale: self.stale, index, ..QueryOptions::default() };
-        let read = async |path: &str, name: &str, pairs: &[(&str, &str)], shape: fn(&Value) -> Value| {
-            let mut pairs = pairs.to_vec();
-            if !self.filter.is_empty() {
-                pairs.push(("filter", &self.filter));
-            }
-            let found: Answer<Option<Value>> = client.read(path, name, &pairs, &options).await?;
-            Ok((found.index, shape(&found.rows.unwrap_or_default())))
+        let options = QueryOptions {
+            datacenter: self.datacenter.clone(),
+            stale: self.stale,
+            index,
+            ..QueryOptions::default()
         };
+        let read =
+            async |path: &str, name: &str, pairs: &[(&str, &str)], shape: fn(&Value) -> Value| {
+                let mut pairs = pairs.to_vec();
+                if !self.filter.is_empty() {
+                    pairs.push(("filter", &self.filter));
+                }
+                let found: Answer<Option<Value>> =
+                    client.read(path, name, &pairs, &options).await?;
+                Ok((found.index, shape(&found.rows.unwrap_or_default())))
+            };
         let first: fn(&Value) -> Value = |rows| rows.get(0).map(shape::entry).unwrap_or_default();
         match &self.view {
             View::Key(key) => read("/v1/kv", key, &[], first).await,
             View::KeyPrefix(prefix) => {
-                read("/v1/kv", prefix, &[("recurse", "")], |rows| shape::each(rows, shape::entry)).await
+                read("/v1/kv", prefix, &[("recurse", "")], |rows| shape::each(rows, shape::entry))
+                    .await
             }
             View::Services => read("/v1/catalog/services", "", &[], Value::clone).await,
             View::Nodes => read("/v1/catalog/nodes", "", &[], Value::clone).await,
             View::Service { name, tags, passing_only } => {
-                let mut pairs: Vec<(&str, &str)> = tags.iter().map(|tag| ("tag", tag.as_str())).collect();
+                let mut pairs: Vec<(&str, &str)> =
+                    tags.iter().map(|tag| ("tag", tag.as_str())).collect();
                 if *passing_only {
                     pairs.push(("passing", "1"));
                 }
-                read("/v1/health/service", name, &pairs, |rows| shape::each(rows, shape::instance)).await
+                read("/v1/health/service", name, &pairs, |rows| shape::each(rows, shape::instance))
+                    .await
             }
-            View::ChecksOf(name) => read("/v1/health/checks", name, &[], |rows| shape::each(rows, shape::check)).await,
-            View::ChecksIn(state) => read("/v1/health/state", state, &[], |rows| shape::each(rows, shape::check)).await,
+            View::ChecksOf(name) => {
+                read("/v1/health/checks", name, &[], |rows| shape::each(rows, shape::check)).await
+            }
+            View::ChecksIn(state) => {
+                read("/v1/health/state", state, &[], |rows| shape::each(rows, shape::check)).await
+            }
             View::Event(name) => {
                 let by_name = [("name", name.as_str())];
-                read("/v1/event/list", "", if name.is_empty() { &[] } else { &by_name }, Value::clone).await
+                read(
+                    "/v1/event/list",
+                    "",
+                    if name.is_empty() { &[] } else { &by_name },
+                    Value::clone,
+                )
+                .await
             }
             View::ConnectRoots => read("/v1/agent/connect/ca/roots", "", &[], Value::clone).await,
-            View::ConnectLeaf(service) => read("/v1/agent/connect/ca/leaf", service, &[], Value::clone).await,
+            View::ConnectLeaf(service) => {
+                read("/v1/agent/connect/ca/leaf", service, &[], Value::clone).await
+            }
             View::AgentService(id) => {
                 let by_hash = [("hash", hash)];
                 let pairs: &[(&str, &str)] = if hash.is_empty() { &[] } else { &by_hash };
@@ -204,7 +230,12 @@ impl Follower {
     /// If the request fails. The call may be repeated.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
-            let hash = self.seen.as_ref().and_then(|seen| seen["ContentHash"].as_str()).unwrap_or_default().to_owned();
+            let hash = self
+                .seen
+                .as_ref()
+                .and_then(|seen| seen["ContentHash"].as_str())
+                .unwrap_or_default()
+                .to_owned();
             let (index, mut rows) = self.watch.read(&self.client, self.index, &hash).await?;
             let is_event = matches!(self.watch.view, View::Event(_));
             let before = self.index;
@@ -250,15 +281,24 @@ mod tests {
 
     #[test]
     fn parameters_are_read_and_refused() {
-        let service = parsed(&json!({"type": "service", "service": "web", "tag": ["a", "b"], "passingonly": true}));
-        let wanted = View::Service { name: "web".into(), tags: vec!["a".into(), "b".into()], passing_only: true };
+        let service = parsed(
+            &json!({"type": "service", "service": "web", "tag": ["a", "b"], "passingonly": true}),
+        );
+        let wanted = View::Service {
+            name: "web".into(),
+            tags: vec!["a".into(), "b".into()],
+            passing_only: true,
+        };
         assert_eq!(service.map(|watch| watch.view), Ok(wanted));
         for (parameters, error) in [
             (json!({}), "Watch type must be specified"),
             (json!({"type": "zz"}), "Unsupported watch type: zz"),
             (json!({"type": "key"}), "Must specify a single key to watch"),
             (json!({"type": "keyprefix", "prefix": ""}), "Must specify a single prefix to watch"),
-            (json!({"type": "checks", "service": "a", "state": "b"}), "Cannot specify service and state"),
+            (
+                json!({"type": "checks", "service": "a", "state": "b"}),
+                "Cannot specify service and state",
+            ),
             (json!({"type": "service", "service": 7}), "Expecting service to be a string"),
         ] {
             assert_eq!(parsed(&parameters), Err(error.to_owned()));

@@ -45,7 +45,8 @@ pub struct WatchPlan {
 pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, String> {
     let one = |(number, definition): (usize, &Json)| {
         let mut parameters: Map<String, Json> = definition.as_object().cloned().unwrap_or_default();
-        let with_context = |error: String| format!("Failed to parse watch (watches[{number}]): {error}");
+        let with_context =
+            |error: String| format!("Failed to parse watch (watches[{number}]): {error}");
         let handler = handler::parse(&mut parameters).map_err(with_context)?;
         let watch = parse(&mut parameters).map_err(with_context)?;
         match parameters.keys().next() {
@@ -57,8 +58,8 @@ pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, String> {
 }
 
 impl Watches {
-    /// Stops the running watches and starts new ones, which use the client that `connect` returns. Must be called within a Tokio
-    /// runtime.
+    /// Stops the running watches and starts new ones, which use the client that `connect` returns.
+    /// Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// If there is no client, or a token is invalid.
@@ -75,7 +76,10 @@ impl Watches {
         }
         let client = connect()?.with_timeout(RESPONSE_TIMEOUT);
         for WatchPlan { watch, handler } in planned {
-            let client = client.clone().with_token(&Token::new(&watch.token)).map_err(|error| error.to_string())?;
+            let client = client
+                .clone()
+                .with_token(&Token::new(&watch.token))
+                .map_err(|error| error.to_string())?;
             let task = tokio::spawn(follow(Follower::new(watch, client), handler, tls.clone()));
             running.push(AbortOnDropHandle::new(task));
         }
@@ -90,8 +94,12 @@ async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
             Ok(change) => {
                 failures = 0;
                 match handler.invoke(&change, &tls).await {
-                    Ok(output) => tracing::debug!(target: "agent::watch", output, "watch handler output"),
-                    Err(error) => tracing::error!(target: "agent::watch", error, "Failed to run watch handler"),
+                    Ok(output) => {
+                        tracing::debug!(target: "agent::watch", output, "watch handler output")
+                    }
+                    Err(error) => {
+                        tracing::error!(target: "agent::watch", error, "Failed to run watch handler")
+                    }
                 }
             }
             Err(error) => {

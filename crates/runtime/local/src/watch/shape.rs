@@ -1,5 +1,5 @@
-//! JSON format of watch results: the rows of the HTTP API with the fields and field order of Consul's client, which
-//! existing handlers expect.
+//! JSON format of watch results: the rows of the HTTP API with the fields and field order of
+//! Consul's client, which existing handlers expect.
 
 use serde_json::{Map, Value, json};
 

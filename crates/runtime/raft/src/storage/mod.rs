@@ -1,4 +1,5 @@
-//! The Raft files of a server as a whole: their verification at startup, and the reaction to damage.
+//! The Raft files of a server as a whole: their verification at startup, and the reaction to
+//! damage.
 //!
 //! | path in the data directory | content |
 //! |---|---|
@@ -118,8 +119,8 @@ impl RaftFiles {
         self.dir.join("raft.rejoin")
     }
 
-    /// Checks that the directory does not belong to a server of Consul. Its data would otherwise be ignored, and anyone
-    /// could bootstrap the ACLs of the empty cluster.
+    /// Checks that the directory does not belong to a server of Consul. Its data would otherwise be
+    /// ignored, and anyone could bootstrap the ACLs of the empty cluster.
     ///
     /// # Errors
     /// Returns [`StorageError::Consul`] if the directory contains Consul's log and none of Concord.
@@ -136,7 +137,11 @@ impl RaftFiles {
         let log = verify(self.log(), &self.receipt(), tail_bytes_max())?;
         if log.found.segments.is_empty() && self.snapshot().exists() {
             // The log is created before any snapshot, and may have had later entries.
-            return Err(WalError::damaged(self.log().path(), 0, "the log is missing, but its snapshot exists"));
+            return Err(WalError::damaged(
+                self.log().path(),
+                0,
+                "the log is missing, but its snapshot exists",
+            ));
         }
         self.verify_snapshot(log.found.marks.purged)?;
         Ok(log)
@@ -145,10 +150,13 @@ impl RaftFiles {
     /// Verifies the snapshot, which must contain the entries up to `purged`.
     pub(crate) fn verify_snapshot(&self, purged: Option<LogId>) -> Result<(), WalError> {
         let path = self.snapshot();
-        let covered = snapshot::verify_file(&path)?.and_then(|(meta, _)| meta.last_log_id).next_index();
+        let covered =
+            snapshot::verify_file(&path)?.and_then(|(meta, _)| meta.last_log_id).next_index();
         match purged {
             Some(LogId { index, .. }) if covered <= index => {
-                let cause = format!("the file is missing or too old, and lacks the entries from {covered} to {index}");
+                let cause = format!(
+                    "the file is missing or too old, and lacks the entries from {covered} to {index}"
+                );
                 Err(WalError::damaged(&path, 0, cause))
             }
             _ => Ok(()),
@@ -166,7 +174,8 @@ impl RaftFiles {
 
     fn resume(&self, log: VerifiedLog) -> Result<Storage, WalError> {
         // The snapshot is made durable first, because opening the log deletes purged segments.
-        let snapshots = SnapshotStore::open(Some(self.snapshots())).map_err(failed("open", &self.snapshots()))?;
+        let snapshots = SnapshotStore::open(Some(self.snapshots()))
+            .map_err(failed("open", &self.snapshots()))?;
         Ok(Storage { log: LogStore::open(log)?, snapshots })
     }
 
@@ -174,11 +183,14 @@ impl RaftFiles {
         StorageError::Damaged { damage, dir: self.dir.clone() }
     }
 
-    /// Opens the files of a starting server. If they are damaged and there are other voters, it sets them aside and
-    /// opens empty ones. Also returns what the server has forgotten, now or at an earlier start.
+    /// Opens the files of a starting server. If they are damaged and there are other voters, it
+    /// sets them aside and opens empty ones. Also returns what the server has forgotten, now or at
+    /// an earlier start.
     pub(crate) fn open(&self, own: Uuid) -> Result<(Storage, Option<Forgotten>), StorageError> {
         self.refuse_consul()?;
-        for path in [self.dir.join("raft"), self.dir.join("raft.lock"), self.receipt(), self.rejoin()] {
+        for path in
+            [self.dir.join("raft"), self.dir.join("raft.lock"), self.receipt(), self.rejoin()]
+        {
             if let Err(error) = private::restrict(&path) {
                 tracing::warn!(target: "agent::server", path = %path.display(), %error, "failed to restrict the access to Raft files");
             }
@@ -219,15 +231,18 @@ impl RaftFiles {
         format!("{ASIDE}-{number}")
     }
 
-    /// Records what is forgotten, moves the log, the snapshot and the receipt to a new folder, and returns its path.
-    /// After an interruption, a second call completes the move.
+    /// Records what is forgotten, moves the log, the snapshot and the receipt to a new folder, and
+    /// returns its path. After an interruption, a second call completes the move.
     fn set_aside(&self, forgotten: &Forgotten) -> Result<PathBuf, WalError> {
         forgotten.write(self)?;
         let (staged, target) = (Self::new(&self.dir.join(ASIDE)), self.dir.join(self.next_aside()));
-        let paths = |files: &Self| [files.log().path().to_owned(), files.snapshots(), files.receipt()];
+        let paths =
+            |files: &Self| [files.log().path().to_owned(), files.snapshots(), files.receipt()];
         let move_all = || -> io::Result<()> {
             private::create_dir(&staged.dir.join("raft"))?;
-            for (from, to) in paths(self).into_iter().zip(paths(&staged)).filter(|(from, _)| from.exists()) {
+            for (from, to) in
+                paths(self).into_iter().zip(paths(&staged)).filter(|(from, _)| from.exists())
+            {
                 std::fs::rename(&from, &to)?;
                 private::sync_parent(&to)?;
                 private::sync_parent(&from)?;

@@ -1,10 +1,11 @@
 //! Return of a server whose Raft files were damaged.
 //!
-//! Raft relies on two promises of each server: it does not follow a leader older than its last vote, and it does not
-//! vote for a candidate that lacks entries which it has acknowledged. The server keeps the first one, because the
-//! receipt and the log both contain the vote. To keep the second one, it does not start elections, and only votes if it
-//! knows the last entry that it had and the candidate's log is at least as new. This lasts until a leader has sent it
-//! all committed entries, also across restarts.
+//! Raft relies on two promises of each server: it does not follow a leader older than its last
+//! vote, and it does not vote for a candidate that lacks entries which it has acknowledged. The
+//! server keeps the first one, because the receipt and the log both contain the vote. To keep the
+//! second one, it does not start elections, and only votes if it knows the last entry that it had
+//! and the candidate's log is at least as new. This lasts until a leader has sent it all committed
+//! entries, also across restarts.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -42,7 +43,8 @@ impl Forgotten {
     }
 
     pub(super) fn write(&self, files: &RaftFiles) -> Result<(), WalError> {
-        private::replace(&files.rejoin(), &encode_checked(self)).map_err(failed("write", &files.rejoin()))
+        private::replace(&files.rejoin(), &encode_checked(self))
+            .map_err(failed("write", &files.rejoin()))
     }
 
     pub(super) fn remove(files: &RaftFiles) -> std::io::Result<()> {
@@ -50,8 +52,9 @@ impl Forgotten {
         private::sync_parent(&files.rejoin())
     }
 
-    /// Returns what a server forgets if it sets damaged files aside; `None` if it must not do so, because it is the
-    /// only voter or both copies of its vote are damaged. `earlier` is set if it has not recovered from other damage.
+    /// Returns what a server forgets if it sets damaged files aside; `None` if it must not do so,
+    /// because it is the only voter or both copies of its vote are damaged. `earlier` is set if it
+    /// has not recovered from other damage.
     pub(super) fn after(
         files: &RaftFiles,
         own: Uuid,
@@ -61,12 +64,19 @@ impl Forgotten {
         let folder = files.next_aside();
         let (now, has_peers) = match Receipt::read(&files.receipt()) {
             Ok(Some(receipt)) => (
-                Self { vote: receipt.vote, last: receipt.last, is_exact: receipt.is_exact(), folder },
+                Self {
+                    vote: receipt.vote,
+                    last: receipt.last,
+                    is_exact: receipt.is_exact(),
+                    folder,
+                },
                 receipt.owner.is_some_and(|owner| owner.has_peers),
             ),
             Ok(None) | Err(WalError::Damaged(_)) if damage.path == files.receipt() => {
                 let found = Salvage::read(files)?;
-                if found.vote.is_none() || found.damages.iter().any(|other| other.path != damage.path) {
+                if found.vote.is_none()
+                    || found.damages.iter().any(|other| other.path != damage.path)
+                {
                     return Ok(None);
                 }
                 let has_peers = found.membership().voter_ids().any(|voter| voter.0 != own);
@@ -86,7 +96,8 @@ impl Forgotten {
         })
     }
 
-    /// Returns the vote for the new log. It is not committed, so that a former leader does not continue its term.
+    /// Returns the vote for the new log. It is not committed, so that a former leader does not
+    /// continue its term.
     pub(crate) fn vote_to_keep(&self) -> Option<Vote> {
         self.vote.map(|vote| Vote::new(vote.leader_id.term, vote.leader_id.voted_for))
     }
@@ -113,22 +124,33 @@ impl Rejoin {
     /// Returns whether the server may vote for a candidate with this last entry.
     pub fn may_vote_for(&self, last: Option<LogId>) -> bool {
         fault_injection::has(InjectedBug::ForgetfulVote)
-            || self.with(|state| state.as_ref().is_none_or(|(_, it)| it.is_exact && last >= it.last))
+            || self
+                .with(|state| state.as_ref().is_none_or(|(_, it)| it.is_exact && last >= it.last))
     }
 
     /// Returns whether an append request that ends at `last` completes the log, once it is durable.
     ///
-    /// The leader has seen the empty log by then, and no longer counts earlier acknowledgments of this server. Its
-    /// committed position covers those that it did count, and those of earlier terms if it is from its own term.
-    pub fn is_completed_by(&self, leader: &Vote, last: Option<LogId>, committed: Option<LogId>) -> bool {
+    /// The leader has seen the empty log by then, and no longer counts earlier acknowledgments of
+    /// this server. Its committed position covers those that it did count, and those of earlier
+    /// terms if it is from its own term.
+    pub fn is_completed_by(
+        &self,
+        leader: &Vote,
+        last: Option<LogId>,
+        committed: Option<LogId>,
+    ) -> bool {
         committed.is_some_and(|it| it.leader_id.term == leader.leader_id.term)
-            && self.with(|state| state.as_ref().is_some_and(|(_, it)| last >= committed.max(it.last)))
+            && self
+                .with(|state| state.as_ref().is_some_and(|(_, it)| last >= committed.max(it.last)))
     }
 
-    /// Ends the restrictions. If this cannot be stored, they apply again after a restart, which is safe.
+    /// Ends the restrictions. If this cannot be stored, they apply again after a restart, which is
+    /// safe.
     pub async fn end(&self) {
         let Some((files, forgotten)) = self.with(Option::take) else { return };
-        if let Err(error) = blocking::run_blocking(move || Forgotten::remove(&files)).await.and_then(|done| done) {
+        if let Err(error) =
+            blocking::run_blocking(move || Forgotten::remove(&files)).await.and_then(|done| done)
+        {
             tracing::warn!(target: "agent::server", %error, "failed to remove raft.rejoin");
         }
         tracing::info!(

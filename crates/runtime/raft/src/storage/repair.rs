@@ -1,6 +1,7 @@
 //! Offline repair: builds a state from all readable parts of damaged Raft files.
 //!
-//! The result differs from the state of every other server, so the repaired server is the only member of its cluster.
+//! The result differs from the state of every other server, so the repaired server is the only
+//! member of its cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,7 +17,9 @@ use super::salvage::Salvage;
 use super::{ASIDE, RaftFiles, Storage};
 use crate::cluster_id::ClusterId;
 use crate::recover::{RecoverError, replay};
-use crate::types::{Command, Membership, Peer, PeerId, SnapshotMeta, StoredMembership, Vote, log_id};
+use crate::types::{
+    Command, Membership, Peer, PeerId, SnapshotMeta, StoredMembership, Vote, log_id,
+};
 use crate::wal::receipt::{Receipt, read_checked};
 use crate::wal::{Damage, WalError};
 
@@ -31,7 +34,8 @@ pub struct Repair {
     pub entries_kept: u64,
     /// Indexes of the lost entries.
     pub lost: Vec<RangeInclusive<u64>>,
-    /// True if the receipt is intact. Otherwise, entries after the last readable one can be lost as well.
+    /// True if the receipt is intact. Otherwise, entries after the last readable one can be lost as
+    /// well.
     pub is_end_known: bool,
     /// True if the cluster has other voters, which may have an intact copy.
     pub has_peers: bool,
@@ -39,12 +43,16 @@ pub struct Repair {
     pub folder: PathBuf,
 }
 
-/// Examines the Raft files in a data directory, and repairs them unless `is_dry` is set. Returns `None` if they are
-/// intact. The caller must hold the lock of the directory.
+/// Examines the Raft files in a data directory, and repairs them unless `is_dry` is set. Returns
+/// `None` if they are intact. The caller must hold the lock of the directory.
 ///
 /// # Errors
 /// Returns an error if the directory has no Raft files, or if a file cannot be read or written.
-pub async fn repair(data_dir: &Path, own: Uuid, is_dry: bool) -> Result<Option<Repair>, RecoverError> {
+pub async fn repair(
+    data_dir: &Path,
+    own: Uuid,
+    is_dry: bool,
+) -> Result<Option<Repair>, RecoverError> {
     let files = RaftFiles::new(data_dir);
     files.refuse_consul()?;
     // A server that found no leader has already set its files aside.
@@ -72,7 +80,8 @@ pub async fn repair(data_dir: &Path, own: Uuid, is_dry: bool) -> Result<Option<R
     let report = describe(&found, own, data_dir.join(&folder));
     if !is_dry {
         // The current files of a server that was fetching the state can have a later vote.
-        let current = Receipt::read(&files.receipt()).ok().flatten().and_then(|receipt| receipt.vote);
+        let current =
+            Receipt::read(&files.receipt()).ok().flatten().and_then(|receipt| receipt.vote);
         let votes = [found.vote, current, earlier.and_then(|it| it.vote)];
         let terms = votes.into_iter().flatten().map(|vote| vote.leader_id.term);
         let term = terms.chain(found.last().map(|last| last.leader_id.term)).max().unwrap_or(0) + 1;
@@ -98,14 +107,23 @@ fn describe(found: &Salvage, own: Uuid, folder: PathBuf) -> Repair {
         entries_kept: kept.len() as u64,
         lost,
         is_end_known: found.receipt.is_some(),
-        has_peers: found.receipt.as_ref().and_then(|it| it.owner).map_or_else(in_log, |owner| owner.has_peers),
+        has_peers: found
+            .receipt
+            .as_ref()
+            .and_then(|it| it.owner)
+            .map_or_else(in_log, |owner| owner.has_peers),
         folder,
     }
 }
 
-/// Replaces the files with a snapshot of the readable state. Until it is complete, `raft.rejoin` prevents the server
-/// from starting a new, empty cluster.
-async fn rebuild(files: &RaftFiles, found: &Salvage, vote: Vote, folder: String) -> Result<(), RecoverError> {
+/// Replaces the files with a snapshot of the readable state. Until it is complete, `raft.rejoin`
+/// prevents the server from starting a new, empty cluster.
+async fn rebuild(
+    files: &RaftFiles,
+    found: &Salvage,
+    vote: Vote,
+    folder: String,
+) -> Result<(), RecoverError> {
     let mut store = Store::new();
     if let Some((_, data)) = &found.snapshot {
         store.restore(data.open()?.1).map_err(std::io::Error::other)?;
@@ -119,10 +137,16 @@ async fn rebuild(files: &RaftFiles, found: &Salvage, vote: Vote, folder: String)
     store.advance(last.index);
     let own = vote.leader_id.voted_for;
     // The repaired log differs from those of the other servers, so it starts a new cluster.
-    let peer = Peer { cluster: ClusterId::random(), ..found.membership().get_node(&own).cloned().unwrap_or_default() };
+    let peer = Peer {
+        cluster: ClusterId::random(),
+        ..found.membership().get_node(&own).cloned().unwrap_or_default()
+    };
     let membership = Membership::new(vec![BTreeSet::from([own])], BTreeMap::from([(own, peer)]))
         .map_err(|error| RecoverError::Peers(error.to_string()))?;
-    let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), membership) };
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership: StoredMembership::new(Some(last), membership),
+    };
 
     files.set_aside(&Forgotten { vote: Some(vote), last: Some(last), is_exact: false, folder })?;
     let Storage { mut log, snapshots } = files.open_intact()?;

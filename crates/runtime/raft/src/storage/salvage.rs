@@ -43,7 +43,11 @@ impl Salvage {
     fn unless_damaged<T>(&mut self, result: Result<T, WalError>) -> Result<Option<T>, WalError> {
         match result {
             Err(WalError::Damaged(damage)) => {
-                if !self.damages.iter().any(|known| known.path == damage.path && known.offset == damage.offset) {
+                if !self
+                    .damages
+                    .iter()
+                    .any(|known| known.path == damage.path && known.offset == damage.offset)
+                {
                     self.damages.push(damage);
                 }
                 Ok(None)
@@ -55,15 +59,22 @@ impl Salvage {
     fn segment(&mut self, files: &RaftFiles, sequence: u64, is_last: bool) -> Result<(), WalError> {
         let path = files.log().segment(sequence);
         let bytes = Bytes::from(std::fs::read(&path).map_err(failed("read", &path))?);
-        let in_receipt = self.receipt.as_ref().filter(|it| it.sequence == sequence).map(|it| it.nonce);
+        let in_receipt =
+            self.receipt.as_ref().filter(|it| it.sequence == sequence).map(|it| it.nonce);
         let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
-        let damage = |offset: usize, cause: String| Damage { path: path.clone(), offset: offset as u64, cause };
+        let damage = |offset: usize, cause: String| Damage {
+            path: path.clone(),
+            offset: offset as u64,
+            cause,
+        };
         if header.is_none() && !is_last {
             self.damages.push(damage(0, "it has no valid header".to_owned()));
         }
         // A valid header with another number belongs to a reused file, whose records are outdated.
         let guessed = || Header::decode(&bytes).is_none().then(|| record::guess_nonce(&bytes))?;
-        let Some(nonce) = header.map(|header| header.nonce).or(in_receipt).or_else(guessed) else { return Ok(()) };
+        let Some(nonce) = header.map(|header| header.nonce).or(in_receipt).or_else(guessed) else {
+            return Ok(());
+        };
         let mut offset = HEADER_BYTES.min(bytes.len());
         loop {
             match record::get(&bytes.slice(offset..), nonce) {
@@ -72,15 +83,21 @@ impl Salvage {
                     self.record(record);
                     offset += length;
                 }
-                Err(BadRecord::Unreadable(cause)) => return Err(WalError::Unreadable(damage(offset, cause))),
+                Err(BadRecord::Unreadable(cause)) => {
+                    return Err(WalError::Unreadable(damage(offset, cause)));
+                }
                 Err(BadRecord::Torn) => {
                     let Some(next) = record::find_next(&bytes, offset + 1, nonce) else {
                         if !is_last {
-                            self.damages.push(damage(offset, "the rest of the file is unreadable".to_owned()));
+                            self.damages.push(damage(
+                                offset,
+                                "the rest of the file is unreadable".to_owned(),
+                            ));
                         }
                         return Ok(());
                     };
-                    self.damages.push(damage(offset, format!("{} bytes are unreadable", next - offset)));
+                    self.damages
+                        .push(damage(offset, format!("{} bytes are unreadable", next - offset)));
                     offset = next;
                 }
             }
@@ -90,7 +107,8 @@ impl Salvage {
     fn record(&mut self, record: Record) {
         match record {
             Record::Entry(entry) => {
-                // An entry replaces those from its index on, even if the record of the truncation is lost.
+                // An entry replaces those from its index on, even if the record of the truncation
+                // is lost.
                 self.entries.split_off(&entry.log_id.index);
                 self.entries.insert(entry.log_id.index, entry);
             }
@@ -108,14 +126,20 @@ impl Salvage {
     /// Returns the greatest log ID that any of the files mentions.
     pub fn last(&self) -> Option<LogId> {
         let in_log = self.entries.values().next_back().map(|entry| entry.log_id);
-        in_log.max(self.purged).max(self.in_snapshot()).max(self.receipt.as_ref().and_then(|receipt| receipt.last))
+        in_log
+            .max(self.purged)
+            .max(self.in_snapshot())
+            .max(self.receipt.as_ref().and_then(|receipt| receipt.last))
     }
 
     /// Returns the last readable Raft configuration.
     pub fn membership(&self) -> StoredMembership {
-        let newer = self.entries.values().rev().take_while(|entry| Some(entry.log_id) > self.in_snapshot());
+        let newer =
+            self.entries.values().rev().take_while(|entry| Some(entry.log_id) > self.in_snapshot());
         let mut changes = newer.filter_map(|entry| match &entry.payload {
-            EntryPayload::Membership(membership) => Some(StoredMembership::new(Some(entry.log_id), membership.clone())),
+            EntryPayload::Membership(membership) => {
+                Some(StoredMembership::new(Some(entry.log_id), membership.clone()))
+            }
             EntryPayload::Blank | EntryPayload::Normal(_) => None,
         });
         let in_snapshot = || self.snapshot.as_ref().map(|(meta, _)| meta.last_membership.clone());

@@ -26,7 +26,10 @@ fn filled(has_peers: bool) -> (TempDir, RaftFiles) {
     writer.set_owner(Owner { id: OWN, has_peers });
     writer.set_vote(vote()).unwrap();
     let meta = SnapshotMeta { last_log_id: Some(log_id(3, 9)), ..SnapshotMeta::default() };
-    SnapshotStore::open(Some(files.snapshots())).unwrap().build(&meta, &state::Store::new().snapshot()).unwrap();
+    SnapshotStore::open(Some(files.snapshots()))
+        .unwrap()
+        .build(&meta, &state::Store::new().snapshot())
+        .unwrap();
     for index in 0..20 {
         writer.append(Entry { log_id: log_id(3, index), payload: EntryPayload::Blank }).unwrap();
         if index == 9 {
@@ -72,7 +75,10 @@ fn a_single_server_refuses_each_kind_of_damage_and_names_the_file() {
         let (dir, files) = filled(false);
         damage(&files);
         let error = files.open(OWN).err().expect(name).to_string();
-        assert!(error.contains(name) && error.contains("consul operator raft repair -data-dir="), "{error}");
+        assert!(
+            error.contains(name) && error.contains("consul operator raft repair -data-dir="),
+            "{error}"
+        );
         assert!(!dir.path().join("raft.damaged-1").exists());
     }
 }
@@ -80,7 +86,10 @@ fn a_single_server_refuses_each_kind_of_damage_and_names_the_file() {
 #[test]
 fn the_files_of_another_server_are_refused() {
     let (_dir, files) = filled(true);
-    assert!(matches!(files.open(Uuid::from_u128(9)), Err(StorageError::OtherServer { stored: OWN, .. })));
+    assert!(matches!(
+        files.open(Uuid::from_u128(9)),
+        Err(StorageError::OtherServer { stored: OWN, .. })
+    ));
 }
 
 #[tokio::test]
@@ -89,9 +98,13 @@ async fn a_member_of_a_cluster_remembers_its_promises_across_restarts_and_more_d
     flip(&files.log().segment(1), 300);
     let damaged = fs::read(files.log().segment(1)).unwrap();
     let folder = "raft.damaged-1".to_owned();
-    let wanted = Some(Forgotten { vote: Some(vote()), last: Some(log_id(3, 19)), is_exact: true, folder });
+    let wanted =
+        Some(Forgotten { vote: Some(vote()), last: Some(log_id(3, 19)), is_exact: true, folder });
     assert_eq!(forgotten_after_open(&files).await, wanted);
-    assert_eq!(fs::read(RaftFiles::new(&dir.path().join("raft.damaged-1")).log().segment(1)).unwrap(), damaged);
+    assert_eq!(
+        fs::read(RaftFiles::new(&dir.path().join("raft.damaged-1")).log().segment(1)).unwrap(),
+        damaged
+    );
     assert_eq!(forgotten_after_open(&files).await, wanted);
     fs::remove_dir_all(dir.path().join("raft")).unwrap();
     assert_eq!(forgotten_after_open(&files).await, wanted);
@@ -108,7 +121,12 @@ fn a_server_that_has_lost_both_copies_of_its_vote_does_not_start() {
 #[test]
 fn a_rejoining_server_only_votes_for_a_log_that_contains_what_it_had() {
     let rejoin = |is_exact| {
-        let forgotten = Forgotten { vote: Some(vote()), last: Some(log_id(3, 19)), is_exact, folder: String::new() };
+        let forgotten = Forgotten {
+            vote: Some(vote()),
+            last: Some(log_id(3, 19)),
+            is_exact,
+            folder: String::new(),
+        };
         Rejoin::new(RaftFiles::new(Path::new("unused")), Some(forgotten))
     };
     let at = |term, index| Some(log_id(term, index));
@@ -116,9 +134,18 @@ fn a_rejoining_server_only_votes_for_a_log_that_contains_what_it_had() {
     assert!(!rejoin(true).may_vote_for(at(3, 18)));
     assert!(!rejoin(false).may_vote_for(at(9, 99)));
     assert!(rejoin(false).is_completed_by(&vote(), at(3, 25), at(3, 25)));
-    assert!(!rejoin(false).is_completed_by(&vote(), at(3, 24), at(3, 25)), "committed entries are missing");
-    assert!(!rejoin(false).is_completed_by(&vote(), at(3, 18), at(3, 18)), "acknowledged entries are missing");
-    assert!(!rejoin(false).is_completed_by(&vote(), at(3, 25), at(2, 5)), "the leader has committed nothing");
+    assert!(
+        !rejoin(false).is_completed_by(&vote(), at(3, 24), at(3, 25)),
+        "committed entries are missing"
+    );
+    assert!(
+        !rejoin(false).is_completed_by(&vote(), at(3, 18), at(3, 18)),
+        "acknowledged entries are missing"
+    );
+    assert!(
+        !rejoin(false).is_completed_by(&vote(), at(3, 25), at(2, 5)),
+        "the leader has committed nothing"
+    );
 }
 
 #[tokio::test]
@@ -133,7 +160,10 @@ async fn a_repair_keeps_the_entries_around_the_damage() {
         }
         for is_dry in [true, false] {
             let found = repair::repair(dir.path(), OWN, is_dry).await.unwrap().unwrap();
-            assert_eq!((found.snapshot_index, found.entries_kept, found.lost), (Some(9), 9, vec![16..=16]));
+            assert_eq!(
+                (found.snapshot_index, found.entries_kept, found.lost),
+                (Some(9), 9, vec![16..=16])
+            );
             assert_eq!((found.damages.len(), found.has_peers), (1, is_set_aside));
         }
         assert_eq!(forgotten_after_open(&files).await, None);
@@ -147,7 +177,10 @@ async fn new_and_existing_files_are_private() {
     let folders = [dir.path().join("raft"), files.log().path().to_owned(), files.snapshots()];
     let plain = [files.log().segment(1), files.snapshot(), files.receipt()];
     for _ in 0..2 {
-        assert!(folders.iter().all(|path| mode(path) == 0o700) && plain.iter().all(|path| mode(path) == 0o600));
+        assert!(
+            folders.iter().all(|path| mode(path) == 0o700)
+                && plain.iter().all(|path| mode(path) == 0o600)
+        );
         for path in folders.iter().chain(&plain) {
             fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
         }

@@ -12,7 +12,8 @@ use crate::node::RaftNode;
 use crate::wal::receipt::Owner;
 use crate::wal::{Damage, WalError};
 
-/// Interval at which the receipt is synced while the log grows, and at which a leader checks for a full disk.
+/// Interval at which the receipt is synced while the log grows, and at which a leader checks for a
+/// full disk.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two verifications of the files.
@@ -42,7 +43,8 @@ impl RaftNode {
         let mut metrics = self.raft.server_metrics();
         let mut recorded = None;
         loop {
-            let (id, members) = (*self.raft.node_id(), metrics.borrow_and_update().membership_config.clone());
+            let (id, members) =
+                (*self.raft.node_id(), metrics.borrow_and_update().membership_config.clone());
             let owner = Owner { id: id.0, has_peers: members.voter_ids().any(|voter| voter != id) };
             if members.voter_ids().next().is_some() && recorded.replace(owner) != Some(owner) {
                 self.log.set_owner(owner).await;
@@ -89,12 +91,15 @@ impl RaftNode {
         }
     }
 
-    /// Verifies the Raft files, and replaces damaged ones with a snapshot of the state in memory. Returns the damage.
+    /// Verifies the Raft files, and replaces damaged ones with a snapshot of the state in memory.
+    /// Returns the damage.
     ///
     /// # Errors
     /// Returns an error if the files cannot be read or replaced.
     pub async fn verify_files(&self) -> io::Result<Option<Damage>> {
-        let Some(files) = self.settings.data_dir.as_deref().map(RaftFiles::new) else { return Ok(None) };
+        let Some(files) = self.settings.data_dir.as_deref().map(RaftFiles::new) else {
+            return Ok(None);
+        };
         let verify = || {
             let files = files.clone();
             run_blocking(move || files.verify().map(drop))
@@ -115,7 +120,9 @@ impl RaftNode {
         let replaced = self.snapshots.generation();
         let is_written = async {
             // A request is ignored while an earlier snapshot is being written.
-            while self.snapshots.generation() == replaced || self.metrics().snapshot.map(|id| id.index) < last {
+            while self.snapshots.generation() == replaced
+                || self.metrics().snapshot.map(|id| id.index) < last
+            {
                 self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
                 sleep(DISK_INTERVAL).await;
             }

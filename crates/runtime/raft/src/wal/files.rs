@@ -11,7 +11,10 @@ const SUFFIX: &str = "wal";
 const SPARE: &str = "spare";
 
 /// Wraps the error of a file operation.
-pub(crate) fn failed<'a>(act: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> WalError + 'a {
+pub(crate) fn failed<'a>(
+    act: &'static str,
+    path: &'a Path,
+) -> impl FnOnce(std::io::Error) -> WalError + 'a {
     move |source| WalError::Io { act, path: path.to_owned(), source }
 }
 
@@ -61,8 +64,9 @@ impl LogDir {
         let mut found = Vec::new();
         for entry in entries {
             let name = entry.map_err(failed("list", &self.path))?.file_name();
-            let sequence: Option<u64> =
-                name.to_str().and_then(|name| name.strip_suffix(suffix)?.strip_suffix('.')?.parse().ok());
+            let sequence: Option<u64> = name
+                .to_str()
+                .and_then(|name| name.strip_suffix(suffix)?.strip_suffix('.')?.parse().ok());
             found.extend(sequence);
         }
         found.sort_unstable();
@@ -83,12 +87,17 @@ impl LogDir {
         if let Some(spare) = self.list(SPARE)?.first() {
             std::fs::rename(self.spare(*spare), &path).map_err(failed("rename", &path))?;
         }
-        let file = private::options().create(true).truncate(false).open(&path).map_err(failed("create", &path))?;
+        let file = private::options()
+            .create(true)
+            .truncate(false)
+            .open(&path)
+            .map_err(failed("create", &path))?;
         self.sync()?;
         Ok(file)
     }
 
-    /// Removes a segment, or keeps it as a spare one if there are fewer than [`super::SPARE_SEGMENTS`].
+    /// Removes a segment, or keeps it as a spare one if there are fewer than
+    /// [`super::SPARE_SEGMENTS`].
     pub(super) fn discard(&self, sequence: u64) -> Result<(), WalError> {
         let path = self.segment(sequence);
         if !path.exists() {
@@ -109,13 +118,23 @@ impl LogDir {
 }
 
 /// Reads `length` bytes at an offset.
-pub(super) fn read_at(file: &File, path: &Path, offset: u64, length: usize) -> Result<Vec<u8>, WalError> {
+pub(super) fn read_at(
+    file: &File,
+    path: &Path,
+    offset: u64,
+    length: usize,
+) -> Result<Vec<u8>, WalError> {
     let mut bytes = vec![0; length];
     file.read_exact_at(&mut bytes, offset).map_err(failed("read", path))?;
     Ok(bytes)
 }
 
 /// Writes all bytes at an offset.
-pub(super) fn write_at(file: &File, path: &Path, offset: u64, bytes: &[u8]) -> Result<(), WalError> {
+pub(super) fn write_at(
+    file: &File,
+    path: &Path,
+    offset: u64,
+    bytes: &[u8],
+) -> Result<(), WalError> {
     file.write_all_at(bytes, offset).map_err(failed("write", path))
 }

@@ -1,15 +1,17 @@
-//! Write-ahead log of Raft. It stores entries, the vote and the committed position in segment files.
+//! Write-ahead log of Raft. It stores entries, the vote and the committed position in segment
+//! files.
 //!
-//! Each segment starts with a header that contains a random nonce. The checksum of each record covers the nonce, so
-//! that old records of a reused file, or records after an incomplete write, are never considered valid. A single thread
-//! writes the log: it drains its queue, executes one write and one `fdatasync`, and then notifies all waiting callers
-//! (group commit). Each segment starts with the vote and the committed and purged positions, so purging deletes or
-//! reuses whole files. An invalid record after the position in the [`receipt`] is an incomplete write that was never
-//! acknowledged. Anywhere else, it is damage, and the log cannot be opened.
+//! Each segment starts with a header that contains a random nonce. The checksum of each record
+//! covers the nonce, so that old records of a reused file, or records after an incomplete write,
+//! are never considered valid. A single thread writes the log: it drains its queue, executes one
+//! write and one `fdatasync`, and then notifies all waiting callers (group commit). Each segment
+//! starts with the vote and the committed and purged positions, so purging deletes or reuses whole
+//! files. An invalid record after the position in the [`receipt`] is an incomplete write that was
+//! never acknowledged. Anywhere else, it is damage, and the log cannot be opened.
 //!
-//! Compared with the `raft-log` crate, using 256-byte entries, this implementation achieved 560 k instead of 286 k
-//! durable appends per second with 256 writers, and 5.7 k instead of 4.6 k with one writer, with half of the processor
-//! time.
+//! Compared with the `raft-log` crate, using 256-byte entries, this implementation achieved 560 k
+//! instead of 286 k durable appends per second with 256 writers, and 5.7 k instead of 4.6 k with
+//! one writer, with half of the processor time.
 
 pub mod files;
 pub mod receipt;
@@ -26,8 +28,8 @@ use std::path::{Path, PathBuf};
 /// Size after which a new segment is started, in bytes.
 pub const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Number of purged segments kept for reuse. Overwriting a file is faster than appending to it, because the file system
-/// does not need to allocate blocks.
+/// Number of purged segments kept for reuse. Overwriting a file is faster than appending to it,
+/// because the file system does not need to allocate blocks.
 pub const SPARE_SEGMENTS: usize = 1;
 
 /// Part of a file that no longer contains what was written to it.

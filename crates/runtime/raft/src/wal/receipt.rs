@@ -1,13 +1,13 @@
 //! Receipt of the log: a small separate file that states how much of the log is durable.
 //!
-//! The log alone cannot distinguish a damaged last record from an interrupted write, or a shortened file from a short
-//! one. The writer updates the receipt after each sync of the log and before it acknowledges anything. Everything that
-//! the receipt covers must therefore be readable. The receipt also repeats the vote, which a server needs after it has
-//! lost its log.
+//! The log alone cannot distinguish a damaged last record from an interrupted write, or a shortened
+//! file from a short one. The writer updates the receipt after each sync of the log and before it
+//! acknowledges anything. Everything that the receipt covers must therefore be readable. The
+//! receipt also repeats the vote, which a server needs after it has lost its log.
 //!
-//! The receipt is overwritten in place, within one sector. It is synced with each vote, new segment and purge, when the
-//! log is closed, and once per second in the background, but not with each write. After a power failure it can thus be
-//! behind the log, and never ahead of it.
+//! The receipt is overwritten in place, within one sector. It is synced with each vote, new segment
+//! and purge, when the log is closed, and once per second in the background, but not with each
+//! write. After a power failure it can thus be behind the log, and never ahead of it.
 
 use std::path::Path;
 
@@ -71,7 +71,8 @@ impl Receipt {
         bytes
     }
 
-    /// Returns whether the receipt covers everything that was acknowledged: no power failure can have undone an update.
+    /// Returns whether the receipt covers everything that was acknowledged: no power failure can
+    /// have undone an update.
     #[must_use]
     pub fn is_exact(&self) -> bool {
         self.is_closed || (self.boot.is_some() && self.boot == boot_id())

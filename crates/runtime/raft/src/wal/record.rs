@@ -1,8 +1,9 @@
 //! Encoding of records and segment headers.
 //!
-//! A header has 32 bytes: a magic number (8 bytes), the sequence number (u64), the nonce (u64), flags (u32), and a
-//! checksum of the preceding bytes (u32). A record consists of the length of its kind and body (u32), a checksum of the
-//! nonce, length, kind and body (u32), the kind (u8) and the body. All numbers are little-endian.
+//! A header has 32 bytes: a magic number (8 bytes), the sequence number (u64), the nonce (u64),
+//! flags (u32), and a checksum of the preceding bytes (u32). A record consists of the length of its
+//! kind and body (u32), a checksum of the nonce, length, kind and body (u32), the kind (u8) and the
+//! body. All numbers are little-endian.
 
 use bytes::{Buf, Bytes};
 use openraft::LogIdOptionExt;
@@ -54,7 +55,11 @@ impl Header {
             return None;
         }
         bytes.advance(8);
-        Some(Self { sequence: bytes.get_u64_le(), nonce: bytes.get_u64_le(), has_receipt: bytes.get_u8() & 1 != 0 })
+        Some(Self {
+            sequence: bytes.get_u64_le(),
+            nonce: bytes.get_u64_le(),
+            has_receipt: bytes.get_u8() & 1 != 0,
+        })
     }
 }
 
@@ -114,8 +119,12 @@ fn checksum(nonce: u64, covered: [&[u8]; 2]) -> u32 {
 pub fn put(out: &mut Vec<u8>, nonce: u64, record: &Record) {
     put_sealed(out, nonce, |out| match record {
         Record::Entry(entry) => put_body(out, ENTRY, |out| codec::put_entry(out, entry)),
-        Record::LogMetadata(marks) => put_body(out, MARKS, |out| out.extend_from_slice(&message::encode(marks))),
-        Record::Truncate(index) => put_body(out, TRUNCATE, |out| out.extend_from_slice(&index.to_le_bytes())),
+        Record::LogMetadata(marks) => {
+            put_body(out, MARKS, |out| out.extend_from_slice(&message::encode(marks)))
+        }
+        Record::Truncate(index) => {
+            put_body(out, TRUNCATE, |out| out.extend_from_slice(&index.to_le_bytes()))
+        }
         Record::Seal => out.push(SEAL),
         Record::Committed(LogId { leader_id, index }) => put_body(out, COMMITTED, |out| {
             out.extend_from_slice(&leader_id.term.to_le_bytes());
@@ -145,7 +154,8 @@ fn put_body(out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
     body(out);
 }
 
-/// Reason why a record is invalid. `Torn` is the result of an interrupted write or of previous data in a reused file.
+/// Reason why a record is invalid. `Torn` is the result of an interrupted write or of previous data
+/// in a reused file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadRecord {
     /// The record is incomplete or its checksum does not match.
@@ -172,8 +182,12 @@ pub fn get(bytes: &Bytes, nonce: u64) -> Result<(Record, usize), BadRecord> {
     let body = Bytes::copy_from_slice(&bytes[PREFIX_BYTES..end]);
     let unreadable = |cause: String| BadRecord::Unreadable(cause);
     let record = match prefix[8] {
-        ENTRY => Record::Entry(codec::get_entry(body).map_err(|error| unreadable(error.to_string()))?),
-        MARKS => Record::LogMetadata(message::decode(&body).map_err(|error| unreadable(error.to_string()))?),
+        ENTRY => {
+            Record::Entry(codec::get_entry(body).map_err(|error| unreadable(error.to_string()))?)
+        }
+        MARKS => Record::LogMetadata(
+            message::decode(&body).map_err(|error| unreadable(error.to_string()))?,
+        ),
         TRUNCATE => match body.as_ref().try_into() {
             Ok(index) => Record::Truncate(u64::from_le_bytes(index)),
             Err(_) => return Err(unreadable("truncation record without an index".to_owned())),
@@ -183,7 +197,11 @@ pub fn get(bytes: &Bytes, nonce: u64) -> Result<(Record, usize), BadRecord> {
             let mut body = body;
             Record::Committed(log_id(body.get_u64_le(), body.get_u64_le()))
         }
-        kind => return Err(unreadable(format!("unknown kind of record {kind}; it was written by a newer version"))),
+        kind => {
+            return Err(unreadable(format!(
+                "unknown kind of record {kind}; it was written by a newer version"
+            )));
+        }
     };
     Ok((record, end))
 }
@@ -191,14 +209,15 @@ pub fn get(bytes: &Bytes, nonce: u64) -> Result<(Record, usize), BadRecord> {
 /// Returns the offset of the first valid record at or after `from`.
 #[must_use]
 pub fn find_next(bytes: &Bytes, from: usize, nonce: u64) -> Option<usize> {
-    // Computing a checksum at each offset would take quadratic time. Terms and indexes are far below 2^48, and other
-    // records are short.
+    // Computing a checksum at each offset would take quadratic time. Terms and indexes are far
+    // below 2^48, and other records are short.
     let is_plausible = |rest: &[u8]| match rest.get(8) {
         Some(&ENTRY) => [15..17, 23..25].into_iter().all(|high| rest.get(high) == Some(&[0, 0])),
         Some(&(MARKS | TRUNCATE | SEAL | COMMITTED)) => rest[2..4] == [0, 0],
         _ => false,
     };
-    (from..bytes.len()).find(|at| is_plausible(&bytes[*at..]) && get(&bytes.slice(at..), nonce).is_ok())
+    (from..bytes.len())
+        .find(|at| is_plausible(&bytes[*at..]) && get(&bytes.slice(at..), nonce).is_ok())
 }
 
 /// Returns the nonce of a segment with a damaged header, if at most one of its bits has changed.

@@ -13,7 +13,8 @@ use super::record::{BadRecord, HEADER_BYTES, Header, LogMetadata, Record, get};
 use super::{Damage, WalError};
 use crate::types::{Entry, LogId};
 
-/// Position of an entry's record. It includes the nonce of the segment, so the record can be read without other data.
+/// Position of an entry's record. It includes the nonce of the segment, so the record can be read
+/// without other data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// Sequence number of the segment.
@@ -33,7 +34,8 @@ pub struct Segment {
     pub sequence: u64,
     /// Nonce of its records.
     pub nonce: u64,
-    /// Highest index that was ever written to the segment. It determines when the segment can be purged.
+    /// Highest index that was ever written to the segment. It determines when the segment can be
+    /// purged.
     pub last_index: Option<u64>,
     /// End of its valid records.
     pub end: u64,
@@ -56,7 +58,8 @@ pub struct Recovered {
     pub segments: Vec<Segment>,
     /// End of the valid records in the last segment, if the segment has no seal.
     pub open_end: Option<u64>,
-    /// Last file, if it has no valid header. This is harmless if it was being created during a crash.
+    /// Last file, if it has no valid header. This is harmless if it was being created during a
+    /// crash.
     pub headless: Option<u64>,
 }
 
@@ -73,7 +76,11 @@ pub struct VerifiedLog {
 ///
 /// # Errors
 /// Returns an error if a file cannot be read, or if durable data is damaged or missing.
-pub fn verify(dir: LogDir, receipt_path: &Path, tail_bytes_max: usize) -> Result<VerifiedLog, WalError> {
+pub fn verify(
+    dir: LogDir,
+    receipt_path: &Path,
+    tail_bytes_max: usize,
+) -> Result<VerifiedLog, WalError> {
     let receipt = Receipt::read(receipt_path)?;
     let found = recover(&dir, tail_bytes_max)?;
     match &receipt {
@@ -95,10 +102,15 @@ fn compare(dir: &LogDir, found: &Recovered, receipt: &Receipt) -> Result<(), Wal
             Err(WalError::damaged(&path, 0, "the file was replaced with one of another log"))
         }
         Some(segment) if segment.end < receipt.offset => {
-            let cause = format!("a record is damaged or missing; the file was synced up to byte {}", receipt.offset);
+            let cause = format!(
+                "a record is damaged or missing; the file was synced up to byte {}",
+                receipt.offset
+            );
             Err(WalError::damaged(&path, segment.end, cause))
         }
-        None if found.headless == Some(receipt.sequence) => Err(WalError::damaged(&path, 0, "it has no valid header")),
+        None if found.headless == Some(receipt.sequence) => {
+            Err(WalError::damaged(&path, 0, "it has no valid header"))
+        }
         None if last < receipt.sequence => Err(WalError::damaged(&path, 0, "the file is missing")),
         // An outdated receipt can name a segment that was purged since.
         Some(_) | None => Ok(()),
@@ -118,9 +130,17 @@ struct Scan<'a> {
 /// Reads all segments in a folder. Changes nothing.
 ///
 /// # Errors
-/// Returns an error if a file cannot be read, or if the log is damaged before the end of its last segment.
+/// Returns an error if a file cannot be read, or if the log is damaged before the end of its last
+/// segment.
 pub fn recover(dir: &LogDir, tail_bytes_max: usize) -> Result<Recovered, WalError> {
-    let mut scan = Scan { dir, found: Recovered::default(), first: 0, missing: 0, tail_bytes: 0, tail_bytes_max };
+    let mut scan = Scan {
+        dir,
+        found: Recovered::default(),
+        first: 0,
+        missing: 0,
+        tail_bytes: 0,
+        tail_bytes_max,
+    };
     let sequences = dir.segments()?;
     let mut previous: Option<u64> = None;
     for (at, sequence) in sequences.iter().copied().enumerate() {
@@ -136,8 +156,8 @@ pub fn recover(dir: &LogDir, tail_bytes_max: usize) -> Result<Recovered, WalErro
 }
 
 impl Scan<'_> {
-    /// Discards the entries before a gap in the segments. This is only valid if all of them are purged, which is
-    /// checked at the end.
+    /// Discards the entries before a gap in the segments. This is only valid if all of them are
+    /// purged, which is checked at the end.
     fn forget_entries(&mut self) {
         self.found.positions.clear();
         self.found.tail.clear();
@@ -156,25 +176,41 @@ impl Scan<'_> {
             }
             return Err(damaged(0, "it has no valid header".to_owned()));
         };
-        let mut segment =
-            Segment { sequence, nonce: header.nonce, last_index: None, end: 0, has_receipt: header.has_receipt };
+        let mut segment = Segment {
+            sequence,
+            nonce: header.nonce,
+            last_index: None,
+            end: 0,
+            has_receipt: header.has_receipt,
+        };
         let mut offset = HEADER_BYTES;
         let mut sealed = false;
         while !sealed {
             match get(&bytes.slice(offset..), header.nonce) {
                 Ok((record, length)) => {
-                    let position =
-                        Position { sequence, offset: offset as u64, length: length as u32, nonce: header.nonce };
+                    let position = Position {
+                        sequence,
+                        offset: offset as u64,
+                        length: length as u32,
+                        nonce: header.nonce,
+                    };
                     self.record(record, position, &mut segment, &mut sealed)
                         .map_err(|cause| damaged(offset as u64, cause))?;
                     offset += length;
                 }
                 Err(BadRecord::Torn) if is_last => break,
                 Err(BadRecord::Torn) => {
-                    return Err(damaged(offset as u64, "a record is damaged or missing".to_owned()));
+                    return Err(damaged(
+                        offset as u64,
+                        "a record is damaged or missing".to_owned(),
+                    ));
                 }
                 Err(BadRecord::Unreadable(cause)) => {
-                    return Err(WalError::Unreadable(Damage { path, offset: offset as u64, cause }));
+                    return Err(WalError::Unreadable(Damage {
+                        path,
+                        offset: offset as u64,
+                        cause,
+                    }));
                 }
             }
         }
@@ -204,7 +240,13 @@ impl Scan<'_> {
             Record::Truncate(index) => {
                 let keep = index.saturating_sub(self.first) as usize;
                 self.found.positions.truncate(keep);
-                let drop = self.found.tail.iter().rev().take_while(|entry| entry.log_id.index >= index).count();
+                let drop = self
+                    .found
+                    .tail
+                    .iter()
+                    .rev()
+                    .take_while(|entry| entry.log_id.index >= index)
+                    .count();
                 self.found.tail.truncate(self.found.tail.len() - drop);
                 self.tail_bytes = self.found.tail.iter().map(crate::codec::entry_size).sum();
             }
@@ -249,8 +291,10 @@ impl Scan<'_> {
         let mut found = self.found;
         let wanted = found.marks.first();
         if self.first > wanted {
-            let cause =
-                format!("the file is missing, and the log lacks the entries from {wanted} to {}", self.first - 1);
+            let cause = format!(
+                "the file is missing, and the log lacks the entries from {wanted} to {}",
+                self.first - 1
+            );
             return Err(WalError::damaged(&self.dir.segment(self.missing), 0, cause));
         }
         if found.tail.is_empty()

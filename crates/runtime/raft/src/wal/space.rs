@@ -1,7 +1,7 @@
 //! Waiting for room on a full disk.
 //!
-//! A write that fails for lack of space can be repeated at the same offset. A failed sync cannot, because the system may
-//! have discarded the data, so it always stops the log.
+//! A write that fails for lack of space can be repeated at the same offset. A failed sync cannot,
+//! because the system may have discarded the data, so it always stops the log.
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +42,10 @@ impl Space {
     }
 
     /// Takes the result of an operation. Returns `None` if it must be repeated when there is room.
-    pub(crate) fn unless_full<T>(&self, result: Result<T, WalError>) -> Result<Option<T>, WalError> {
+    pub(crate) fn unless_full<T>(
+        &self,
+        result: Result<T, WalError>,
+    ) -> Result<Option<T>, WalError> {
         match result {
             Ok(done) => {
                 self.set_full(None);
@@ -60,7 +63,10 @@ impl Space {
     }
 
     /// Repeats an operation while the disk is full. Blocks the thread.
-    pub(crate) fn retry<T>(&self, mut operation: impl FnMut() -> Result<T, WalError>) -> Result<T, WalError> {
+    pub(crate) fn retry<T>(
+        &self,
+        mut operation: impl FnMut() -> Result<T, WalError>,
+    ) -> Result<T, WalError> {
         loop {
             if let Some(done) = self.unless_full(operation())? {
                 return Ok(done);

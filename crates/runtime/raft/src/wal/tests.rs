@@ -1,7 +1,8 @@
 //! Tests that acknowledged data survives a power failure.
 //!
-//! A power failure is simulated on a copy of the files. Data that was written but not synced is randomly kept, lost or
-//! replaced with random bytes. Each round has a seed, which the failure message contains.
+//! A power failure is simulated on a copy of the files. Data that was written but not synced is
+//! randomly kept, lost or replaced with random bytes. Each round has a seed, which the failure
+//! message contains.
 
 use std::path::Path;
 
@@ -56,7 +57,12 @@ fn read_all(path: &Path, found: &recovery::Recovered) -> Vec<Entry> {
 }
 
 /// Executes a random operation on the log and the model.
-fn act(random: &mut StdRng, writer: &mut Writer, model: &mut Model, term: &mut u64) -> Result<(), WalError> {
+fn act(
+    random: &mut StdRng,
+    writer: &mut Writer,
+    model: &mut Model,
+    term: &mut u64,
+) -> Result<(), WalError> {
     match random.random_range(0..20) {
         0 => {
             *term += 1;
@@ -120,17 +126,29 @@ fn cut_power(random: &mut StdRng, writer: &mut Writer) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Checks that the recovered state is the acknowledged one, followed by at most a prefix of the unacknowledged
-/// operations.
-fn check(seed: u64, path: &Path, found: &recovery::Recovered, sure: &Model, unsure: &[Model]) -> Model {
+/// Checks that the recovered state is the acknowledged one, followed by at most a prefix of the
+/// unacknowledged operations.
+fn check(
+    seed: u64,
+    path: &Path,
+    found: &recovery::Recovered,
+    sure: &Model,
+    unsure: &[Model],
+) -> Model {
     let entries = read_all(path, found);
     let same = |model: &&Model| {
-        model.entries == entries && model.purged == found.marks.purged && model.vote == found.marks.vote
+        model.entries == entries
+            && model.purged == found.marks.purged
+            && model.vote == found.marks.vote
     };
     let known = std::iter::once(sure).chain(unsure).find(same);
     let tail: Vec<_> = entries.iter().skip(entries.len() - found.tail.len()).cloned().collect();
     assert_eq!(found.tail, tail, "seed {seed}: the entries in memory are the last ones");
-    known.unwrap_or_else(|| panic!("seed {seed}: found {entries:?} {:?}, promised {sure:?}", found.marks)).clone()
+    known
+        .unwrap_or_else(|| {
+            panic!("seed {seed}: found {entries:?} {:?}, promised {sure:?}", found.marks)
+        })
+        .clone()
 }
 
 fn round(seed: u64, dir: &Path) {
@@ -139,7 +157,8 @@ fn round(seed: u64, dir: &Path) {
     let mut sure = Model::default();
     let mut term = 1;
     for _ in 0..random.random_range(1..5) {
-        let (mut writer, found) = open(&path).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let (mut writer, found) =
+            open(&path).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert_eq!(read_all(&path, &found), sure.entries, "seed {seed}");
         let mut now = sure.clone();
         for _ in 0..random.random_range(0..30) {
@@ -170,16 +189,19 @@ fn round(seed: u64, dir: &Path) {
     std::fs::remove_dir_all(&path).unwrap();
 }
 
-/// Returns whether another small entry certainly fits into the same segment, so that only one file has unsynced data.
+/// Returns whether another small entry certainly fits into the same segment, so that only one file
+/// has unsynced data.
 fn fits(writer: &Writer) -> bool {
     writer.current().1 < 700
 }
 
 #[test]
 fn acknowledged_entries_survive_every_power_cut() {
-    // Use memory if the system has such a folder, because the tests are about ordering and not about the disk.
+    // Use memory if the system has such a folder, because the tests are about ordering and not
+    // about the disk.
     let memory = Path::new("/dev/shm");
-    let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
+    let dir =
+        if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
     for seed in 0..4000 {
         round(seed, dir.path());
     }
@@ -252,7 +274,9 @@ fn every_changed_byte_and_every_truncation_of_the_last_segment_is_detected() {
         flipped[at] ^= 1 << (at % 8);
         for bytes in [&flipped[..], &intact[..at]] {
             std::fs::write(&path, bytes).unwrap();
-            let Err(WalError::Damaged(damage)) = open(dir.path()) else { panic!("byte {at} is not detected") };
+            let Err(WalError::Damaged(damage)) = open(dir.path()) else {
+                panic!("byte {at} is not detected")
+            };
             assert!(damage.path == path && damage.offset <= at as u64, "byte {at}: {damage}");
             assert_eq!(std::fs::read(&path).unwrap(), bytes, "nothing is changed");
         }
@@ -274,7 +298,10 @@ fn a_log_from_before_receipts_is_readable_and_gets_one() {
     let dir = tempfile::tempdir().unwrap();
     let (model, log) = (filled(dir.path()), LogDir::at(dir.path()));
     std::fs::remove_file(dir.path().join("receipt")).unwrap();
-    assert!(matches!(open(dir.path()), Err(WalError::Damaged(_))), "these segments require a receipt");
+    assert!(
+        matches!(open(dir.path()), Err(WalError::Damaged(_))),
+        "these segments require a receipt"
+    );
     for path in log.segments().unwrap().into_iter().map(|sequence| log.segment(sequence)) {
         let mut bytes = std::fs::read(&path).unwrap();
         let header = Header { has_receipt: false, ..Header::decode(&bytes).unwrap() };

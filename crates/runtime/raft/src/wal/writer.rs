@@ -52,7 +52,8 @@ struct ReceiptFile {
 impl ReceiptFile {
     fn open(path: PathBuf, stored: Option<Receipt>) -> Result<Self, WalError> {
         if stored.is_none() {
-            private::replace(&path, &Receipt::default().encode()).map_err(failed("create", &path))?;
+            private::replace(&path, &Receipt::default().encode())
+                .map_err(failed("create", &path))?;
         }
         // The process that created the file may have been killed before it synced the name.
         private::sync_parent(&path).map_err(failed("sync the folder of", &path))?;
@@ -71,14 +72,17 @@ impl ReceiptFile {
 }
 
 impl Writer {
-    /// Continues a log. After a failure for lack of space, this can be repeated with the same `log`, which records the
-    /// completed steps.
+    /// Continues a log. After a failure for lack of space, this can be repeated with the same
+    /// `log`, which records the completed steps.
     ///
     /// # Errors
     /// See [`WalError`].
     pub fn open(log: &mut VerifiedLog) -> Result<Self, WalError> {
-        let segment_bytes =
-            if fault_injection::is_simulated() { fault_injection::SEGMENT_BYTES } else { SEGMENT_BYTES };
+        let segment_bytes = if fault_injection::is_simulated() {
+            fault_injection::SEGMENT_BYTES
+        } else {
+            SEGMENT_BYTES
+        };
         Self::open_sized(log, segment_bytes)
     }
 
@@ -106,7 +110,11 @@ impl Writer {
             buffer: Vec::new(),
             committed_written: found.marks.committed,
             marks: found.marks.clone(),
-            closed: found.segments.iter().map(|segment| (segment.sequence, segment.last_index)).collect(),
+            closed: found
+                .segments
+                .iter()
+                .map(|segment| (segment.sequence, segment.last_index))
+                .collect(),
             last_index: None,
             segment_bytes,
             receipt,
@@ -117,7 +125,8 @@ impl Writer {
         writer.put(&Record::LogMetadata(writer.marks.clone()));
         writer.commit()?;
         match writer.discard_purged() {
-            // The receipt names the new segment by now, so it must not be created again. The next purge continues.
+            // The receipt names the new segment by now, so it must not be created again. The next
+            // purge continues.
             Err(error) if error.can_be_repeated() => Ok(writer),
             done => done.map(|()| writer),
         }
@@ -136,7 +145,8 @@ impl Writer {
         self.next_segment()?;
         self.commit()?;
         let ReceiptFile { file, path, content, .. } = &mut self.receipt;
-        self.space.retry(|| private::replace(path, &content.encode()).map_err(failed("replace", path)))?;
+        self.space
+            .retry(|| private::replace(path, &content.encode()).map_err(failed("replace", path)))?;
         *file = private::options().open(&*path).map_err(failed("open", path))?;
         Ok(())
     }
@@ -196,7 +206,8 @@ impl Writer {
         (self.receipt.content.is_closed, self.receipt.needs_sync) = (true, true);
     }
 
-    /// Removes the entries up to and including `upto`, deletes the segments that contain no other entries, and commits.
+    /// Removes the entries up to and including `upto`, deletes the segments that contain no other
+    /// entries, and commits.
     ///
     /// # Errors
     /// Returns an error if writing, syncing or deleting files fails.
@@ -221,8 +232,8 @@ impl Writer {
     /// Writes and syncs all added records.
     ///
     /// # Errors
-    /// Returns an error if writing or syncing fails. The log must not be used afterwards, because the content of the
-    /// disk is unknown.
+    /// Returns an error if writing or syncing fails. The log must not be used afterwards, because
+    /// the content of the disk is unknown.
     pub fn commit(&mut self) -> Result<(), WalError> {
         if let Some(committed) = self.marks.committed.filter(|_| self.has_unwritten_committed()) {
             self.put(&Record::Committed(committed));
@@ -237,7 +248,8 @@ impl Writer {
             self.synced = self.offset;
         }
         let receipt = &mut self.receipt.content;
-        (receipt.sequence, receipt.nonce, receipt.offset) = (self.header.sequence, self.header.nonce, self.offset);
+        (receipt.sequence, receipt.nonce, receipt.offset) =
+            (self.header.sequence, self.header.nonce, self.offset);
         receipt.vote = self.marks.vote;
         self.receipt.write(&self.space)
     }
@@ -273,12 +285,13 @@ impl Writer {
     }
 
     fn next_segment(&mut self) -> Result<(), WalError> {
-        // The seal must be durable before the next segment exists, because a later segment implies that this one is
-        // complete.
+        // The seal must be durable before the next segment exists, because a later segment implies
+        // that this one is complete.
         self.put(&Record::Seal);
         self.write_and_sync()?;
         self.closed.push_back((self.header.sequence, self.last_index.take()));
-        (self.file, self.path, self.header) = self.space.retry(|| begin(&self.dir, self.header.sequence + 1))?;
+        (self.file, self.path, self.header) =
+            self.space.retry(|| begin(&self.dir, self.header.sequence + 1))?;
         self.offset = HEADER_BYTES as u64;
         self.receipt.needs_sync = true;
         self.put(&Record::LogMetadata(self.marks.clone()));
@@ -293,7 +306,9 @@ impl Writer {
     fn discard_purged(&mut self) -> Result<(), WalError> {
         let first = self.marks.first();
         let is_gone = |last: Option<u64>| last.is_none_or(|last| last < first);
-        while let Some((sequence, _)) = self.closed.front().copied().filter(|(_, last)| is_gone(*last)) {
+        while let Some((sequence, _)) =
+            self.closed.front().copied().filter(|(_, last)| is_gone(*last))
+        {
             self.dir.discard(sequence)?;
             self.closed.pop_front();
         }
@@ -316,9 +331,14 @@ fn begin(dir: &LogDir, sequence: u64) -> Result<(File, PathBuf, Header), WalErro
     Ok((file, path, header))
 }
 
-/// Makes the last segment of an earlier process complete and durable. If it has no seal, data after `open_end` is
-/// discarded.
-fn complete(dir: &LogDir, sequence: u64, nonce: u64, open_end: Option<u64>) -> Result<(), WalError> {
+/// Makes the last segment of an earlier process complete and durable. If it has no seal, data after
+/// `open_end` is discarded.
+fn complete(
+    dir: &LogDir,
+    sequence: u64,
+    nonce: u64,
+    open_end: Option<u64>,
+) -> Result<(), WalError> {
     let path = dir.segment(sequence);
     let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
     if let Some(end) = open_end {

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::tls::{
-    Authorities, Names, ServerTrust, TlsError, provider, read_authorities, read_certificates, read_key, validity,
+    Authorities, Names, ServerTrust, TlsError, provider, read_authorities, read_certificates,
+    read_key, validity,
 };
 use config::{Tls, TlsProtocol};
 use rustls::crypto::CryptoProvider;
@@ -19,7 +20,11 @@ use super::{Current, Role, RuntimeCertificates};
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Creates all TLS configurations of the agent.
-pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> Result<Current, TlsError> {
+pub(super) fn all(
+    role: &Role,
+    settings: &Tls,
+    given: &RuntimeCertificates,
+) -> Result<Current, TlsError> {
     let mut current = Current::default();
     let mut http_config = |settings: &TlsProtocol, version: &[u8]| {
         if !settings.has_identity() && given.identity.is_none() {
@@ -33,9 +38,12 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
     current.grpc = http_config(&settings.grpc, b"h2")?;
     if role.is_server && settings.grpc.verify_incoming {
         if !settings.grpc.has_authorities() {
-            return Err(refused(&"verify_incoming applies to gRPC: set ca_file in tls.grpc or tls.defaults"));
+            return Err(refused(
+                &"verify_incoming applies to gRPC: set ca_file in tls.grpc or tls.defaults",
+            ));
         }
-        current.grpc_clients = Some(authorities(&settings.grpc, &[])?.of_clients(provider(), false)?);
+        current.grpc_clients =
+            Some(authorities(&settings.grpc, &[])?.of_clients(provider(), false)?);
     }
     let rpc = &settings.internal_rpc;
     if role.is_server && rpc.has_identity() {
@@ -44,7 +52,8 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
     }
     if rpc.has_authorities() {
         current.of_servers = Some(authorities(rpc, &[])?.of_clients(algorithms(rpc)?, false)?);
-        current.rpc_out = Some(Arc::new(client_config(rpc, names(settings), given, &mut current.presented)?));
+        current.rpc_out =
+            Some(Arc::new(client_config(rpc, names(settings), given, &mut current.presented)?));
     }
     Ok(current)
 }
@@ -54,9 +63,15 @@ fn names(settings: &Tls) -> Names {
 }
 
 /// Creates the client configuration for a server that does not need a client certificate.
-pub(super) fn without_identity(settings: &Tls, given: &RuntimeCertificates) -> Result<ClientConfig, TlsError> {
+pub(super) fn without_identity(
+    settings: &Tls,
+    given: &RuntimeCertificates,
+) -> Result<ClientConfig, TlsError> {
     let rpc = TlsProtocol { cert_file: None, key_file: None, ..settings.internal_rpc.clone() };
-    let authorities = RuntimeCertificates { of_servers: given.of_servers.clone(), ..RuntimeCertificates::default() };
+    let authorities = RuntimeCertificates {
+        of_servers: given.of_servers.clone(),
+        ..RuntimeCertificates::default()
+    };
     client_config(&rpc, names(settings), &authorities, &mut Vec::new())
 }
 
@@ -70,7 +85,10 @@ fn versions(settings: &TlsProtocol) -> &'static [&'static SupportedProtocolVersi
 }
 
 /// Returns the certificate authorities from the files and from `more`.
-pub(super) fn authorities(settings: &TlsProtocol, more: &[CertificateDer<'static>]) -> Result<Authorities, TlsError> {
+pub(super) fn authorities(
+    settings: &TlsProtocol,
+    more: &[CertificateDer<'static>],
+) -> Result<Authorities, TlsError> {
     let mut found = match settings.has_authorities() {
         true => read_authorities(settings.ca_file.as_deref(), settings.ca_path.as_deref())?,
         false => Authorities::default(),
@@ -87,7 +105,12 @@ fn identity(
     presented: &mut Vec<PresentedCertificate>,
 ) -> Result<Option<Identity>, TlsError> {
     let (cert, key): (&Path, &Path) = match (&settings.cert_file, &settings.key_file) {
-        (None, None) => return Ok(given.identity.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()))),
+        (None, None) => {
+            return Ok(given
+                .identity
+                .as_ref()
+                .map(|(chain, key)| (chain.clone(), key.clone_key())));
+        }
         (Some(cert), Some(key)) => (cert, key),
         _ => return Err(TlsError::HalfAnIdentity),
     };
@@ -115,11 +138,16 @@ fn unusable(settings: &TlsProtocol, error: &rustls::Error) -> TlsError {
     refused(&format!("{}: {error}", files.join(", ")))
 }
 
-/// Creates the server configuration: the agent's certificate and the accepted clients. These are clients with a
-/// certificate from the configured authorities or from `agents`, and optionally clients without one.
+/// Creates the server configuration: the agent's certificate and the accepted clients. These are
+/// clients with a certificate from the configured authorities or from `agents`, and optionally
+/// clients without one.
 fn server_config(
     settings: &TlsProtocol,
-    (given, agents, accepts_no_client_cert): (&RuntimeCertificates, &[CertificateDer<'static>], bool),
+    (given, agents, accepts_no_client_cert): (
+        &RuntimeCertificates,
+        &[CertificateDer<'static>],
+        bool,
+    ),
     presented: &mut Vec<PresentedCertificate>,
 ) -> Result<ServerConfig, TlsError> {
     let provider = algorithms(settings)?;
@@ -127,7 +155,9 @@ fn server_config(
         .with_protocol_versions(versions(settings))
         .map_err(|error| refused(&error))?;
     let builder = if settings.verify_incoming {
-        builder.with_client_cert_verifier(authorities(settings, agents)?.of_clients(provider, accepts_no_client_cert)?)
+        builder.with_client_cert_verifier(
+            authorities(settings, agents)?.of_clients(provider, accepts_no_client_cert)?,
+        )
     } else {
         builder.with_no_client_auth()
     };
@@ -149,11 +179,14 @@ fn client_config(
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
     match identity(settings, given, presented)? {
         None => Ok(builder.with_no_client_auth()),
-        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| unusable(settings, &error)),
+        Some((chain, key)) => {
+            builder.with_client_auth_cert(chain, key).map_err(|error| unusable(settings, &error))
+        }
     }
 }
 
-/// Restricts the TLS 1.2 cipher suites to those named, in Go's spelling. TLS 1.3 suites are always enabled.
+/// Restricts the TLS 1.2 cipher suites to those named, in Go's spelling. TLS 1.3 suites are always
+/// enabled.
 fn restrict(provider: &mut CryptoProvider, names: &[String]) -> Result<(), TlsError> {
     let name_of = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite());
     let is_named = |suite: &rustls::SupportedCipherSuite, name: &str| {
@@ -161,16 +194,23 @@ fn restrict(provider: &mut CryptoProvider, names: &[String]) -> Result<(), TlsEr
         let full = name_of(suite);
         full == name || full.strip_suffix("_SHA256") == Some(name)
     };
-    if let Some(unknown) = names.iter().find(|name| !provider.cipher_suites.iter().any(|suite| is_named(suite, name))) {
-        let known: Vec<String> =
-            provider.cipher_suites.iter().map(name_of).filter(|it| !it.starts_with("TLS13")).collect();
+    if let Some(unknown) =
+        names.iter().find(|name| !provider.cipher_suites.iter().any(|suite| is_named(suite, name)))
+    {
+        let known: Vec<String> = provider
+            .cipher_suites
+            .iter()
+            .map(name_of)
+            .filter(|it| !it.starts_with("TLS13"))
+            .collect();
         let known = known.join(", ");
         return Err(TlsError::Refused(format!(
             "unsupported cipher {unknown:?} in tls_cipher_suites; supported are {known}"
         )));
     }
     provider.cipher_suites.retain(|suite| {
-        suite.version().version == rustls::ProtocolVersion::TLSv1_3 || names.iter().any(|name| is_named(suite, name))
+        suite.version().version == rustls::ProtocolVersion::TLSv1_3
+            || names.iter().any(|name| is_named(suite, name))
     });
     Ok(())
 }

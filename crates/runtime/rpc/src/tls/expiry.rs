@@ -5,7 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use client::tls::Validity;
 
-/// Remaining lifetime below which a warning is logged. For short-lived certificates, [`SHARE_LEFT`] applies instead.
+/// Remaining lifetime below which a warning is logged. For short-lived certificates, [`SHARE_LEFT`]
+/// applies instead.
 const WARN_BELOW: Duration = Duration::from_hours(28 * 24);
 /// Remaining fraction of the lifetime below which a warning is logged for short-lived certificates.
 const SHARE_LEFT: f64 = 0.4;
@@ -36,8 +37,8 @@ fn is_near(time: Validity, now: i64) -> bool {
     time.left(now) < WARN_BELOW.min(time.length().mul_f64(SHARE_LEFT))
 }
 
-/// Logs a warning for each certificate that expires soon, at most once per [`WARN_INTERVAL`]. `warned` is the time of
-/// the last warning.
+/// Logs a warning for each certificate that expires soon, at most once per [`WARN_INTERVAL`].
+/// `warned` is the time of the last warning.
 pub(super) fn warn(presented: &[PresentedCertificate], warned: &mut Option<Instant>) {
     if warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
         return;
@@ -61,7 +62,9 @@ mod tests {
     fn warnings_start_a_month_before_the_expiration_or_later_for_short_lifetimes() {
         let day = 86_400;
         let years = Validity { from: 0, until: 1000 * day };
-        assert!(!is_near(years, 900 * day) && is_near(years, 980 * day) && is_near(years, 2000 * day));
+        assert!(
+            !is_near(years, 900 * day) && is_near(years, 980 * day) && is_near(years, 2000 * day)
+        );
         let days = Validity { from: 0, until: 3 * day };
         assert!(!is_near(days, day) && is_near(days, 2 * day));
     }

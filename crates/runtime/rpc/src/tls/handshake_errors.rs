@@ -9,7 +9,9 @@ use rustls::{AlertDescription, CertificateError, Error};
 pub fn reason(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => of_tls(error),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => "the other side closed the connection".to_owned(),
+        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+            "the other side closed the connection".to_owned()
+        }
         None => error.to_string(),
     }
 }
@@ -18,7 +20,9 @@ fn of_tls(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
         Error::AlertReceived(alert) => of_alert(*alert),
-        Error::NoCertificatesPresented => "it showed no certificate, and verify_incoming wants one".to_owned(),
+        Error::NoCertificatesPresented => {
+            "it showed no certificate, and verify_incoming wants one".to_owned()
+        }
         Error::InvalidMessage(_) => format!("its data is not valid TLS ({error})"),
         Error::PeerIncompatible(_) => format!("no common TLS version or cipher suite ({error})"),
         Error::General(text) => text.clone(),
@@ -28,7 +32,9 @@ fn of_tls(error: &Error) -> String {
 
 fn of_certificate(error: &CertificateError) -> String {
     match error {
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "its certificate has expired".to_owned(),
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "its certificate has expired".to_owned()
+        }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "its certificate is not valid yet; compare the clocks".to_owned()
         }
@@ -50,11 +56,15 @@ fn of_alert(alert: AlertDescription) -> String {
     let explanation = match alert {
         AlertDescription::CertificateExpired => "the certificate of this agent has expired",
         AlertDescription::UnknownCA => "it does not know the authority of this agent's certificate",
-        AlertDescription::CertificateRequired => "it wants a certificate; give this agent a cert_file and a key_file",
+        AlertDescription::CertificateRequired => {
+            "it wants a certificate; give this agent a cert_file and a key_file"
+        }
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
             "it refuses the certificate of this agent"
         }
-        AlertDescription::AccessDenied => "it has no certificate to speak TLS with (cert_file, key_file)",
+        AlertDescription::AccessDenied => {
+            "it has no certificate to speak TLS with (cert_file, key_file)"
+        }
         AlertDescription::ProtocolVersion => "it uses another version of TLS",
         AlertDescription::HandshakeFailure => {
             "it has no cipher suite in common with this agent, or requires a certificate"

@@ -1,6 +1,6 @@
-//! TLS for HTTPS and for RPC in both directions. Files are reloaded when they change and when the agent reloads its
-//! configuration. Existing connections stay open. If a file is invalid, the error is logged and the previous
-//! configuration stays in use.
+//! TLS for HTTPS and for RPC in both directions. Files are reloaded when they change and when the
+//! agent reloads its configuration. Existing connections stay open. If a file is invalid, the error
+//! is logged and the previous configuration stays in use.
 
 use std::io;
 use std::path::PathBuf;
@@ -89,15 +89,18 @@ impl AgentTls {
         let seen = Mutex::new(stamps(settings));
         let given = RuntimeCertificates::default();
         let current = ArcSwap::from_pointee(build::all(&role, settings, &given)?);
-        let (settings, given) = (ArcSwap::from_pointee(settings.clone()), ArcSwap::from_pointee(given));
+        let (settings, given) =
+            (ArcSwap::from_pointee(settings.clone()), ArcSwap::from_pointee(given));
         Ok(Arc::new(Self { role, settings, given, current, seen }))
     }
 
     /// Returns a configuration without TLS.
     #[must_use]
     pub fn off() -> Arc<Self> {
-        let (settings, current) = (ArcSwap::from_pointee(Tls::default()), ArcSwap::from_pointee(Current::default()));
-        let (role, given) = (Role::default(), ArcSwap::from_pointee(RuntimeCertificates::default()));
+        let (settings, current) =
+            (ArcSwap::from_pointee(Tls::default()), ArcSwap::from_pointee(Current::default()));
+        let (role, given) =
+            (Role::default(), ArcSwap::from_pointee(RuntimeCertificates::default()));
         Arc::new(Self { role, settings, given, current, seen: Mutex::default() })
     }
 
@@ -112,8 +115,8 @@ impl AgentTls {
         Ok(())
     }
 
-    /// Returns the certificate authorities for server certificates from the files, for agents that do not have them
-    /// yet.
+    /// Returns the certificate authorities for server certificates from the files, for agents that
+    /// do not have them yet.
     #[must_use]
     pub fn authorities_of_servers(&self) -> Vec<CertificateDer<'static>> {
         let settings = self.settings.load();
@@ -134,7 +137,8 @@ impl AgentTls {
         Ok(())
     }
 
-    /// Reloads the files whenever they change, and warns of certificates that expire soon. Runs until dropped.
+    /// Reloads the files whenever they change, and warns of certificates that expire soon. Runs
+    /// until dropped.
     pub async fn follow_files(self: Arc<Self>, interval: Duration) {
         let mut warned = None;
         loop {
@@ -145,7 +149,9 @@ impl AgentTls {
                 continue;
             }
             match self.reload(&settings) {
-                Ok(()) => tracing::info!(target: "agent::tls", "reloaded changed certificate files"),
+                Ok(()) => {
+                    tracing::info!(target: "agent::tls", "reloaded changed certificate files")
+                }
                 Err(error) => {
                     tracing::error!(target: "agent::tls", %error, "changed certificate files are of no use; the old ones stay in force");
                 }
@@ -153,7 +159,8 @@ impl AgentTls {
         }
     }
 
-    /// Returns the remaining lifetime of the certificate that expires first; `None` if the agent has no certificate.
+    /// Returns the remaining lifetime of the certificate that expires first; `None` if the agent
+    /// has no certificate.
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
         expiry::soonest(&self.current.load().presented)
@@ -166,8 +173,8 @@ impl AgentTls {
         settings.internal_rpc.verify_incoming && settings.verify_server_hostname
     }
 
-    /// Returns the verifier for the certificates of gRPC clients; `None` on client agents and without
-    /// `tls.grpc.verify_incoming`.
+    /// Returns the verifier for the certificates of gRPC clients; `None` on client agents and
+    /// without `tls.grpc.verify_incoming`.
     #[must_use]
     pub fn grpc_client_verifier(&self) -> Option<Arc<dyn ClientCertVerifier>> {
         self.current.load().grpc_clients.clone()
@@ -210,7 +217,9 @@ async fn accept(
 }
 
 fn files(protocol: &TlsProtocol) -> impl Iterator<Item = &PathBuf> {
-    [&protocol.cert_file, &protocol.key_file, &protocol.ca_file, &protocol.ca_path].into_iter().flatten()
+    [&protocol.cert_file, &protocol.key_file, &protocol.ca_file, &protocol.ca_path]
+        .into_iter()
+        .flatten()
 }
 
 fn stamps(settings: &Tls) -> Vec<Stamp> {

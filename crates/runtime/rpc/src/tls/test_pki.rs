@@ -15,7 +15,8 @@ impl TestCa {
     pub(super) fn new(name: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let key = KeyPair::generate().expect("a key");
-        let mut params = CertificateParams::new(vec!["server.dc1.consul".to_owned()]).expect("a name");
+        let mut params =
+            CertificateParams::new(vec!["server.dc1.consul".to_owned()]).expect("a name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         let created = params.self_signed(&key).expect("a certificate");
@@ -56,7 +57,17 @@ impl TestCa {
     }
 }
 
-pub(super) fn trusting(ca_file: &Path, cert_file: Option<PathBuf>, key_file: Option<PathBuf>) -> TlsProtocol {
+pub(super) fn trusting(
+    ca_file: &Path,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+) -> TlsProtocol {
     let handshake_timeout = std::time::Duration::from_secs(20);
-    TlsProtocol { ca_file: Some(ca_file.to_owned()), cert_file, key_file, handshake_timeout, ..TlsProtocol::default() }
+    TlsProtocol {
+        ca_file: Some(ca_file.to_owned()),
+        cert_file,
+        key_file,
+        handshake_timeout,
+        ..TlsProtocol::default()
+    }
 }

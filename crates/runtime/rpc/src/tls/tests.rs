@@ -1,5 +1,5 @@
-//! Tests of the HTTPS listener with rustls as the client: verification of both sides, changed files, TLS versions and
-//! unresponsive clients.
+//! Tests of the HTTPS listener with rustls as the client: verification of both sides, changed
+//! files, TLS versions and unresponsive clients.
 
 use client::tls::TlsSettings;
 use rustls_pki_types::ServerName;
@@ -20,7 +20,8 @@ impl Files {
 
     /// Issues a new certificate and trusts it.
     fn renew(&self) {
-        let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
+        let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])
+            .expect("a certificate");
         std::fs::write(self.path("cert.pem"), created.cert.pem()).expect("written");
         std::fs::write(self.path("key.pem"), created.signing_key.serialize_pem()).expect("written");
     }
@@ -74,7 +75,8 @@ async fn handshake(server: &Arc<AgentTls>, client: &TlsSettings) -> Result<Strin
         }
     });
     let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    let connector = TlsConnector::from(client.client_config(&[]).map_err(|error| error.to_string())?);
+    let connector =
+        TlsConnector::from(client.client_config(&[]).map_err(|error| error.to_string())?);
     let name = ServerName::try_from("localhost").expect("a name");
     let mut stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
     let mut text = String::new();
@@ -97,14 +99,19 @@ async fn changed_files_are_reloaded_unless_they_are_invalid() {
     std::fs::write(files.path("key.pem"), "garbage").expect("written");
     let error = server.reload(&files.settings()).expect_err("no key").to_string();
     assert!(error.contains("key.pem"), "{error}");
-    assert_eq!(handshake(&server, &files.client(false)).await.as_deref(), Ok("hello"), "the last good one stays");
+    assert_eq!(
+        handshake(&server, &files.client(false)).await.as_deref(),
+        Ok("hello"),
+        "the last good one stays"
+    );
     drop(trusting);
 }
 
 #[tokio::test]
 async fn clients_without_a_required_certificate_are_rejected() {
     let files = files();
-    let server = load(&files.https(|settings| TlsProtocol { verify_incoming: true, ..settings })).expect("usable");
+    let server = load(&files.https(|settings| TlsProtocol { verify_incoming: true, ..settings }))
+        .expect("usable");
     assert_eq!(handshake(&server, &files.client(true)).await.as_deref(), Ok("hello"));
     handshake(&server, &files.client(false)).await.expect_err("nobody");
 }
@@ -113,9 +120,11 @@ async fn clients_without_a_required_certificate_are_rejected() {
 async fn an_unresponsive_client_times_out() {
     let files = files();
     let handshake_timeout = Duration::from_millis(500);
-    let server = load(&files.https(|settings| TlsProtocol { handshake_timeout, ..settings })).expect("usable");
+    let server = load(&files.https(|settings| TlsProtocol { handshake_timeout, ..settings }))
+        .expect("usable");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
-    let _silent = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+    let _silent =
+        TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
     let (stream, _) = listener.accept().await.expect("a client");
     assert_eq!(server.accept_https(stream).await.expect_err("silence"), "it took too long");
 }
@@ -129,7 +138,8 @@ fn cipher_suites_have_go_names_and_unknown_ones_are_rejected() {
     };
     let known = ["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"];
     load(&with(&known)).expect("both are there");
-    let error = load(&with(&["TLS_RSA_WITH_RC4_128_SHA"])).expect_err("broken for years").to_string();
+    let error =
+        load(&with(&["TLS_RSA_WITH_RC4_128_SHA"])).expect_err("broken for years").to_string();
     assert!(error.contains("TLS_RSA_WITH_RC4_128_SHA"), "{error}");
     assert!(error.contains("supported are TLS_ECDHE_"), "{error}");
 }

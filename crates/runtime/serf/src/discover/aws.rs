@@ -32,13 +32,17 @@ async fn region(cloud: &Cloud<'_>) -> Result<String, String> {
     }
     let hint = |cause| format!("{cause}; set region=...");
     if let Some(url) = cloud.variable("ECS_CONTAINER_METADATA_URI_V4") {
-        let task = metadata(&format!("{url}/task"), &[], Sent::Nothing).await.map_err(hint)?.json()?;
+        let task =
+            metadata(&format!("{url}/task"), &[], Sent::Nothing).await.map_err(hint)?.json()?;
         // arn:aws:ecs:REGION:ACCOUNT:task/CLUSTER/ID
-        let region = task["TaskARN"].as_str().and_then(|arn| arn.split(':').nth(3)).map(str::to_owned);
+        let region =
+            task["TaskARN"].as_str().and_then(|arn| arn.split(':').nth(3)).map(str::to_owned);
         return region.ok_or_else(|| hint("the metadata of this task has no TaskARN".to_owned()));
     }
-    let document = instance_metadata(cloud, "dynamic/instance-identity/document").await.map_err(hint)?;
-    owned(&document.json()?["region"]).ok_or_else(|| hint("the metadata of this instance has no region".to_owned()))
+    let document =
+        instance_metadata(cloud, "dynamic/instance-identity/document").await.map_err(hint)?;
+    owned(&document.json()?["region"])
+        .ok_or_else(|| hint("the metadata of this instance has no region".to_owned()))
 }
 
 /// AWS API of one service in one region.
@@ -55,7 +59,8 @@ impl Api {
         let time = Stamp::of(SystemTime::now());
         let authority = self.endpoint.split_once("://").map_or(&*self.endpoint, |(_, rest)| rest);
         let sum = hex(sha256(&body));
-        let mut headers = BTreeMap::from([("host", authority.to_owned()), ("x-amz-date", time.full.clone())]);
+        let mut headers =
+            BTreeMap::from([("host", authority.to_owned()), ("x-amz-date", time.full.clone())]);
         if !self.credentials.session_token.is_empty() {
             headers.insert("x-amz-security-token", self.credentials.session_token.clone());
         }
@@ -66,7 +71,8 @@ impl Api {
         let request = Signed { method: "POST", path: "/", query: "", headers: &headers, sum: &sum };
         let proof = authorization(&request, &self.credentials, &self.region, self.service, &time);
         headers.insert("authorization", proof);
-        let headers: Vec<(&'static str, &str)> = headers.iter().map(|(name, value)| (*name, &**value)).collect();
+        let headers: Vec<(&'static str, &str)> =
+            headers.iter().map(|(name, value)| (*name, &**value)).collect();
         let sent = if target.is_some() { Sent::Json(body) } else { Sent::Form(body) };
         send(&format!("{}/", self.endpoint), &headers, sent).await
     }
@@ -113,8 +119,13 @@ async fn instances(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, String> 
             fields.push(("NextToken", &next));
         }
         let leaves = leaves(&api.call(form(&fields), None).await?.text());
-        found.extend(leaves.iter().filter(|(path, _)| path.ends_with(wanted)).map(|(_, text)| text.clone()));
-        match leaves.into_iter().find(|(path, text)| path.ends_with("Response/nextToken") && !text.is_empty()) {
+        found.extend(
+            leaves.iter().filter(|(path, _)| path.ends_with(wanted)).map(|(_, text)| text.clone()),
+        );
+        match leaves
+            .into_iter()
+            .find(|(path, text)| path.ends_with("Response/nextToken") && !text.is_empty())
+        {
             Some((_, token)) => next = token,
             None => break,
         }
@@ -155,20 +166,29 @@ async fn tasks(cloud: &Cloud<'_>, api: &Api) -> Result<Vec<String>, String> {
             wanted["family"] = cloud.get("ecs_family").into();
         }
         for some in api.list("ListTasks", wanted, "taskArns").await?.chunks(TASKS_PER_REQUEST) {
-            let tasks =
-                api.json("DescribeTasks", &json!({"cluster": cluster, "include": ["TAGS"], "tasks": some})).await?;
+            let tasks = api
+                .json(
+                    "DescribeTasks",
+                    &json!({"cluster": cluster, "include": ["TAGS"], "tasks": some}),
+                )
+                .await?;
             let is_tagged = |task: &&Json| {
                 let tags = task["tags"].as_array();
-                tags.is_some_and(|tags| tags.iter().any(|tag| tag["key"] == key && tag["value"] == value))
+                tags.is_some_and(|tags| {
+                    tags.iter().any(|tag| tag["key"] == key && tag["value"] == value)
+                })
             };
             let tasks = tasks["tasks"].as_array().into_iter().flatten().filter(is_tagged);
-            found.extend(tasks.filter(|task| task["desiredStatus"] == "RUNNING").filter_map(address));
+            found.extend(
+                tasks.filter(|task| task["desiredStatus"] == "RUNNING").filter_map(address),
+            );
         }
     }
     Ok(found)
 }
 
 fn address(task: &Json) -> Option<String> {
-    let details = task["attachments"].as_array()?.iter().filter_map(|it| it["details"].as_array()).flatten();
+    let details =
+        task["attachments"].as_array()?.iter().filter_map(|it| it["details"].as_array()).flatten();
     owned(&details.into_iter().find(|detail| detail["name"] == "privateIPv4Address")?["value"])
 }

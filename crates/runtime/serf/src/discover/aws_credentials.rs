@@ -1,5 +1,5 @@
-//! AWS credentials from the standard sources: environment variables, the shared credentials file, a web identity, the
-//! container and the instance role.
+//! AWS credentials from the standard sources: environment variables, the shared credentials file, a
+//! web identity, the container and the instance role.
 
 use client::aws_role::{Role, of_json};
 use client::aws_signature::Credentials;
@@ -32,7 +32,9 @@ pub(super) async fn credentials(cloud: &Cloud<'_>, region: &str) -> Result<Crede
         (None, None) => {}
     }
     let hint = |cause| {
-        format!("no credentials: {cause}; set access_key_id and secret_access_key, or assign a role to the instance")
+        format!(
+            "no credentials: {cause}; set access_key_id and secret_access_key, or assign a role to the instance"
+        )
     };
     let role = instance_metadata(cloud, ROLES).await.map_err(hint)?.text();
     let role = role.lines().next().unwrap_or_default();
@@ -46,8 +48,11 @@ pub(super) async fn instance_metadata(cloud: &Cloud<'_>, path: &str) -> Result<R
     let base = format!("{}/latest", host.trim_end_matches('/'));
     let life = [("x-aws-ec2-metadata-token-ttl-seconds", "60")];
     // Old versions of the service do not support tokens and respond without one.
-    let token = metadata(&format!("{base}/api/token"), &life, Sent::Put).await.map(|response| response.text());
-    let headers: Vec<_> = token.iter().map(|token| ("x-aws-ec2-metadata-token", token.as_str())).collect();
+    let token = metadata(&format!("{base}/api/token"), &life, Sent::Put)
+        .await
+        .map(|response| response.text());
+    let headers: Vec<_> =
+        token.iter().map(|token| ("x-aws-ec2-metadata-token", token.as_str())).collect();
     metadata(&format!("{base}/{path}"), &headers, Sent::Nothing).await
 }
 
@@ -67,7 +72,8 @@ fn of_profile(text: &str, profile: &str) -> Option<Credentials> {
         .filter_map(|line| line.split_once('='))
         .map(|(name, value)| (name.trim(), value.trim()))
         .collect();
-    let get = |name| pairs.iter().find(|(found, _)| *found == name).map(|(_, value)| (*value).to_owned());
+    let get =
+        |name| pairs.iter().find(|(found, _)| *found == name).map(|(_, value)| (*value).to_owned());
     Some(Credentials {
         access_key: get("aws_access_key_id")?,
         secret_key: get("aws_secret_access_key")?,
@@ -84,7 +90,10 @@ mod tests {
         let text = "[other]\naws_access_key_id=x\naws_secret_access_key=y\n\n[default]\naws_access_key_id = a\n\
                     aws_secret_access_key = b=\n[last]\naws_session_token = t\n";
         let found = of_profile(text, "default").expect("the profile");
-        assert_eq!((&*found.access_key, &*found.secret_key, &*found.session_token), ("a", "b=", ""));
+        assert_eq!(
+            (&*found.access_key, &*found.secret_key, &*found.session_token),
+            ("a", "b=", "")
+        );
         assert!(of_profile(text, "last").is_none() && of_profile(text, "none").is_none());
     }
 }

@@ -19,16 +19,26 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
             encoded(group),
             encoded(set)
         ),
-        _ => return Err("set either tag_name and tag_value, or resource_group and vm_scale_set".to_owned()),
+        _ => {
+            return Err(
+                "set either tag_name and tag_value, or resource_group and vm_scale_set".to_owned()
+            );
+        }
     };
     let token = format!("Bearer {}", token(cloud).await?);
     let endpoint = cloud.endpoint(API);
-    let url = format!("{endpoint}/subscriptions/{subscription}/{path}/networkInterfaces?api-version={API_VERSION}");
+    let url = format!(
+        "{endpoint}/subscriptions/{subscription}/{path}/networkInterfaces?api-version={API_VERSION}"
+    );
     // Do not send the token to another host.
-    let next = |page: &Json, _| owned(&page["nextLink"]).filter(|link| link.starts_with(&format!("{endpoint}/")));
+    let next = |page: &Json, _| {
+        owned(&page["nextLink"]).filter(|link| link.starts_with(&format!("{endpoint}/")))
+    };
     let pages = pages(url, &[("authorization", &token)], next).await?;
-    let interfaces = items(&pages, "value").filter(|interface| name.is_empty() || interface["tags"][name] == value);
-    let configurations = interfaces.filter_map(|it| it["properties"]["ipConfigurations"].as_array()).flatten();
+    let interfaces = items(&pages, "value")
+        .filter(|interface| name.is_empty() || interface["tags"][name] == value);
+    let configurations =
+        interfaces.filter_map(|it| it["properties"]["ipConfigurations"].as_array()).flatten();
     Ok(configurations.filter_map(|it| owned(&it["properties"]["privateIPAddress"])).collect())
 }
 
@@ -48,9 +58,16 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
         if !client.is_empty() {
             query.push(("client_id", &client));
         }
-        let url = format!("{}/metadata/identity/oauth2/token?{}", host.trim_end_matches('/'), form(&query));
-        let hint =
-            |cause| format!("{cause}; without a managed identity, set tenant_id, client_id and secret_access_key");
+        let url = format!(
+            "{}/metadata/identity/oauth2/token?{}",
+            host.trim_end_matches('/'),
+            form(&query)
+        );
+        let hint = |cause| {
+            format!(
+                "{cause}; without a managed identity, set tenant_id, client_id and secret_access_key"
+            )
+        };
         metadata(&url, &[("metadata", "true")], Sent::Nothing).await.map_err(hint)?
     } else {
         let host = cloud.variable("AZURE_AUTHORITY_HOST");
@@ -64,5 +81,6 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
         ];
         send(&url, &[], Sent::Form(form(&fields))).await?
     };
-    owned(&response.json()?["access_token"]).ok_or_else(|| "the response has no access_token".to_owned())
+    owned(&response.json()?["access_token"])
+        .ok_or_else(|| "the response has no access_token".to_owned())
 }

@@ -25,25 +25,38 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
     };
     let token = format!("Bearer {}", token(cloud).await?);
     let headers = [("authorization", &*token)];
-    let base =
-        format!("{}/compute/v1/projects/{}", cloud.endpoint("https://compute.googleapis.com"), encoded(&project));
+    let base = format!(
+        "{}/compute/v1/projects/{}",
+        cloud.endpoint("https://compute.googleapis.com"),
+        encoded(&project)
+    );
     let pattern = cloud.get("zone_pattern");
-    let filter =
-        if pattern.is_empty() { String::new() } else { format!("&filter={}", encoded(&format!("name eq {pattern}"))) };
-    let zones = all(&format!("{base}/zones?fields=items(name),nextPageToken{filter}"), &headers).await?;
+    let filter = if pattern.is_empty() {
+        String::new()
+    } else {
+        format!("&filter={}", encoded(&format!("name eq {pattern}")))
+    };
+    let zones =
+        all(&format!("{base}/zones?fields=items(name),nextPageToken{filter}"), &headers).await?;
     let mut found = Vec::new();
     for zone in items(&zones, "items").filter_map(|zone| zone["name"].as_str()) {
         const FIELDS: &str = "items(networkInterfaces/networkIP,tags/items),nextPageToken";
-        let instances = all(&format!("{base}/zones/{}/instances?fields={FIELDS}", encoded(zone)), &headers).await?;
-        let tagged = items(&instances, "items").filter(|it| has_tag(&it["tags"]["items"], cloud.get("tag_value")));
-        found.extend(tagged.filter_map(|instance| owned(&instance["networkInterfaces"][0]["networkIP"])));
+        let instances =
+            all(&format!("{base}/zones/{}/instances?fields={FIELDS}", encoded(zone)), &headers)
+                .await?;
+        let tagged = items(&instances, "items")
+            .filter(|it| has_tag(&it["tags"]["items"], cloud.get("tag_value")));
+        found.extend(
+            tagged.filter_map(|instance| owned(&instance["networkInterfaces"][0]["networkIP"])),
+        );
     }
     Ok(found)
 }
 
 async fn all(url: &str, headers: &[(&'static str, &str)]) -> Result<Vec<Json>, String> {
-    let next =
-        |page: &Json, _| page["nextPageToken"].as_str().map(|token| format!("{url}&pageToken={}", encoded(token)));
+    let next = |page: &Json, _| {
+        page["nextPageToken"].as_str().map(|token| format!("{url}&pageToken={}", encoded(token)))
+    };
     pages(url.to_owned(), headers, next).await
 }
 
@@ -57,20 +70,26 @@ async fn of_instance(cloud: &Cloud<'_>, path: &str) -> Result<super::Response, S
 /// Returns an API token for the credentials file, or for the service account of this instance.
 async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
     let default = || {
-        let path = format!("{}/.config/gcloud/application_default_credentials.json", cloud.variable("HOME")?);
+        let path = format!(
+            "{}/.config/gcloud/application_default_credentials.json",
+            cloud.variable("HOME")?
+        );
         std::path::Path::new(&path).exists().then_some(path)
     };
-    let response = match cloud.get_or("credentials_file", "GOOGLE_APPLICATION_CREDENTIALS").or_else(default) {
-        None => of_instance(cloud, "instance/service-accounts/default/token").await?,
-        Some(path) => {
-            let wrong = |cause: String| format!("credentials file {path}: {cause}");
-            let text = std::fs::read(&path).map_err(|error| wrong(error.to_string()))?;
-            let file: Json = serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
-            let url = file["token_uri"].as_str().unwrap_or(TOKEN_URL);
-            send(url, &[], Sent::Form(grant(&file, url).map_err(wrong)?)).await?
-        }
-    };
-    owned(&response.json()?["access_token"]).ok_or_else(|| "the response has no access_token".to_owned())
+    let response =
+        match cloud.get_or("credentials_file", "GOOGLE_APPLICATION_CREDENTIALS").or_else(default) {
+            None => of_instance(cloud, "instance/service-accounts/default/token").await?,
+            Some(path) => {
+                let wrong = |cause: String| format!("credentials file {path}: {cause}");
+                let text = std::fs::read(&path).map_err(|error| wrong(error.to_string()))?;
+                let file: Json =
+                    serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
+                let url = file["token_uri"].as_str().unwrap_or(TOKEN_URL);
+                send(url, &[], Sent::Form(grant(&file, url).map_err(wrong)?)).await?
+            }
+        };
+    owned(&response.json()?["access_token"])
+        .ok_or_else(|| "the response has no access_token".to_owned())
 }
 
 /// Returns the form with the signed JWT that is exchanged for a token.
@@ -84,12 +103,16 @@ fn grant(file: &Json, url: &str) -> Result<String, String> {
             ("refresh_token", text("refresh_token")?),
         ]));
     }
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now =
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let claims = json!({
         "iss": text("client_email")?, "scope": SCOPE, "aud": url, "iat": now, "exp": now + ASSERTION_SECONDS,
     });
     let assertion = signed(&claims, text("private_key")?)?;
-    Ok(form(&[("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", &assertion)]))
+    Ok(form(&[
+        ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
+        ("assertion", &assertion),
+    ]))
 }
 
 /// Creates a JWT signed with an RSA key in PEM format.

@@ -26,15 +26,26 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
         "" => WAIT,
         text => model::parse_duration(text).map_err(|error| format!("timeout={text}: {error}"))?,
     };
-    let name = format!("{}.{}.", cloud.required("service", "")?.trim_matches('.'), domain.trim_matches('.'));
-    let name = Name::from_ascii(&name).map_err(|error| format!("{name} is not a DNS name: {error}"))?;
-    let records = send_query(GROUP, &name, wait).await.map_err(|error| format!("multicast DNS: {error}"))?;
-    let found = instances(&records).into_iter().filter(|it| is_on(if it.is_ipv4() { "v4" } else { "v6" }));
+    let name = format!(
+        "{}.{}.",
+        cloud.required("service", "")?.trim_matches('.'),
+        domain.trim_matches('.')
+    );
+    let name =
+        Name::from_ascii(&name).map_err(|error| format!("{name} is not a DNS name: {error}"))?;
+    let records =
+        send_query(GROUP, &name, wait).await.map_err(|error| format!("multicast DNS: {error}"))?;
+    let found =
+        instances(&records).into_iter().filter(|it| is_on(if it.is_ipv4() { "v4" } else { "v6" }));
     Ok(found.map(|address| address.to_string()).collect())
 }
 
 /// Queries the instances of a service and collects the records of all responses.
-async fn send_query(group: SocketAddr, name: &Name, wait: Duration) -> std::io::Result<Vec<Record>> {
+async fn send_query(
+    group: SocketAddr,
+    name: &Name,
+    wait: Duration,
+) -> std::io::Result<Vec<Record>> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     let mut query = Message::query();
     query.add_query(Query::query(name.clone(), RecordType::PTR));
@@ -63,7 +74,11 @@ fn instances(records: &[Record]) -> BTreeSet<SocketAddr> {
             _ => None,
         })
     };
-    services.flat_map(|it| addresses(&it.target).map(|ip| SocketAddr::new(ip, it.port)).collect::<Vec<_>>()).collect()
+    services
+        .flat_map(|it| {
+            addresses(&it.target).map(|ip| SocketAddr::new(ip, it.port)).collect::<Vec<_>>()
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -84,7 +99,11 @@ mod tests {
             let mut message = Message::from_vec(&buffer[..length]).unwrap().into_response();
             let (instance, host) = (name("one._consul._tcp.local."), name("one.local."));
             message.add_answer(Record::from_rdata(service, 10, RData::PTR(PTR(instance.clone()))));
-            message.add_additional(Record::from_rdata(instance, 10, RData::SRV(SRV::new(0, 0, 8301, host.clone()))));
+            message.add_additional(Record::from_rdata(
+                instance,
+                10,
+                RData::SRV(SRV::new(0, 0, 8301, host.clone())),
+            ));
             message.add_additional(Record::from_rdata(host, 10, RData::A(A::new(10, 0, 0, 1))));
             responder.send_to(&message.to_vec().unwrap(), from).await.unwrap();
         });

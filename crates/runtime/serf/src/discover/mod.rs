@@ -1,5 +1,6 @@
-//! Discovery of other agents through the API of a cloud provider: `retry_join = ["provider=aws tag_key=role
-//! tag_value=consul"]`, with the arguments and defaults of go-discover. Complex providers have their own file.
+//! Discovery of other agents through the API of a cloud provider:
+//! `retry_join = ["provider=aws tag_key=role tag_value=consul"]`, with the arguments and defaults
+//! of go-discover. Complex providers have their own file.
 
 mod aws;
 mod aws_credentials;
@@ -63,11 +64,16 @@ async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, S
             _ => return kubernetes::addresses(&provider.clone().into()).await,
         }
         .and_then(|found| {
-            if found.is_empty() { Err("no matching instance has an address".to_owned()) } else { Ok(found) }
+            if found.is_empty() {
+                Err("no matching instance has an address".to_owned())
+            } else {
+                Ok(found)
+            }
         })
     };
     let found = tokio::time::timeout(TIMEOUT, search).await;
-    let found = found.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
+    let found =
+        found.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
     found.map_err(|cause| format!("provider={}: {cause}", provider.name))
 }
 
@@ -95,8 +101,13 @@ impl Cloud<'_> {
     }
 
     fn required(&self, argument: &str, variable: &str) -> Result<String, String> {
-        let or = if variable.is_empty() { String::new() } else { format!(" or {variable} in the environment") };
-        self.get_or(argument, variable).ok_or_else(|| format!("{argument} is not set; give {argument}=...{or}"))
+        let or = if variable.is_empty() {
+            String::new()
+        } else {
+            format!(" or {variable} in the environment")
+        };
+        self.get_or(argument, variable)
+            .ok_or_else(|| format!("{argument} is not set; give {argument}=...{or}"))
     }
 
     /// Returns the base URL of the API without a trailing slash.
@@ -114,7 +125,8 @@ struct Response {
 
 impl Response {
     fn json(&self) -> Result<Json, String> {
-        serde_json::from_slice(&self.body).map_err(|error| format!("the response is not JSON: {error}"))
+        serde_json::from_slice(&self.body)
+            .map_err(|error| format!("the response is not JSON: {error}"))
     }
 
     fn text(&self) -> String {
@@ -134,7 +146,8 @@ async fn send_to(
     sent: Sent,
 ) -> Result<Response, String> {
     let header = |(name, value): &(&'static str, &str)| {
-        let value = HeaderValue::from_str(value).map_err(|_| format!("the value of {name} contains a line break"))?;
+        let value = HeaderValue::from_str(value)
+            .map_err(|_| format!("the value of {name} contains a line break"))?;
         Ok((HeaderName::from_static(name), value))
     };
     let headers = headers.iter().map(header).collect::<Result<Vec<_>, String>>()?;
@@ -144,16 +157,23 @@ async fn send_to(
     let response = exchange(url, authorities, credential, sent, RESPONSE_BYTES_MAX).await;
     let (status, headers, body) = response.map_err(|cause| format!("{rendered}: {cause}"))?;
     if !(200..300).contains(&status) {
-        let text: String = String::from_utf8_lossy(&body).trim().chars().take(ERROR_CHARACTERS_MAX).collect();
+        let text: String =
+            String::from_utf8_lossy(&body).trim().chars().take(ERROR_CHARACTERS_MAX).collect();
         return Err(format!("{rendered}: status {status}: {text}"));
     }
     Ok(Response { headers, body })
 }
 
 /// Sends a request to the metadata service of the instance that this agent runs on.
-async fn metadata(url: &str, headers: &[(&'static str, &str)], sent: Sent) -> Result<Response, String> {
+async fn metadata(
+    url: &str,
+    headers: &[(&'static str, &str)],
+    sent: Sent,
+) -> Result<Response, String> {
     let response = tokio::time::timeout(METADATA_TIMEOUT, send(url, headers, sent)).await;
-    response.unwrap_or_else(|_| Err(format!("{url}: no response from the metadata service of this instance")))
+    response.unwrap_or_else(|_| {
+        Err(format!("{url}: no response from the metadata service of this instance"))
+    })
 }
 
 /// Reads all pages of a list. `next` returns the URL of the next page, based on the current one.

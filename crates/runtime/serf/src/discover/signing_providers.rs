@@ -23,7 +23,8 @@ pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
     let endpoint = cloud.endpoint("https://ecs.aliyuncs.com");
     let page = |number: usize| {
         let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let (nonce, number, size) = (uuid::Uuid::new_v4().to_string(), number.to_string(), PER_PAGE.to_string());
+        let (nonce, number, size) =
+            (uuid::Uuid::new_v4().to_string(), number.to_string(), PER_PAGE.to_string());
         let query = aliyun_query(
             &[
                 ("AccessKeyId", &key),
@@ -49,7 +50,8 @@ pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
         (found["TotalCount"].as_u64()? > (number * PER_PAGE) as u64).then(|| page(number + 1))
     };
     let pages = pages(page(1), &[], next).await?;
-    let instances = pages.iter().filter_map(|page| page["Instances"]["Instance"].as_array()).flatten();
+    let instances =
+        pages.iter().filter_map(|page| page["Instances"]["Instance"].as_array()).flatten();
     let addresses = instances.map(|instance| match instance["InstanceNetworkType"].as_str() {
         Some("classic") => &instance["InnerIpAddress"]["IpAddress"],
         _ => &instance["VpcAttributes"]["PrivateIpAddress"]["IpAddress"],
@@ -59,7 +61,9 @@ pub(super) async fn aliyun(cloud: &Cloud<'_>) -> Result<Vec<String>, String> {
 
 /// Returns a signed query string. The pairs must be sorted by name.
 fn aliyun_query(pairs: &[(&str, &str)], secret: &str) -> String {
-    let pairs = pairs.iter().map(|(name, value)| format!("{}={}", escape(name, false), escape(value, false)));
+    let pairs = pairs
+        .iter()
+        .map(|(name, value)| format!("{}={}", escape(name, false), escape(value, false)));
     let query = pairs.collect::<Vec<_>>().join("&");
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, format!("{secret}&").as_bytes());
     let signature = hmac::sign(&key, format!("GET&%2F&{}", escape(&query, false)).as_bytes());
@@ -74,7 +78,11 @@ pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, Strin
     let secret = cloud.required("access_key_secret", "")?;
     let endpoint = cloud.endpoint("https://cvm.tencentcloudapi.com");
     let host = endpoint.split_once("://").map_or(&*endpoint, |(_, rest)| rest);
-    let list = if cloud.get("address_type") == "public_v4" { "PublicIpAddresses" } else { "PrivateIpAddresses" };
+    let list = if cloud.get("address_type") == "public_v4" {
+        "PublicIpAddresses"
+    } else {
+        "PrivateIpAddresses"
+    };
     let tag = format!("tag:{}", cloud.get("tag_key"));
     let mut found = Vec::new();
     for page in 0..PAGES_MAX {
@@ -82,9 +90,12 @@ pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, Strin
             {"Name": "instance-state", "Values": ["RUNNING"]},
             {"Name": tag, "Values": [cloud.get("tag_value")]},
         ]);
-        let body = json!({"Filters": filters, "Limit": PER_PAGE, "Offset": page * PER_PAGE}).to_string();
-        let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let (time, proof) = (seconds.to_string(), tencent_authorization(host, &body, (&key, &secret), seconds));
+        let body =
+            json!({"Filters": filters, "Limit": PER_PAGE, "Offset": page * PER_PAGE}).to_string();
+        let seconds =
+            SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let (time, proof) =
+            (seconds.to_string(), tencent_authorization(host, &body, (&key, &secret), seconds));
         let headers = [
             ("authorization", &*proof),
             ("content-type", JSON),
@@ -111,20 +122,31 @@ pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, Strin
 
 const JSON: &str = "application/json; charset=utf-8";
 
-/// Returns the `Authorization` header of a request to the Cloud Virtual Machine service (signature version 3).
-fn tencent_authorization(host: &str, body: &str, (key, secret): (&str, &str), seconds: u64) -> String {
+/// Returns the `Authorization` header of a request to the Cloud Virtual Machine service (signature
+/// version 3).
+fn tencent_authorization(
+    host: &str,
+    body: &str,
+    (key, secret): (&str, &str),
+    seconds: u64,
+) -> String {
     let time = UNIX_EPOCH + std::time::Duration::from_secs(seconds);
     let day = humantime::format_rfc3339_seconds(time).to_string()[..10].to_owned();
     let headers = format!("content-type:{JSON}\nhost:{host}\n");
     let request = format!("POST\n/\n\n{headers}\ncontent-type;host\n{}", hex(sha256(body)));
     let scope = format!("{day}/cvm/tc3_request");
     let text = format!("TC3-HMAC-SHA256\n{seconds}\n{scope}\n{}", hex(sha256(request)));
-    let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
+    let sign = |key: &[u8], text: &str| {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes())
+    };
     let parts = [&*day, "cvm", "tc3_request"];
-    let derived =
-        parts.iter().fold(format!("TC3{secret}").into_bytes(), |key, part| sign(&key, part).as_ref().to_vec());
+    let derived = parts
+        .iter()
+        .fold(format!("TC3{secret}").into_bytes(), |key, part| sign(&key, part).as_ref().to_vec());
     let signature = hex(sign(&derived, &text));
-    format!("TC3-HMAC-SHA256 Credential={key}/{scope}, SignedHeaders=content-type;host, Signature={signature}")
+    format!(
+        "TC3-HMAC-SHA256 Credential={key}/{scope}, SignedHeaders=content-type;host, Signature={signature}"
+    )
 }
 
 #[cfg(test)]
@@ -149,8 +171,10 @@ mod tests {
         assert!(query.ends_with("&Signature=OLeaidS1JvxuMvnyHOwuJ%2BuX5qY%3D"), "{query}");
 
         let body = r#"{"Limit": 1, "Filters": [{"Values": ["\u672a\u547d\u540d"], "Name": "instance-name"}]}"#;
-        let credentials = ("AKIDz8krbsJ5yKBZQpn74WFkmLPx3EXAMPLE", "Gu5t9xGARNpq86cd98joQYCN3EXAMPLE");
-        let proof = tencent_authorization("cvm.tencentcloudapi.com", body, credentials, 1_551_113_065);
+        let credentials =
+            ("AKIDz8krbsJ5yKBZQpn74WFkmLPx3EXAMPLE", "Gu5t9xGARNpq86cd98joQYCN3EXAMPLE");
+        let proof =
+            tencent_authorization("cvm.tencentcloudapi.com", body, credentials, 1_551_113_065);
         let signature = "72e494ea809ad7a8c8f7a4507b9bddcbaa8e581f516e8da2f66e2c5a96525168";
         assert!(proof.ends_with(&format!(
             "/2019-02-25/cvm/tc3_request, SignedHeaders=content-type;host, Signature={signature}"

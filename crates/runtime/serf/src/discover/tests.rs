@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 
-/// Response to a request: start of the request line, status and headers, body. `HOST` is replaced with the server
-/// address.
+/// Response to a request: start of the request line, status and headers, body. `HOST` is replaced
+/// with the server address.
 type Route = (&'static str, &'static str, String);
 
 /// Server with fixed responses that records the requests.
@@ -33,7 +33,8 @@ impl Server {
         Self { host, requests }
     }
 
-    /// Returns the addresses for an entry and an environment, in which `HOST` is replaced with the server address.
+    /// Returns the addresses for an entry and an environment, in which `HOST` is replaced with the
+    /// server address.
     async fn find(&self, entry: &str, environment: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let placed = |text: &str| text.replace("HOST", &self.host);
         let environment: BTreeMap<String, String> =
@@ -67,10 +68,14 @@ async fn serve(stream: TcpStream, routes: &[Route], host: &str, seen: &Mutex<Vec
     stream.read_exact(&mut body).await.expect("a body");
     request += &String::from_utf8_lossy(&body);
     let missing = ("", "404 Not Found", "no such path".to_owned());
-    let (_, head, body) = routes.iter().find(|(line, ..)| request.starts_with(line)).unwrap_or(&missing);
+    let (_, head, body) =
+        routes.iter().find(|(line, ..)| request.starts_with(line)).unwrap_or(&missing);
     let body = body.replace("HOST", host);
     seen.lock().expect("requests").push(request);
-    let response = format!("HTTP/1.1 {head}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len());
+    let response = format!(
+        "HTTP/1.1 {head}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+        body.len()
+    );
     stream.write_all(response.as_bytes()).await.expect("a client that listens");
 }
 
@@ -103,7 +108,10 @@ async fn instances_of_amazon_are_found_with_the_role_of_the_own_one() {
     assert_eq!(server.count(&["GET /latest", "x-aws-ec2-metadata-token: session"]), 3);
     let signed = ["Credential=AK/", "/eu-central-1/ec2/aws4_request", "x-amz-security-token: TK"];
     assert_eq!(server.count(&signed), 1);
-    assert_eq!(server.count(&["Filter.1.Name=tag%3Arole&Filter.1.Value.1=a%20b", "Value.1=running"]), 1);
+    assert_eq!(
+        server.count(&["Filter.1.Name=tag%3Arole&Filter.1.Value.1=a%20b", "Value.1=running"]),
+        1
+    );
     let entry = "provider=aws region=r access_key_id=a secret_access_key=b endpoint=http://HOST";
     for (kind, wanted) in [("public_v4", "8.8.8.1"), ("public_v6", "fd00::1")] {
         assert_eq!(server.find(&format!("{entry} addr_type={kind}"), &[]).await.unwrap(), [wanted]);
@@ -117,12 +125,14 @@ async fn tasks_of_amazon_are_found_by_their_tag() {
             "attachments": [{"details": [{"name": "subnetId", "value": "s"}, {"name": "privateIPv4Address", "value": ip}]}]})
     };
     let arn = "arn:aws:ecs:us-east-2:1:task/c/1";
-    let all =
-        json!({"clusterArns": ["c"], "taskArns": [arn], "tasks": [task("consul", "10.0.0.7"), task("x", "10.0.0.8")]});
+    let all = json!({"clusterArns": ["c"], "taskArns": [arn], "tasks": [task("consul", "10.0.0.7"), task("x", "10.0.0.8")]});
     let role = json!({"AccessKeyId": "AK", "SecretAccessKey": "SK", "Token": "TK"});
-    let server =
-        Server::start(vec![ok("GET /v4/task", json!({"TaskARN": arn})), ok("GET /role", role), ok("POST /", all)])
-            .await;
+    let server = Server::start(vec![
+        ok("GET /v4/task", json!({"TaskARN": arn})),
+        ok("GET /role", role),
+        ok("POST /", all),
+    ])
+    .await;
     let environment = [
         ("ECS_CONTAINER_METADATA_URI_V4", "http://HOST/v4"),
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://HOST/role"),
@@ -131,7 +141,10 @@ async fn tasks_of_amazon_are_found_by_their_tag() {
     let entry = "provider=aws service=ecs tag_key=role tag_value=consul endpoint=http://HOST";
     assert_eq!(server.find(entry, &environment).await.unwrap(), ["10.0.0.7"]);
     assert_eq!(server.count(&["GET /role", "authorization: secret"]), 1);
-    assert_eq!(server.count(&["20141113.DescribeTasks", "application/x-amz-json-1.1", "/us-east-2/ecs/"]), 1);
+    assert_eq!(
+        server.count(&["20141113.DescribeTasks", "application/x-amz-json-1.1", "/us-east-2/ecs/"]),
+        1
+    );
 }
 
 #[tokio::test]
@@ -170,7 +183,10 @@ async fn instances_of_google_are_found_in_all_zones() {
     let entry = "provider=gce tag_value=consul zone_pattern=us-.* endpoint=http://HOST";
     let found = server.find(entry, &[("GCE_METADATA_HOST", "HOST")]).await;
     assert_eq!(found.unwrap(), ["10.0.0.1", "10.0.0.3"]);
-    assert_eq!(server.count(&["/zones?", "filter=name%20eq%20us-.%2A", "authorization: Bearer TK"]), 1);
+    assert_eq!(
+        server.count(&["/zones?", "filter=name%20eq%20us-.%2A", "authorization: Bearer TK"]),
+        1
+    );
     assert_eq!(server.count(&["computeMetadata", "metadata-flavor: Google"]), 2);
 
     // Use a user's credentials file instead of the instance's service account.
@@ -180,15 +196,17 @@ async fn instances_of_google_are_found_in_all_zones() {
     std::fs::write(file.path(), user.to_string()).unwrap();
     let entry = format!("{entry} project_name=p1 credentials_file={}", file.path().display());
     server.find(&entry, &[]).await.unwrap();
-    assert_eq!(server.count(&["grant_type=refresh_token&client_id=c&client_secret=s&refresh_token=r"]), 1);
+    assert_eq!(
+        server.count(&["grant_type=refresh_token&client_id=c&client_secret=s&refresh_token=r"]),
+        1
+    );
     assert!(server.count(&["authorization: Bearer TF"]) > 0);
 }
 
 #[tokio::test]
 async fn interfaces_of_azure_are_found_by_tag_or_scale_set() {
     let interface = |ip: &str, tag: &str| json!({"tags": {"role": tag}, "properties": {"ipConfigurations": [{"properties": {"privateIPAddress": ip}}]}});
-    let list =
-        json!({"value": [interface("10.0.0.1", "consul"), interface("10.0.0.2", "x")], "nextLink": "http://HOST/next"});
+    let list = json!({"value": [interface("10.0.0.1", "consul"), interface("10.0.0.2", "x")], "nextLink": "http://HOST/next"});
     let server = Server::start(vec![
         ok("POST /t1/oauth2/token", json!({"access_token": "TK"})),
         ok("GET /metadata/identity/oauth2/token?", json!({"access_token": "TM"})),
@@ -204,7 +222,8 @@ async fn interfaces_of_azure_are_found_by_tag_or_scale_set() {
     assert_eq!(found.unwrap(), ["10.0.0.1", "10.0.0.3"]);
     assert_eq!(server.count(&["client_id=c&client_secret=a%2Bb%3D"]), 1);
     assert_eq!(server.count(&["authorization: Bearer TK"]), 2);
-    let environment = [("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://HOST"), ("ARM_SUBSCRIPTION_ID", "s1")];
+    let environment =
+        [("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://HOST"), ("ARM_SUBSCRIPTION_ID", "s1")];
     let entry = "provider=azure resource_group=g vm_scale_set=v endpoint=http://HOST";
     assert_eq!(server.find(entry, &environment).await.unwrap(), ["10.0.0.9"]);
     assert_eq!(server.count(&["authorization: Bearer TM"]), 1);
@@ -213,8 +232,10 @@ async fn interfaces_of_azure_are_found_by_tag_or_scale_set() {
 #[tokio::test]
 async fn providers_with_a_list_give_private_or_public_addresses() {
     let droplet = |ip: &str, region: &str| {
-        let networks =
-            [json!({"type": "public", "ip_address": "8.8.8.8"}), json!({"type": "private", "ip_address": ip})];
+        let networks = [
+            json!({"type": "public", "ip_address": "8.8.8.8"}),
+            json!({"type": "private", "ip_address": ip}),
+        ];
         json!({"region": {"slug": region}, "networks": {"v4": networks}})
     };
     let server = Server::start(vec![
@@ -238,7 +259,10 @@ async fn providers_with_a_list_give_private_or_public_addresses() {
         ("linode api_token=t tag_name=consul", &["192.168.1.1"]),
         ("linode api_token=t address_type=public_v4", &["8.2.0.1"]),
         ("packet packet_auth_token=t packet_project=p packet_url=http://HOST", &["10.3.0.1"]),
-        ("packet packet_auth_token=t packet_project=p packet_url=http://HOST address_type=public_v4", &["8.3.0.1"]),
+        (
+            "packet packet_auth_token=t packet_project=p packet_url=http://HOST address_type=public_v4",
+            &["8.3.0.1"],
+        ),
         ("scaleway token=t organization=o tag_name=consul region=par1", &["10.4.0.1"]),
     ] {
         let endpoint = if entry.contains("packet_url") { "" } else { " endpoint=http://HOST" };
@@ -260,7 +284,8 @@ async fn servers_of_openstack_are_found_through_the_catalog() {
             {"metadata": {}, "addresses": {"net": [address("fixed", "10.0.0.2")]}}]})),
     ])
     .await;
-    let entry = "provider=os tag_key=role tag_value=consul project_id=p auth_url=http://HOST region=R1";
+    let entry =
+        "provider=os tag_key=role tag_value=consul project_id=p auth_url=http://HOST region=R1";
     let environment = [("OS_USERNAME", "u"), ("OS_PASSWORD", "w")];
     assert_eq!(server.find(entry, &environment).await.unwrap(), ["10.0.0.1"]);
     assert_eq!(server.count(&["GET /compute", "x-auth-token: TK"]), 1);
@@ -269,17 +294,25 @@ async fn servers_of_openstack_are_found_through_the_catalog() {
 
 #[tokio::test]
 async fn failures_name_the_cause() {
-    let server =
-        Server::start(vec![("POST /", "403 Forbidden", "UnauthorizedOperation".to_owned()), ok("GET /v1/", json!({}))])
-            .await;
+    let server = Server::start(vec![
+        ("POST /", "403 Forbidden", "UnauthorizedOperation".to_owned()),
+        ok("GET /v1/", json!({})),
+    ])
+    .await;
     for (entry, part) in [
         (
             "provider=aws region=r access_key_id=a secret_access_key=b endpoint=http://HOST",
             "status 403: UnauthorizedOperation",
         ),
         ("provider=hcloud endpoint=http://HOST", "api_token is not set; give api_token=..."),
-        ("provider=hcloud api_token=t endpoint=http://HOST", "provider=hcloud: no matching instance has an address"),
-        ("provider=azure subscription_id=s", "set either tag_name and tag_value, or resource_group and vm_scale_set"),
+        (
+            "provider=hcloud api_token=t endpoint=http://HOST",
+            "provider=hcloud: no matching instance has an address",
+        ),
+        (
+            "provider=azure subscription_id=s",
+            "set either tag_name and tag_value, or resource_group and vm_scale_set",
+        ),
         ("provider=vsphere", "is not available"),
     ] {
         let text = server.find(entry, &[]).await.unwrap_err();
@@ -289,7 +322,8 @@ async fn failures_name_the_cause() {
 
 #[tokio::test]
 async fn instances_are_found_by_signed_requests() {
-    let classic = json!({"InstanceNetworkType": "classic", "InnerIpAddress": {"IpAddress": ["10.0.0.1"]}});
+    let classic =
+        json!({"InstanceNetworkType": "classic", "InnerIpAddress": {"IpAddress": ["10.0.0.1"]}});
     let vpc = json!({"InstanceNetworkType": "vpc", "VpcAttributes": {"PrivateIpAddress": {"IpAddress": ["10.0.0.2"]}}});
     let server = Server::start(vec![
         ok("GET /?", json!({"TotalCount": 2, "Instances": {"Instance": [classic, vpc]}})),
@@ -304,12 +338,19 @@ async fn instances_are_found_by_signed_requests() {
     let rest = "region=r tag_key=role tag_value=consul access_key_id=AK access_key_secret=SK endpoint=http://HOST";
     let found = server.find(&format!("provider=aliyun {rest}"), &[]).await;
     assert_eq!(found.unwrap(), ["10.0.0.1", "10.0.0.2"]);
-    assert_eq!(server.count(&["AccessKeyId=AK", "Tag.1.Key=role&Tag.1.Value=consul", "&Signature="]), 1);
+    assert_eq!(
+        server.count(&["AccessKeyId=AK", "Tag.1.Key=role&Tag.1.Value=consul", "&Signature="]),
+        1
+    );
     let found = server.find(&format!("provider=tencentcloud {rest}"), &[]).await;
     assert_eq!(found.unwrap(), ["10.0.0.3", "10.0.0.4"]);
-    let found = server.find(&format!("provider=tencentcloud address_type=public_v4 {rest}"), &[]).await;
+    let found =
+        server.find(&format!("provider=tencentcloud address_type=public_v4 {rest}"), &[]).await;
     assert_eq!(found.unwrap(), ["8.8.8.3"]);
-    assert_eq!(server.count(&["Credential=AK/", "x-tc-action: DescribeInstances", r#""Name":"tag:role""#]), 2);
+    assert_eq!(
+        server.count(&["Credential=AK/", "x-tc-action: DescribeInstances", r#""Name":"tag:role""#]),
+        2
+    );
 
     let refusal = json!({"Response": {"Error": {"Code": "AuthFailure", "Message": "no such key"}}});
     let server = Server::start(vec![ok("POST /", refusal)]).await;

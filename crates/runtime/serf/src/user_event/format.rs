@@ -1,5 +1,5 @@
-//! Wire format of user events: a gossip event named `consul:event:NAME` whose payload is a msgpack map with Consul's
-//! short keys. Empty fields are omitted.
+//! Wire format of user events: a gossip event named `consul:event:NAME` whose payload is a msgpack
+//! map with Consul's short keys. Empty fields are omitted.
 
 use gossip::wire::msgpack::Reader;
 use serde::{Serialize, Serializer};
@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn events_survive_and_damaged_ones_are_dropped() {
         let filters = Filters { node: "n.*".to_owned(), ..Filters::default() };
-        let event = UserEvent { ltime: 7, ..UserEvent::new("deploy".to_owned(), vec![0, 255], filters) };
+        let event =
+            UserEvent { ltime: 7, ..UserEvent::new("deploy".to_owned(), vec![0, 255], filters) };
         let bytes = encode(&event).expect("can be written");
         assert_eq!(decode(&bytes, 7), Some(event.clone()));
         for end in 0..bytes.len() {

@@ -1,5 +1,5 @@
-//! User events: named messages to all agents of a datacenter. They are only sent through gossip, and neither stored nor
-//! replicated.
+//! User events: named messages to all agents of a datacenter. They are only sent through gossip,
+//! and neither stored nor replicated.
 
 mod format;
 
@@ -68,7 +68,8 @@ impl UserEvent {
         Self { id: Uuid::new_v4(), name, payload, filters, version: format::VERSION, ltime: 0 }
     }
 
-    /// Returns the index of this event for blocking queries: the two halves of its ID, combined with XOR.
+    /// Returns the index of this event for blocking queries: the two halves of its ID, combined
+    /// with XOR.
     #[must_use]
     pub fn index(&self) -> u64 {
         let (high, low) = self.id.as_u64_pair();
@@ -82,7 +83,9 @@ impl Filters {
     /// # Errors
     /// Returns the invalid filter.
     pub fn check(&self) -> Result<(), FireError> {
-        for (which, filter) in [("node", &self.node), ("service", &self.service), ("tag", &self.tag)] {
+        for (which, filter) in
+            [("node", &self.node), ("service", &self.service), ("tag", &self.tag)]
+        {
             pattern::compile(filter).map_err(|cause| FireError::Filter { which, cause })?;
         }
         if !self.tag.is_empty() && self.service.is_empty() {
@@ -91,15 +94,21 @@ impl Filters {
         Ok(())
     }
 
-    /// Returns whether an agent with these services (name and tags) matches. Invalid filters match no agent.
-    pub fn accept<'a>(&self, node: &str, services: impl IntoIterator<Item = (&'a str, &'a [String])>) -> bool {
+    /// Returns whether an agent with these services (name and tags) matches. Invalid filters match
+    /// no agent.
+    pub fn accept<'a>(
+        &self,
+        node: &str,
+        services: impl IntoIterator<Item = (&'a str, &'a [String])>,
+    ) -> bool {
         let compile = |filter: &str| pattern::compile(filter).ok();
         let (Some(by_node), Some(by_service), Some(by_tag)) =
             (compile(&self.node), compile(&self.service), compile(&self.tag))
         else {
             return false;
         };
-        let tagged = |tags: &[String]| self.tag.is_empty() || tags.iter().any(|tag| by_tag.is_match(tag));
+        let tagged =
+            |tags: &[String]| self.tag.is_empty() || tags.iter().any(|tag| by_tag.is_match(tag));
         let served = |(name, tags): (&str, &[String])| by_service.is_match(name) && tagged(tags);
         by_node.is_match(node) && (self.service.is_empty() || services.into_iter().any(served))
     }
@@ -159,7 +168,8 @@ mod tests {
     #[test]
     fn the_index_is_that_of_consul() {
         let id = Uuid::parse_str("67f7241d-b746-0b6d-76c2-f788e0f7eb88").expect("a UUID");
-        let event = UserEvent { id, ..UserEvent::new("z".to_owned(), Vec::new(), Filters::default()) };
+        let event =
+            UserEvent { id, ..UserEvent::new("z".to_owned(), Vec::new(), Filters::default()) };
         assert_eq!(event.index(), 1_240_129_910_785_302_757);
     }
 }

@@ -1,5 +1,5 @@
-//! Invalid data on the gossip port of a running pool. It must be ignored or close the stream, must not cause a busy
-//! loop, and other nodes must still be able to join immediately.
+//! Invalid data on the gossip port of a running pool. It must be ignored or close the stream, must
+//! not cause a busy loop, and other nodes must still be able to join immediately.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,7 +30,8 @@ async fn pool(name: &str) -> Pool {
     Pool::start(config).await.unwrap()
 }
 
-/// Returns the CPU time of this thread, which runs all tasks of the test. Other tests run in the same process.
+/// Returns the CPU time of this thread, which runs all tasks of the test. Other tests run in the
+/// same process.
 fn cpu() -> Duration {
     let usage = getrusage(UsageWho::RUSAGE_THREAD).unwrap();
     let both = usage.user_time() + usage.system_time();
@@ -53,7 +54,8 @@ async fn garbage_does_not_stop_the_pool() {
     let target = pool("target").await;
     let addr = target.local().addr;
 
-    // Send each possible first byte on its own stream and keep them open. This exceeds the limit of concurrent streams.
+    // Send each possible first byte on its own stream and keep them open. This exceeds the limit of
+    // concurrent streams.
     let mut open = Vec::new();
     for byte in 0..=255u8 {
         let mut stream = TcpStream::connect(addr).await.unwrap();
@@ -65,7 +67,8 @@ async fn garbage_does_not_stop_the_pool() {
     }
     valid_join_is_quick(&target, "first").await;
 
-    // Send prefixes of a push/pull with a large declared size, keep the streams open, and send various datagrams.
+    // Send prefixes of a push/pull with a large declared size, keep the streams open, and send
+    // various datagrams.
     let promise = [
         &[6, 0x83, 0xa5][..],
         b"Nodes",

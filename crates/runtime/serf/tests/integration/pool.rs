@@ -61,8 +61,12 @@ async fn two_pools_join_change_tags_send_events_and_leave() {
     let (mut tags, mut deploy) = (false, false);
     while !(tags && deploy) {
         match timeout(TIMEOUT, events.recv()).await.unwrap().unwrap() {
-            PoolEvent::Update(member) => tags |= member.tags.get("role").is_some_and(|role| role == "web"),
-            PoolEvent::UserEvent(event) => deploy |= event.name == "deploy" && event.payload == b"now",
+            PoolEvent::Update(member) => {
+                tags |= member.tags.get("role").is_some_and(|role| role == "web")
+            }
+            PoolEvent::UserEvent(event) => {
+                deploy |= event.name == "deploy" && event.payload == b"now"
+            }
             _ => {}
         }
     }
@@ -78,11 +82,16 @@ async fn two_pools_join_change_tags_send_events_and_leave() {
 #[tokio::test]
 async fn nodes_outside_the_allowed_networks_are_no_members() {
     let ip = |text: &str| text.parse().unwrap();
-    let a =
-        Pool::start(PoolConfig { networks: vec![ip("127.0.0.0")..=ip("127.0.0.255")], ..config("a") }).await.unwrap();
+    let a = Pool::start(PoolConfig {
+        networks: vec![ip("127.0.0.0")..=ip("127.0.0.255")],
+        ..config("a")
+    })
+    .await
+    .unwrap();
     let b = Pool::start(config("b")).await.unwrap();
     let bind = SocketAddr::new(ip("127.0.9.1"), 0);
-    let outside = Pool::start(PoolConfig { bind, advertise: bind, ..config("outside") }).await.unwrap();
+    let outside =
+        Pool::start(PoolConfig { bind, advertise: bind, ..config("outside") }).await.unwrap();
     let (contacted, errors) = outside.join(&[a.local().addr]).await;
     assert_eq!((contacted, errors.len()), (0, 1), "the stream is closed");
     assert_eq!(outside.join(&[b.local().addr]).await.0, 1);
@@ -168,7 +177,10 @@ async fn known_peers_are_on_disk_before_the_end_and_stay_while_nobody_answers() 
     a.shutdown().await;
     let b = Pool::start(remembering("b", &path)).await.unwrap();
     b.shutdown().await;
-    assert!(std::fs::read_to_string(&path).unwrap().contains(&address), "known still, though it did not answer");
+    assert!(
+        std::fs::read_to_string(&path).unwrap().contains(&address),
+        "known still, though it did not answer"
+    );
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! Service mesh tasks of the leader: initializes the Connect CA or has it signed by the primary datacenter, removes old roots,
-//! and writes the configured config entries.
+//! Service mesh tasks of the leader: initializes the Connect CA or has it signed by the primary
+//! datacenter, removes old roots, and writes the configured config entries.
 
 use std::time::SystemTime;
 
@@ -8,8 +8,8 @@ use model::{CaProvider, Json};
 use raft::node::ProposeError;
 use rpc::limits;
 use server::request::{
-    Action, Body, Cluster, Consistency, ErrorKind, Form, MeshQuery, MeshWrite, Query, ReadOptions, RequestError,
-    Response,
+    Action, Body, Cluster, Consistency, ErrorKind, Form, MeshQuery, MeshWrite, Query, ReadOptions,
+    RequestError, Response,
 };
 use state::Command;
 use tokio::time::sleep;
@@ -28,11 +28,12 @@ pub(super) async fn maintain_ca(context: &LeaderContext) {
         let view = context.raft.reader().view();
         let (given, now) = (Json::Object(context.mesh.ca_config.clone()), SystemTime::now());
         // Other tasks wait for the primary datacenter and for Vault.
-        let initialized =
-            match context.local.replicator().is_from_primary() || context.mesh.ca_provider == CaProvider::Vault {
-                true => Ok(None),
-                false => connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now),
-            };
+        let initialized = match context.local.replicator().is_from_primary()
+            || context.mesh.ca_provider == CaProvider::Vault
+        {
+            true => Ok(None),
+            false => connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now),
+        };
         match initialized {
             Ok(Some(command)) => Some(command),
             Ok(None) => connect_ca::prune(&view, now),
@@ -77,16 +78,25 @@ pub(super) async fn follow_primary(context: &LeaderContext) {
     }
 }
 
-/// Waits until the roots of the primary datacenter have an index above `index`, or for a while. Adopts them if they have changed,
-/// or if the certificate must be renewed. Returns their index.
-async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Result<u64, RequestError> {
-    if let Err(ProposeError::Failed(error)) = context.raft.ready_to_read(Consistency::Consistent).await {
+/// Waits until the roots of the primary datacenter have an index above `index`, or for a while.
+/// Adopts them if they have changed, or if the certificate must be renewed. Returns their index.
+async fn adopt_roots(
+    context: &LeaderContext,
+    primary: &str,
+    index: u64,
+) -> Result<u64, RequestError> {
+    if let Err(ProposeError::Failed(error)) =
+        context.raft.ready_to_read(Consistency::Consistent).await
+    {
         return Err(error);
     }
-    let unexpected = || RequestError::new(ErrorKind::Failed, "unexpected response from the primary datacenter");
-    let send_request = |action| context.local.call_datacenter(primary, context.tokens.replication(), action);
+    let unexpected =
+        || RequestError::new(ErrorKind::Failed, "unexpected response from the primary datacenter");
+    let send_request =
+        |action| context.local.call_datacenter(primary, context.tokens.replication(), action);
     let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);
-    let options = ReadOptions { min_index: index, wait_ms, form: Form::Json, ..ReadOptions::default() };
+    let options =
+        ReadOptions { min_index: index, wait_ms, form: Form::Json, ..ReadOptions::default() };
     let Response::Read(meta, Body::Json { json, .. }) =
         send_request(Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?
     else {
@@ -95,25 +105,34 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
     let roots: PrimaryRoots = serde_json::from_slice(&json).map_err(|_| unexpected())?;
     let authority = &context.local.authority;
     let _changing = authority.changing.lock().await;
-    let (stored, given) =
-        (context.raft.reader().load().mesh_ca().cloned(), Json::Object(context.mesh.ca_config.clone()));
+    let (stored, given) = (
+        context.raft.reader().load().mesh_ca().cloned(),
+        Json::Object(context.mesh.ca_config.clone()),
+    );
     let vault = match &stored {
         Some(ca) => authority.vault_of(ca)?,
-        None => (context.mesh.ca_provider == CaProvider::Vault).then(|| authority.vault(&given)).transpose()?,
+        None => (context.mesh.ca_provider == CaProvider::Vault)
+            .then(|| authority.vault(&given))
+            .transpose()?,
     };
     let is_lost = match vault.as_ref().zip(stored.as_ref()) {
         Some((vault, ca)) => !vault.has_intermediate_of(ca).await.map_err(vault_failure)?,
         None => false,
     };
-    if !is_lost && connect_ca::is_current(&context.raft.reader().view(), &roots, SystemTime::now()) {
+    if !is_lost && connect_ca::is_current(&context.raft.reader().view(), &roots, SystemTime::now())
+    {
         return Ok(meta.index);
     }
     let (key, request) = match &vault {
         Some(_) if roots.roots.is_empty() => return Err(connect_ca::CaError::NoRoot.into()),
-        Some(vault) => (String::new(), vault.new_intermediate(&roots.trust_domain).await.map_err(vault_failure)?),
+        Some(vault) => (
+            String::new(),
+            vault.new_intermediate(&roots.trust_domain).await.map_err(vault_failure)?,
+        ),
         None => connect_ca::new_intermediate(&roots)?,
     };
-    let Response::Json(certificate) = send_request(Action::Cluster(Cluster::SignIntermediate { request })).await?
+    let Response::Json(certificate) =
+        send_request(Action::Cluster(Cluster::SignIntermediate { request })).await?
     else {
         return Err(unexpected());
     };
@@ -121,7 +140,14 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
     if let Some(vault) = vault {
         vault.set_intermediate(&certificate).await.map_err(vault_failure)?;
     }
-    let command = connect_ca::adopt(&context.raft.reader().view(), &roots, key, certificate, &given, SystemTime::now());
+    let command = connect_ca::adopt(
+        &context.raft.reader().view(),
+        &roots,
+        key,
+        certificate,
+        &given,
+        SystemTime::now(),
+    );
     match context.raft.propose(Command::encode(&command).into()).await {
         Ok(_) => {
             tracing::info!(target: "agent::connect", primary, "the primary datacenter has signed the certificate authority");
@@ -135,7 +161,8 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
 /// Writes the config entries from the agent's configuration, unless entries with these names exist.
 pub(super) async fn write_entries(context: &LeaderContext) {
     // Only the primary datacenter writes them. Others replicate them.
-    let has_none = context.mesh.bootstrap_entries.is_empty() || context.local.replicator().is_from_primary();
+    let has_none =
+        context.mesh.bootstrap_entries.is_empty() || context.local.replicator().is_from_primary();
     if has_none || context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
         return;
     }

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use backend::tokens::{Tokens, now};
 use futures::future::BoxFuture;
-use model::{AgentMember, AutopilotChange, AutopilotConfig, Deregistration, KvHistoryLimits, NodeName, Token};
+use model::{
+    AgentMember, AutopilotChange, AutopilotConfig, Deregistration, KvHistoryLimits, NodeName, Token,
+};
 use raft::node::{ProposeError, RaftNode};
 use serf::member_tags::AgentKind;
 use serf::{Pool, member_tags, user_event};
@@ -69,7 +71,8 @@ pub struct LeaderContext {
     pub node: NodeName,
     /// Datacenter of this server.
     pub datacenter: String,
-    /// Secret ID of the configured initial management token, empty if there is none; `None` if ACLs are disabled.
+    /// Secret ID of the configured initial management token, empty if there is none; `None` if ACLs
+    /// are disabled.
     pub initial_management: Option<Token>,
     /// Initial autopilot configuration of a new cluster.
     pub autopilot: AutopilotConfig,
@@ -122,11 +125,13 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
 async fn lead(context: &LeaderContext) {
     let mut changes = context.lan.changes();
     context.raft.abandon_restores().await;
-    // A new leader cannot confirm its leadership immediately. Wait, so that the one-time writes below do not fail.
+    // A new leader cannot confirm its leadership immediately. Wait, so that the one-time writes
+    // below do not fail.
     while context.raft.ready_to_read(Consistency::Default).await.is_err() {
         sleep(READY_INTERVAL).await;
     }
-    // Before all other writes, because it creates the secret that authorizes the servers' internal writes.
+    // Before all other writes, because it creates the secret that authorizes the servers' internal
+    // writes.
     ensure_acl(context).await;
     write_autopilot(context).await;
     mesh::maintain_ca(context).await;
@@ -143,7 +148,8 @@ async fn lead(context: &LeaderContext) {
     let started = Instant::now();
     let mut next_pass = started;
     let limiter = FailureLimiter::new(context.failure_limit_percent);
-    let mut members = Members { limiter, unknown: UnknownNodes::default(), started, is_limiting: false };
+    let mut members =
+        Members { limiter, unknown: UnknownNodes::default(), started, is_limiting: false };
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next_pass) => {
@@ -201,8 +207,8 @@ impl Members {
         }
     }
 
-    /// Executes one reconciliation. Returns `None` if it failed, and otherwise the time at which the failure limit
-    /// or the end of a grace period allows further changes, if any are pending.
+    /// Executes one reconciliation. Returns `None` if it failed, and otherwise the time at which
+    /// the failure limit or the end of a grace period allows further changes, if any are pending.
     async fn pass(&mut self, context: &LeaderContext) -> Option<Option<Instant>> {
         // Wait for the writes of earlier leaders, so that their work is not repeated.
         let started = std::time::Instant::now();
@@ -213,12 +219,19 @@ impl Members {
         let view = context.raft.reader().view();
         let mut writes = reconcile(&view, &members, &context.node, &context.datacenter);
         let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
-        let grace_ends = self.unknown.hold_back(&mut writes, &view, &members, &servers, self.started.elapsed());
-        let plan = self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
+        let grace_ends =
+            self.unknown.hold_back(&mut writes, &view, &members, &servers, self.started.elapsed());
+        let plan =
+            self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
         self.report(&plan);
-        let former = former_servers.into_iter().filter(|node| view.instance(node, CONSUL_SERVICE).is_some());
+        let former =
+            former_servers.into_iter().filter(|node| view.instance(node, CONSUL_SERVICE).is_some());
         let former = former.map(|node| {
-            Write::Deregister(Deregistration { node, service_id: CONSUL_SERVICE.into(), ..Deregistration::default() })
+            Write::Deregister(Deregistration {
+                node,
+                service_id: CONSUL_SERVICE.into(),
+                ..Deregistration::default()
+            })
         });
         for write in plan.free.into_iter().chain(former).collect::<Vec<_>>() {
             written(context, write).await?;
@@ -231,7 +244,8 @@ impl Members {
         Some(plan.again_at.into_iter().chain(grace_ends).min().map(|at| self.started + at))
     }
 
-    /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes active or inactive.
+    /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes
+    /// active or inactive.
     fn report(&mut self, plan: &Plan) {
         for _ in 0..plan.newly_waiting {
             HELD.count();
@@ -251,7 +265,8 @@ impl Members {
     }
 }
 
-/// Returns the members, and the names of the servers of Consul among them. After a migration, these are ordinary nodes.
+/// Returns the members, and the names of the servers of Consul among them. After a migration, these
+/// are ordinary nodes.
 fn members(lan: &Pool) -> (Vec<AgentMember>, Vec<NodeName>) {
     let (mut members, mut former_servers) = (Vec::new(), Vec::new());
     for member in lan.members().iter() {
@@ -292,7 +307,9 @@ async fn ensure_acl(context: &LeaderContext) {
         false => acl::write::initialize(&view, initial_management, &inputs),
     };
     for command in commands.into_iter().chain(acl::write::reap(&view, inputs.now)) {
-        if let Err(ProposeError::Failed(error)) = context.raft.propose(Command::Acl(command).encode().into()).await {
+        if let Err(ProposeError::Failed(error)) =
+            context.raft.propose(Command::Acl(command).encode().into()).await
+        {
             tracing::warn!(target: "agent::leader", %error, "failed to update the ACL system, will retry");
         }
     }
@@ -316,7 +333,9 @@ async fn expire_keys(raft: &RaftNode) {
                 () = sleep(time) => {}
             },
             Step::Delete(command) => {
-                let Err(propose_error) = raft.propose(command.encode().into()).await else { continue };
+                let Err(propose_error) = raft.propose(command.encode().into()).await else {
+                    continue;
+                };
                 if let ProposeError::Failed(error) = propose_error {
                     tracing::warn!(target: "agent::leader", %error, "failed to delete expired keys, will retry");
                 }
@@ -327,11 +346,16 @@ async fn expire_keys(raft: &RaftNode) {
 }
 
 async fn propose(context: &LeaderContext, write: Write) -> Result<(), RequestError> {
-    let request = Request { datacenter: String::new(), token: Token::default(), action: Action::Write(write) };
+    let request = Request {
+        datacenter: String::new(),
+        token: Token::default(),
+        action: Action::Write(write),
+    };
     Box::pin(context.local.call_as_leader(request)).await.map(drop)
 }
 
-/// Writes the leader's key history limits to the replicated state, because all servers must use the same limits.
+/// Writes the leader's key history limits to the replicated state, because all servers must use the
+/// same limits.
 async fn limit_history(context: &LeaderContext) {
     // Wait for the writes of earlier leaders, so that their work is not repeated.
     if context.raft.ready_to_read(Consistency::Default).await.is_err()
@@ -345,7 +369,11 @@ async fn limit_history(context: &LeaderContext) {
     }
 }
 
-async fn reap_tombstones(context: &LeaderContext, reaper: &mut TombstoneReaper, since_start: Duration) {
+async fn reap_tombstones(
+    context: &LeaderContext,
+    reaper: &mut TombstoneReaper,
+    since_start: Duration,
+) {
     let Some(command) = reaper.tick(since_start, &context.raft.reader().load()) else { return };
     if let Err(ProposeError::Failed(error)) = context.raft.propose(command.encode().into()).await {
         tracing::warn!(target: "agent::leader", %error, "failed to reap tombstones, will retry");
@@ -354,7 +382,9 @@ async fn reap_tombstones(context: &LeaderContext, reaper: &mut TombstoneReaper, 
 
 async fn write_coordinates(context: &LeaderContext) {
     for command in context.local.take_coordinates() {
-        if let Err(ProposeError::Failed(error)) = context.raft.propose(command.encode().into()).await {
+        if let Err(ProposeError::Failed(error)) =
+            context.raft.propose(command.encode().into()).await
+        {
             // The nodes send their coordinates again.
             tracing::warn!(target: "agent::leader", %error, "failed to write coordinates");
         }

@@ -1,5 +1,5 @@
-//! Peering tasks of the leader: connects to each cluster whose token was used here, exchanges exported services with
-//! it, and marks peerings whose peer has become silent.
+//! Peering tasks of the leader: connects to each cluster whose token was used here, exchanges
+//! exported services with it, and marks peerings whose peer has become silent.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,19 +25,25 @@ enum DisconnectReason {
     Lost(String),
 }
 
-/// ID and secret of the peering, and whether it is being deleted. A peering that is established again gets a new
-/// connection.
+/// ID and secret of the peering, and whether it is being deleted. A peering that is established
+/// again gets a new connection.
 type LinkKey = (String, String, bool);
 
 fn key(peering: &Peering) -> LinkKey {
-    (peering.id.clone(), peering.secret.secret().to_owned(), peering.state == PeeringState::Deleting)
+    (
+        peering.id.clone(),
+        peering.secret.secret().to_owned(),
+        peering.state == PeeringState::Deleting,
+    )
 }
 
 fn needs_link(peering: &Peering) -> bool {
-    peering.state == PeeringState::Deleting || (peering.is_dialer() && peering.state != PeeringState::Terminated)
+    peering.state == PeeringState::Deleting
+        || (peering.is_dialer() && peering.state != PeeringState::Terminated)
 }
 
-/// Maintains the connections to all peers. The caller must cancel this future when the server loses its leadership.
+/// Maintains the connections to all peers. The caller must cancel this future when the server loses
+/// its leadership.
 pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
     // Wait for the writes of earlier leaders, so that their work is not repeated.
     while context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
@@ -52,15 +58,23 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
             let watches = view.watches(Source::Tables(&[Table::Peerings]));
             (view.peerings().map(Arc::clone).collect::<Vec<_>>(), watches)
         };
-        let wanted: HashMap<LinkKey, &Arc<Peering>> =
-            peerings.iter().filter(|peering| needs_link(peering)).map(|peering| (key(peering), peering)).collect();
+        let wanted: HashMap<LinkKey, &Arc<Peering>> = peerings
+            .iter()
+            .filter(|peering| needs_link(peering))
+            .map(|peering| (key(peering), peering))
+            .collect();
         links.retain(|key, _| wanted.contains_key(key));
         for (key, peering) in wanted {
             let (context, peering) = (Arc::clone(context), Arc::clone(peering));
-            links.entry(key).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain_link(context, peering))));
+            links.entry(key).or_insert_with(|| {
+                AbortOnDropHandle::new(tokio::spawn(maintain_link(context, peering)))
+            });
         }
         for peering in &peerings {
-            let is_silent = || context.local.peer_contacts().last(&peering.id, started).elapsed() > PEERING_SILENCE_MAX;
+            let is_silent = || {
+                context.local.peer_contacts().last(&peering.id, started).elapsed()
+                    > PEERING_SILENCE_MAX
+            };
             if !peering.is_dialer() && peering.state == PeeringState::Active && is_silent() {
                 set_state(context, &peering.id, PeeringState::Failing).await;
             }
@@ -136,7 +150,8 @@ async fn replicate(
     }
 }
 
-/// Fetches the services that the other cluster exports. Each response confirms that the peer is alive.
+/// Fetches the services that the other cluster exports. Each response confirms that the peer is
+/// alive.
 async fn pull(
     context: &LeaderContext,
     peering: &Peering,
@@ -150,7 +165,9 @@ async fn pull(
             other => return ended(other),
         };
         if let Err(error) = context.local.take_exports(&peering.id, exports).await {
-            return DisconnectReason::Lost(format!("failed to write the imported services: {error:?}"));
+            return DisconnectReason::Lost(format!(
+                "failed to write the imported services: {error:?}"
+            ));
         }
         set_state(context, &peering.id, PeeringState::Active).await;
         *last_contact = Instant::now();
@@ -158,10 +175,15 @@ async fn pull(
 }
 
 /// Sends the services that this cluster exports.
-async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConnection) -> DisconnectReason {
+async fn push(
+    context: &LeaderContext,
+    peering: &Peering,
+    connection: &PeerConnection,
+) -> DisconnectReason {
     let mut roots = Vec::new();
     loop {
-        // The versions are requested again regularly, which repairs differences after a restore of the other cluster.
+        // The versions are requested again regularly, which repairs differences after a restore of
+        // the other cluster.
         let mut known = match connection.send(PeerMessage::Versions).await {
             Ok(PeerReply::Versions(known)) => known,
             other => return ended(other),
@@ -209,7 +231,9 @@ fn ended(response: Result<PeerReply, String>) -> DisconnectReason {
 async fn set_state(context: &LeaderContext, id: &str, state: PeeringState) {
     let command = {
         let view = context.raft.reader().load();
-        let Some(peering) = view.peering_by_id(id).filter(|it| it.state != state && !it.state.is_over()) else {
+        let Some(peering) =
+            view.peering_by_id(id).filter(|it| it.state != state && !it.state.is_over())
+        else {
             return;
         };
         peering::put(&view, peering::with_state(peering, state))
@@ -218,7 +242,8 @@ async fn set_state(context: &LeaderContext, id: &str, state: PeeringState) {
         Ok(Outcome::Bool(true)) => {
             tracing::info!(target: "agent::peering", id, state = state.as_str(), "the state of a peering has changed");
         }
-        // The peering was changed concurrently, or another server is the leader. The next pass handles it.
+        // The peering was changed concurrently, or another server is the leader. The next pass
+        // handles it.
         Ok(_) | Err(ProposeError::NotLeader) => {}
         Err(ProposeError::Failed(error)) => {
             tracing::warn!(target: "agent::peering", id, %error, "failed to write the state of a peering");
@@ -249,7 +274,9 @@ async fn delete(context: &LeaderContext, peering: &Peering) {
             "deleted a peering, but could not notify the other cluster; delete it there too"
         );
     }
-    while let Err(ProposeError::Failed(error)) = context.raft.propose(peering::remove(peering).encode().into()).await {
+    while let Err(ProposeError::Failed(error)) =
+        context.raft.propose(peering::remove(peering).encode().into()).await
+    {
         tracing::warn!(target: "agent::peering", name = peering.name, %error, "failed to delete a peering, will retry");
         sleep(RETRY_INTERVAL).await;
     }

@@ -1,15 +1,17 @@
-//! Replication on the leader: of the primary datacenter's global data, and of keys from other datacenters if
-//! configured.
+//! Replication on the leader: of the primary datacenter's global data, and of keys from other
+//! datacenters if configured.
 //!
-//! Each kind of data has its own task, which waits for changes at the source, writes them, and repeats. The server
-//! crate decides what to request and write.
+//! Each kind of data has its own task, which waits for changes at the source, writes them, and
+//! repeats. The server crate decides what to request and write.
 
 use backend::tokens::now;
 use futures::StreamExt as _;
 use raft::node::ProposeError;
 use rpc::limits;
 use server::replication::{self, Changes, Progress, ReplicatedKind, SourceChanges};
-use server::request::{Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadOptions, RequestError, Response};
+use server::request::{
+    Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadOptions, RequestError, Response,
+};
 use state::{Command, Outcome};
 use tokio::time::{Instant, sleep};
 
@@ -36,15 +38,18 @@ impl ReplicationState {
         Self { progress, mark, restored, seen: 0, started: Instant::now() }
     }
 
-    /// Returns whether to start again: the stored progress changed, a snapshot was restored, or a full comparison is due.
+    /// Returns whether to start again: the stored progress changed, a snapshot was restored, or a
+    /// full comparison is due.
     fn is_over(&self, context: &LeaderContext, copy: &(ReplicatedKind, String)) -> bool {
         mark(context, copy) != self.mark
             || context.raft.reader().load().restore_index() != self.restored
-            || !matches!(copy.0, ReplicatedKind::Keys(_)) && self.started.elapsed() >= limits::COPY_COMPARE_INTERVAL
+            || !matches!(copy.0, ReplicatedKind::Keys(_))
+                && self.started.elapsed() >= limits::COPY_COMPARE_INTERVAL
     }
 }
 
-/// Runs all replication tasks. The caller must cancel this future when the server loses its leadership.
+/// Runs all replication tasks. The caller must cancel this future when the server loses its
+/// leadership.
 pub(super) async fn copy_all(context: &LeaderContext) {
     let copies = context.local.replicator();
     let _leading = copies.begin();
@@ -77,7 +82,8 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
                     );
                 }
                 logged = Some(error.kind);
-                // The source may have a lower index when it returns, so the next request must not wait for changes.
+                // The source may have a lower index when it returns, so the next request must not
+                // wait for changes.
                 state.seen = 0;
                 sleep(limits::COPY_RETRY).await;
             }
@@ -88,7 +94,9 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
 /// Returns the replication progress of an earlier leader. Only the replication of keys stores it.
 fn mark(context: &LeaderContext, (of, source): &(ReplicatedKind, String)) -> Progress {
     match of {
-        ReplicatedKind::Keys(prefix) => replication::progress_of(&context.raft.reader().load(), source, prefix),
+        ReplicatedKind::Keys(prefix) => {
+            replication::progress_of(&context.raft.reader().load(), source, prefix)
+        }
         _ => Progress::default(),
     }
 }
@@ -100,7 +108,11 @@ async fn advance(
     state: &mut ReplicationState,
 ) -> Result<(), RequestError> {
     let (seen, source_changes) = fetch(context, copy, state).await?;
-    context.local.check_source(&copy.1, source_changes.progress.data).await.map_err(to_request_error)?;
+    context
+        .local
+        .check_source(&copy.1, source_changes.progress.data)
+        .await
+        .map_err(to_request_error)?;
     let steps = {
         let view = context.raft.reader().load();
         replication::steps(&view, &copy.0, &copy.1, &source_changes, now().whole_milliseconds())
@@ -134,17 +146,25 @@ async fn fetch(
 ) -> Result<(u64, SourceChanges), RequestError> {
     let asked = Changes { of: of.clone(), after: state.progress, bytes_max: limits::COPY_BYTES };
     let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);
-    let options = ReadOptions { min_index: state.seen, wait_ms, form: Form::Rows, ..ReadOptions::default() };
+    let options =
+        ReadOptions { min_index: state.seen, wait_ms, form: Form::Rows, ..ReadOptions::default() };
     let action = Action::Read(options, Query::Changes(asked));
     match context.local.call_datacenter(source, context.tokens.replication(), action).await? {
-        Response::Read(meta, Body::Rows(Answer::SourceChanges(source_changes))) => Ok((meta.index, source_changes)),
-        _ => Err(RequestError::new(ErrorKind::Failed, "unexpected response to a replication request")),
+        Response::Read(meta, Body::Rows(Answer::SourceChanges(source_changes))) => {
+            Ok((meta.index, source_changes))
+        }
+        _ => Err(RequestError::new(
+            ErrorKind::Failed,
+            "unexpected response to a replication request",
+        )),
     }
 }
 
 async fn write(context: &LeaderContext, command: Command) -> Result<(), RequestError> {
     match context.raft.propose(command.encode().into()).await.map_err(to_request_error)? {
-        Outcome::Error(text) | Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Failed, text)),
+        Outcome::Error(text) | Outcome::Denied(text) => {
+            Err(RequestError::new(ErrorKind::Failed, text))
+        }
         Outcome::Txn(response) if !response.errors.is_empty() => {
             Err(RequestError::new(ErrorKind::Failed, response.errors[0].what.clone()))
         }

@@ -1,7 +1,8 @@
 //! Grace period for nodes that are in the catalog, but that this leader has never seen in gossip.
 //!
-//! After a restart or a restore, gossip does not know the nodes yet. They are not gone: deregistering them would remove
-//! their services and end their sessions while their locks are still in use.
+//! After a restart or a restore, gossip does not know the nodes yet. They are not gone:
+//! deregistering them would remove their services and end their sessions while their locks are
+//! still in use.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,8 +18,9 @@ use state::View;
 pub(super) struct UnknownNodes(HashMap<String, Duration>);
 
 impl UnknownNodes {
-    /// Removes the deregistrations of nodes in their grace period from `writes`, and returns the time at which the
-    /// first one ends. `servers` is the Raft configuration, and `now` a monotonic time.
+    /// Removes the deregistrations of nodes in their grace period from `writes`, and returns the
+    /// time at which the first one ends. `servers` is the Raft configuration, and `now` a monotonic
+    /// time.
     pub fn hold_back(
         &mut self,
         writes: &mut Vec<Write>,
@@ -28,18 +30,23 @@ impl UnknownNodes {
         now: Duration,
     ) -> Option<Duration> {
         // A member that disappears was removed from gossip on purpose, or had failed long ago.
-        let seen = members.iter().map(|member| (member.name.to_lowercase(), Duration::ZERO)).collect();
+        let seen =
+            members.iter().map(|member| (member.name.to_lowercase(), Duration::ZERO)).collect();
         let before = std::mem::replace(&mut self.0, seen);
         writes.retain_mut(|write| {
-            let Write::Deregister(Deregistration { node, service_id, .. }) = write else { return true };
+            let Write::Deregister(Deregistration { node, service_id, .. }) = write else {
+                return true;
+            };
             let name = node.to_lowercase();
             let due = before.get(&name).copied().unwrap_or(now + UNKNOWN_NODE_GRACE);
             if *self.0.entry(name).or_insert(due) <= now {
                 return true;
             }
-            // A server of another cluster stays as a node, but clients must not find it as a server of this one.
+            // A server of another cluster stays as a node, but clients must not find it as a server
+            // of this one.
             *service_id = ServiceId::new(CONSUL_SERVICE);
-            let is_server = view.node(node).is_some_and(|node| servers.iter().any(|id| **id == *node.id));
+            let is_server =
+                view.node(node).is_some_and(|node| servers.iter().any(|id| **id == *node.id));
             !is_server && view.instance(node, service_id).is_some()
         });
         self.0.values().copied().filter(|due| *due > now).min()
@@ -51,8 +58,15 @@ mod tests {
     use super::*;
 
     /// Returns whether the node `a` is deregistered, and the time of the next check.
-    fn pass(nodes: &mut UnknownNodes, members: &[AgentMember], seconds: u64) -> (bool, Option<Duration>) {
-        let mut writes = vec![Write::Deregister(Deregistration { node: "A".into(), ..Deregistration::default() })];
+    fn pass(
+        nodes: &mut UnknownNodes,
+        members: &[AgentMember],
+        seconds: u64,
+    ) -> (bool, Option<Duration>) {
+        let mut writes = vec![Write::Deregister(Deregistration {
+            node: "A".into(),
+            ..Deregistration::default()
+        })];
         let view = state::Store::new().reader().view();
         let again = nodes.hold_back(&mut writes, &view, members, &[], Duration::from_secs(seconds));
         (!writes.is_empty(), again)

@@ -1,5 +1,6 @@
-//! Tasks of the leader if Vault is the certificate authority: sets it up, and renews the token and the intermediate
-//! certificate. They have their own loop, so that a slow Vault delays nothing else.
+//! Tasks of the leader if Vault is the certificate authority: sets it up, and renews the token and
+//! the intermediate certificate. They have their own loop, so that a slow Vault delays nothing
+//! else.
 
 use std::time::{Duration, SystemTime};
 
@@ -47,11 +48,16 @@ pub(super) async fn maintain(context: &LeaderContext) {
 }
 
 async fn step(context: &LeaderContext, compare_at: &mut Instant) -> Result<(), RequestError> {
-    let (authority, is_primary) = (&context.local.authority, !context.local.replicator().is_from_primary());
+    let (authority, is_primary) =
+        (&context.local.authority, !context.local.replicator().is_from_primary());
     let _changing = authority.changing.lock().await;
     if is_primary && context.mesh.ca_provider == CaProvider::Vault {
         let given = Json::Object(context.mesh.ca_config.clone());
-        let first = connect_ca::first_state(&context.raft.reader().view(), &given, Uuid::new_v4().to_string())?;
+        let first = connect_ca::first_state(
+            &context.raft.reader().view(),
+            &given,
+            Uuid::new_v4().to_string(),
+        )?;
         if let Some((ca, _)) = first {
             let ca = vault_ca::set_up(&authority.vault(&ca.config)?, ca, SystemTime::now()).await;
             store(context, ca.map_err(vault_failure)?).await?;

@@ -1,5 +1,5 @@
-//! Cache of token issuers: their keys and discovery documents. They are fetched again if a token has an unknown key ID,
-//! with a minimum interval between requests.
+//! Cache of token issuers: their keys and discovery documents. They are fetched again if a token
+//! has an unknown key ID, with a minimum interval between requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ const ISSUERS_MAX: usize = 64;
 pub enum Age {
     /// Fetch the data even if it is cached.
     Now,
-    /// Use data that is as recent as the minimum interval allows, because a token did not match the cached keys.
+    /// Use data that is as recent as the minimum interval allows, because a token did not match the
+    /// cached keys.
     Fresh,
     /// Use any cached data.
     Cached,
@@ -68,7 +69,12 @@ impl Default for Issuers {
 
 impl Issuers {
     /// Validates a token and returns its claims. `now` is in seconds since the Unix epoch.
-    pub async fn verified(&self, method: &JwtMethod, bearer: &str, now: i64) -> Result<Json, String> {
+    pub async fn verified(
+        &self,
+        method: &JwtMethod,
+        bearer: &str,
+        now: i64,
+    ) -> Result<Json, String> {
         let token = read(bearer)?;
         let mut known = self.keys(&method.keys, Age::Cached).await?;
         let mut verified = known.keys.verify(&token, &method.algorithms);
@@ -89,11 +95,15 @@ impl Issuers {
     pub async fn keys(&self, source: &KeySource, age: Age) -> Result<Arc<IssuerMetadata>, String> {
         let key = match source {
             KeySource::Static(keys) => {
-                return Ok(Arc::new(IssuerMetadata { keys: keys.clone(), ..IssuerMetadata::default() }));
+                return Ok(Arc::new(IssuerMetadata {
+                    keys: keys.clone(),
+                    ..IssuerMetadata::default()
+                }));
             }
-            KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => {
-                (url.clone(), ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()).as_ref().to_vec())
-            }
+            KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => (
+                url.clone(),
+                ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()).as_ref().to_vec(),
+            ),
         };
         if let Some((since, known)) = self.0.get(&key)
             && since.elapsed() < age.longest()
@@ -102,7 +112,9 @@ impl Issuers {
         }
         let known = Arc::new(match source {
             KeySource::Static(_) => IssuerMetadata::default(),
-            KeySource::Url(url, ca) => IssuerMetadata { keys: key_set(url, ca).await?, ..IssuerMetadata::default() },
+            KeySource::Url(url, ca) => {
+                IssuerMetadata { keys: key_set(url, ca).await?, ..IssuerMetadata::default() }
+            }
             KeySource::Discovery(url, ca) => discover(url, ca).await?,
         });
         self.0.insert(key, (Instant::now(), Arc::clone(&known)));

@@ -14,7 +14,8 @@ const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 /// Validates a service account token and returns its identity.
 ///
 /// # Errors
-/// Returns an error if the token is invalid or not that of a service account, or if the API server does not respond.
+/// Returns an error if the token is invalid or not that of a service account, or if the API server
+/// does not respond.
 pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identity, String> {
     read(bearer.secret())?;
     let credential = || Credential::Bearer(method.service_account.secret());
@@ -24,11 +25,13 @@ pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identit
         "kind": "TokenReview",
         "spec": {"token": bearer.secret()},
     });
-    let response = fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string())).await?;
+    let response =
+        fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string())).await?;
     let (namespace, name, uid) = account(&response["status"])?;
     let url = format!("{}/api/v1/namespaces/{namespace}/serviceaccounts/{name}", method.host);
     let object = fetch::json(&url, &method.ca, credential(), Sent::Nothing).await?;
-    let annotated = object["metadata"]["annotations"][SERVICE_NAME].as_str().filter(|name| !name.is_empty());
+    let annotated =
+        object["metadata"]["annotations"][SERVICE_NAME].as_str().filter(|name| !name.is_empty());
     Ok(Identity::service_account(namespace, annotated.unwrap_or(name), uid))
 }
 
@@ -42,7 +45,9 @@ fn account(status: &Json) -> Result<(&str, &str, &str), String> {
     }
     let user = &status["user"];
     let parts: Vec<&str> = user["username"].as_str().unwrap_or_default().split(':').collect();
-    let fits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b));
+    let fits = |part: &str| {
+        !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
+    };
     match parts.as_slice() {
         ["system", "serviceaccount", namespace, name] if fits(namespace) && fits(name) => {
             Ok((namespace, name, user["uid"].as_str().unwrap_or_default()))
@@ -57,8 +62,12 @@ mod tests {
 
     #[test]
     fn only_valid_service_accounts_are_accepted() {
-        let user = |name: &str| json!({"authenticated": true, "user": {"username": name, "uid": "u"}});
-        assert_eq!(account(&user("system:serviceaccount:default:web")), Ok(("default", "web", "u")));
+        let user =
+            |name: &str| json!({"authenticated": true, "user": {"username": name, "uid": "u"}});
+        assert_eq!(
+            account(&user("system:serviceaccount:default:web")),
+            Ok(("default", "web", "u"))
+        );
         for name in [
             "admin",
             "system:node:a:b",
@@ -69,7 +78,12 @@ mod tests {
         ] {
             assert!(account(&user(name)).is_err(), "{name}");
         }
-        assert!(account(&json!({"authenticated": false, "user": {"username": "system:serviceaccount:a:b"}})).is_err());
+        assert!(
+            account(
+                &json!({"authenticated": false, "user": {"username": "system:serviceaccount:a:b"}})
+            )
+            .is_err()
+        );
         assert_eq!(account(&json!({"error": "no"})), Err("lookup failed: no".to_owned()));
         assert!(account(&Json::Null).is_err());
     }

@@ -1,7 +1,8 @@
-//! Authentication of logins: JWTs, Kubernetes service accounts, and users of OpenID Connect providers.
+//! Authentication of logins: JWTs, Kubernetes service accounts, and users of OpenID Connect
+//! providers.
 //!
-//! Logins are only processed by the leader, before anything is written to the log. The duration and the number of
-//! concurrent logins are limited, because the callers have no token yet.
+//! Logins are only processed by the leader, before anything is written to the log. The duration and
+//! the number of concurrent logins are limited, because the callers have no token yet.
 
 mod issuer;
 mod kubernetes;
@@ -52,17 +53,26 @@ fn failed(text: impl Into<String>) -> RequestError {
 }
 
 /// Applies the timeout and the concurrency limit.
-async fn bounded<T>(slots: &Semaphore, work: impl Future<Output = Result<T, String>>) -> Result<T, RequestError> {
+async fn bounded<T>(
+    slots: &Semaphore,
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, RequestError> {
     let work = async {
         let _slot = slots.acquire().await.map_err(|error| error.to_string())?;
         work.await
     };
-    let timed_out = |_| Err(format!("context deadline exceeded: the login took longer than {} s", DEADLINE.as_secs()));
+    let timed_out = |_| {
+        Err(format!(
+            "context deadline exceeded: the login took longer than {} s",
+            DEADLINE.as_secs()
+        ))
+    };
     timeout(DEADLINE, work).await.unwrap_or_else(timed_out).map_err(failed)
 }
 
 impl Logins {
-    /// Authenticates a login. `secret` is the secret shared by the servers; `now` is in seconds since the Unix epoch.
+    /// Authenticates a login. `secret` is the secret shared by the servers; `now` is in seconds
+    /// since the Unix epoch.
     ///
     /// # Errors
     /// Returns the reason why the login is rejected or cannot be verified.
@@ -82,31 +92,50 @@ impl Logins {
                     Ok(LoginResult::Identity(mapped.into(), meta.clone()))
                 }
                 (Login::Bearer { bearer, meta, .. }, Method::Kubernetes(kubernetes)) => {
-                    Ok(LoginResult::Identity(kubernetes::review(kubernetes, bearer).await?, meta.clone()))
+                    Ok(LoginResult::Identity(
+                        kubernetes::review(kubernetes, bearer).await?,
+                        meta.clone(),
+                    ))
                 }
-                (Login::Bearer { .. }, Method::Oidc(_)) => {
-                    Err("an auth method of type \"oidc\" requires an interactive login: use -type=oidc".to_owned())
-                }
+                (Login::Bearer { .. }, Method::Oidc(_)) => Err(
+                    "an auth method of type \"oidc\" requires an interactive login: use -type=oidc"
+                        .to_owned(),
+                ),
                 (Login::OidcUrl { redirect_uri, client_nonce, meta, .. }, Method::Oidc(oidc)) => {
-                    let asked = oidc::AuthUrlRequest { auth_method: &method.name, redirect_uri, client_nonce, meta };
+                    let asked = oidc::AuthUrlRequest {
+                        auth_method: &method.name,
+                        redirect_uri,
+                        client_nonce,
+                        meta,
+                    };
                     let url = oidc::url(&self.issuers, oidc, &asked, secret, now).await?;
                     Ok(LoginResult::Answer(json!({"AuthURL": url})))
                 }
                 (Login::OidcCallback { state, code, client_nonce, .. }, Method::Oidc(oidc)) => {
-                    let back = oidc::CallbackRequest { auth_method: &method.name, state, code, client_nonce };
-                    let (identity, meta) = oidc::callback(&self.issuers, oidc, &back, secret, now).await?;
+                    let back = oidc::CallbackRequest {
+                        auth_method: &method.name,
+                        state,
+                        code,
+                        client_nonce,
+                    };
+                    let (identity, meta) =
+                        oidc::callback(&self.issuers, oidc, &back, secret, now).await?;
                     Ok(LoginResult::Identity(identity, meta))
                 }
-                (Login::OidcUrl { .. } | Login::OidcCallback { .. }, Method::Jwt(_) | Method::Kubernetes(_)) => {
-                    Err(format!("auth method {:?} is of type {:?}, not \"oidc\"", method.name, method.kind))
-                }
+                (
+                    Login::OidcUrl { .. } | Login::OidcCallback { .. },
+                    Method::Jwt(_) | Method::Kubernetes(_),
+                ) => Err(format!(
+                    "auth method {:?} is of type {:?}, not \"oidc\"",
+                    method.name, method.kind
+                )),
             }
         })
         .await
     }
 
-    /// Fetches the data that an auth method needs from its issuer, so that an invalid address is detected when the
-    /// method is configured.
+    /// Fetches the data that an auth method needs from its issuer, so that an invalid address is
+    /// detected when the method is configured.
     ///
     /// # Errors
     /// Returns the cause of the failure.
@@ -123,21 +152,26 @@ impl Logins {
     async fn check_source(&self, tokens: &JwtMethod) -> Result<(), String> {
         let what = match &tokens.keys {
             KeySource::Static(_) => return Ok(()),
-            KeySource::Url(_, ca) => (!ca.is_empty()).then_some(("JWKSCACert", ca, "JWKSURL")).ok_or("JWKSURL"),
-            KeySource::Discovery(_, ca) => {
-                (!ca.is_empty()).then_some(("OIDCDiscoveryCACert", ca, "OIDCDiscoveryURL")).ok_or("OIDCDiscoveryURL")
+            KeySource::Url(_, ca) => {
+                (!ca.is_empty()).then_some(("JWKSCACert", ca, "JWKSURL")).ok_or("JWKSURL")
             }
+            KeySource::Discovery(_, ca) => (!ca.is_empty())
+                .then_some(("OIDCDiscoveryCACert", ca, "OIDCDiscoveryURL"))
+                .ok_or("OIDCDiscoveryURL"),
         };
         let what = match what {
             Ok((field, ca, what)) => {
-                client::fetch::authorities(ca)
-                    .map_err(|error| format!("Invalid Auth Method: error checking {field}: {error}"))?;
+                client::fetch::authorities(ca).map_err(|error| {
+                    format!("Invalid Auth Method: error checking {field}: {error}")
+                })?;
                 what
             }
             Err(what) => what,
         };
         let fetched = self.issuers.keys(&tokens.keys, issuer::Age::Now).await;
-        fetched.map(drop).map_err(|error| format!("Invalid Auth Method: error checking {what}: {error}"))
+        fetched
+            .map(drop)
+            .map_err(|error| format!("Invalid Auth Method: error checking {what}: {error}"))
     }
 }
 

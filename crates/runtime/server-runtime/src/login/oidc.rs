@@ -1,5 +1,5 @@
-//! Login with an OpenID Connect provider: creates the login URL and handles the callback. A code is bound to the client
-//! by PKCE (RFC 7636), a nonce in the token and a nonce of the client.
+//! Login with an OpenID Connect provider: creates the login URL and handles the callback. A code is
+//! bound to the client by PKCE (RFC 7636), a nonce in the token and a nonce of the client.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,11 @@ pub async fn url(
         meta: asked.meta.clone(),
     };
     let verifier = oidc_state::derived(secret, "verifier", &begun);
-    let scope = ["openid"].into_iter().chain(method.scopes.iter().map(String::as_str)).collect::<Vec<_>>().join(" ");
+    let scope = ["openid"]
+        .into_iter()
+        .chain(method.scopes.iter().map(String::as_str))
+        .collect::<Vec<_>>()
+        .join(" ");
     let acr_values = method.acr_values.join(" ");
     let mut fields = vec![
         ("response_type", "code".to_owned()),
@@ -77,7 +81,8 @@ pub async fn url(
     if !acr_values.is_empty() {
         fields.push(("acr_values", acr_values));
     }
-    let fields: Vec<(&str, &str)> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let fields: Vec<(&str, &str)> =
+        fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let endpoint = &provider.authorization_endpoint;
     let separator = if endpoint.contains('?') { '&' } else { '?' };
     Ok(format!("{endpoint}{separator}{}", fetch::form(&fields)))
@@ -95,7 +100,9 @@ pub async fn callback(
         .filter(|begun| begun.auth_method == back.auth_method && begun.until >= now)
         .ok_or("expired or missing OAuth state: start the login again")?;
     if oidc_state::fingerprint(secret, back.client_nonce) != begun.client {
-        return Err("the client nonce does not match the one from the start of the login".to_owned());
+        return Err(
+            "the client nonce does not match the one from the start of the login".to_owned()
+        );
     }
     let provider = issuers.keys(&method.tokens.keys, Age::Cached).await?;
     let verifier = oidc_state::derived(secret, "verifier", &begun);
@@ -111,7 +118,8 @@ pub async fn callback(
         password => Credential::Basic(&method.client_id, password),
     };
     let ca = match &method.tokens.keys {
-        server::acl::login::KeySource::Discovery(_, ca) | server::acl::login::KeySource::Url(_, ca) => ca,
+        server::acl::login::KeySource::Discovery(_, ca)
+        | server::acl::login::KeySource::Url(_, ca) => ca,
         server::acl::login::KeySource::Static(_) => "",
     };
     let response = fetch::json(&provider.token_endpoint, ca, credential, Sent::Form(form)).await;

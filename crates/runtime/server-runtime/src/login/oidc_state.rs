@@ -1,5 +1,5 @@
-//! `state` parameter of an OpenID Connect login. It contains the login request, authenticated with the secret shared by
-//! the servers, so any server can complete the login without stored state.
+//! `state` parameter of an OpenID Connect login. It contains the login request, authenticated with
+//! the secret shared by the servers, so any server can complete the login without stored state.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,8 @@ pub fn seal(secret: &Token, begun: &PendingLogin) -> Result<String, String> {
     Ok(sealed)
 }
 
-/// Verifies a `state` parameter and returns its login. Returns `None` if it was not created by this cluster.
+/// Verifies a `state` parameter and returns its login. Returns `None` if it was not created by this
+/// cluster.
 pub fn open(secret: &Token, state: &str) -> Option<PendingLogin> {
     let (body, seal) = state.split_once('.').filter(|_| state.len() <= BYTES_MAX)?;
     let seal = URL_SAFE_NO_PAD.decode(seal).ok()?;

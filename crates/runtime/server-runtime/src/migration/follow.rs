@@ -30,8 +30,8 @@ fn to_request_error(error: ProposeError) -> RequestError {
 }
 
 impl Server {
-    /// Follows Consul until this cluster owns its data. The caller must cancel this future when the server loses its
-    /// leadership, and at no other time.
+    /// Follows Consul until this cluster owns its data. The caller must cancel this future when the
+    /// server loses its leadership, and at no other time.
     pub(crate) async fn follow_until_switch(&self) {
         while self.raft.ready_to_read(Consistency::Default).await.is_err() {
             sleep(RETRY_INTERVAL).await;
@@ -60,7 +60,11 @@ impl Server {
             }
             let is_failing = !lock(&self.migrator.progress).last_error.is_empty();
             let took = started.elapsed();
-            let pause = if is_failing { PAUSE_MIN } else { (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX) };
+            let pause = if is_failing {
+                PAUSE_MIN
+            } else {
+                (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)
+            };
             tokio::select! {
                 () = sleep(pause) => {}
                 () = async { sleep(took).await; self.migrator.outdated.notified().await } => {}
@@ -85,14 +89,18 @@ impl Server {
         progress.last_error = text;
     }
 
-    /// Makes the copy equal to the current state of Consul, and verifies that. Returns the index of that state.
+    /// Makes the copy equal to the current state of Consul, and verifies that. Returns the index of
+    /// that state.
     async fn catch_up(&self) -> Result<u64, RequestError> {
         self.begin().await.map_err(to_request_error)?;
         let started = Instant::now();
-        let opened = self.migrator.source()?.snapshot().await.map_err(|error| failed(error.to_string()))?;
-        let (source_index, left_out) = (opened.state.index(), migration::left_out(&opened.inventory));
+        let opened =
+            self.migrator.source()?.snapshot().await.map_err(|error| failed(error.to_string()))?;
+        let (source_index, left_out) =
+            (opened.state.index(), migration::left_out(&opened.inventory));
         let view = self.raft.reader().view();
-        let state::Migration { version, source_index: copied, .. } = view.migration().unwrap_or_default();
+        let state::Migration { version, source_index: copied, .. } =
+            view.migration().unwrap_or_default();
         if source_index < copied {
             return Err(failed(format!(
                 "Consul is at index {source_index}, before the copy at {copied}: it is another cluster, or was rebuilt"
@@ -105,11 +113,15 @@ impl Server {
         })
         .await?;
         if let Some(difference) = difference {
-            let last = |staged| Command::Migration(MigrationStep::Update { staged, version, source_index });
+            let last = |staged| {
+                Command::Migration(MigrationStep::Update { staged, version, source_index })
+            };
             applied(self.raft.propose_large(difference.into(), last).await?)?;
             let copy = self.raft.reader().view().snapshot();
             if blocking(move || Records::of(&copy).digest()).await? != wanted.1 {
-                return Err(failed("the digest of the copy differs from that of Consul's state; please report this"));
+                return Err(failed(
+                    "the digest of the copy differs from that of Consul's state; please report this",
+                ));
             }
         }
         let (records, digest) = wanted;
@@ -118,7 +130,14 @@ impl Server {
         }
         let mut progress = lock(&self.migrator.progress);
         let last_error = std::mem::take(&mut progress.last_error);
-        *progress = Progress { compared: Some(started), source_index, records, digest, left_out, last_error };
+        *progress = Progress {
+            compared: Some(started),
+            source_index,
+            records,
+            digest,
+            left_out,
+            last_error,
+        };
         Ok(source_index)
     }
 
@@ -129,7 +148,12 @@ impl Server {
         }
         let new_id = || uuid::Uuid::new_v4().to_string();
         let secret = {
-            let context = server::acl::Context { now: now(), new_id: &new_id, reset_index: 0, datacenter: "" };
+            let context = server::acl::Context {
+                now: now(),
+                new_id: &new_id,
+                reset_index: 0,
+                datacenter: "",
+            };
             server::acl::write::server_secret(&self.raft.reader().load(), &context)
         };
         if let Some(command) = secret.filter(|_| self.guard.settings().enabled) {
@@ -138,16 +162,28 @@ impl Server {
         Ok(())
     }
 
-    /// Holds all forwarded requests, catches up and takes the state over. Returns the time for which it held them.
+    /// Holds all forwarded requests, catches up and takes the state over. Returns the time for
+    /// which it held them.
     async fn switch(&self, order: &SwitchOrder) -> Result<Duration, RequestError> {
-        let unchanged = |error: RequestError| failed(format!("{error}; Consul still owns the data"));
+        let unchanged =
+            |error: RequestError| failed(format!("{error}; Consul still owns the data"));
         // Most changes are copied before requests are held.
-        self.catch_up().await.and_then(|_| self.check_ready(order.is_partial)).map_err(unchanged)?;
+        self.catch_up()
+            .await
+            .and_then(|_| self.check_ready(order.is_partial))
+            .map_err(unchanged)?;
         let (started, pause_max) = (Instant::now(), order.pause_max.min(SWITCH_PAUSE_MAX));
         let prepare = async {
             let hold = self.migrator.hold.write().await;
             let source_index = self.catch_up().await?;
-            if self.migrator.source()?.last_write().await.map_err(|error| failed(error.to_string()))? > source_index {
+            if self
+                .migrator
+                .source()?
+                .last_write()
+                .await
+                .map_err(|error| failed(error.to_string()))?
+                > source_index
+            {
                 return Err(failed(
                     "keys or sessions changed while requests were held: a client writes to Consul's servers directly, \
                      or a session has just expired",
@@ -155,11 +191,14 @@ impl Server {
             }
             self.check_ready(order.is_partial).map(|()| (hold, source_index))
         };
-        let too_slow = |_| failed(format!("could not catch up within {}", model::format_duration(pause_max)));
-        let (_hold, source_index) = timeout(pause_max, prepare).await.map_err(too_slow).flatten().map_err(unchanged)?;
+        let too_slow =
+            |_| failed(format!("could not catch up within {}", model::format_duration(pause_max)));
+        let (_hold, source_index) =
+            timeout(pause_max, prepare).await.map_err(too_slow).flatten().map_err(unchanged)?;
         let version = self.raft.reader().load().migration().unwrap_or_default().version;
         let command = Command::Migration(MigrationStep::Switch { version, source_index });
-        // Requests are held until the outcome is known, or until this server is no longer the leader.
+        // Requests are held until the outcome is known, or until this server is no longer the
+        // leader.
         while self.raft.propose(command.encode().into()).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
@@ -176,11 +215,16 @@ impl Server {
         let view = self.raft.reader().load();
         let servers = self.running(AgentKind::ConsulServer);
         if servers.is_empty() {
-            return Err(failed("no server of Consul is in the gossip pool: add them to retry_join"));
+            return Err(failed(
+                "no server of Consul is in the gossip pool: add them to retry_join",
+            ));
         }
         let clients = self.running(AgentKind::ConsulClient);
         if !clients.is_empty() {
-            return Err(failed(format!("these agents still run Consul: {}; move or stop them", clients.join(", "))));
+            return Err(failed(format!(
+                "these agents still run Consul: {}; move or stop them",
+                clients.join(", ")
+            )));
         }
         let down = self.agents(AgentKind::ConsulClient, MemberStatus::Failed);
         if !down.is_empty() {
@@ -189,7 +233,8 @@ impl Server {
                 "these agents of Consul are down: {names}; move them, or use `consul force-leave`"
             )));
         }
-        let is_on_server = |node: &str| servers.iter().any(|server| server.eq_ignore_ascii_case(node));
+        let is_on_server =
+            |node: &str| servers.iter().any(|server| server.eq_ignore_ascii_case(node));
         if let Some(session) = view.sessions().find(|session| is_on_server(&session.node)) {
             return Err(failed(format!(
                 "the session {:?} belongs to Consul's server {}: let its client use an agent of Concord",
@@ -198,12 +243,16 @@ impl Server {
         }
         let left_out = lock(&self.migrator.progress).left_out.join(", ");
         if !left_out.is_empty() && !is_partial {
-            return Err(failed(format!("this data would be lost: {left_out}; use -partial to accept that")));
+            return Err(failed(format!(
+                "this data would be lost: {left_out}; use -partial to accept that"
+            )));
         }
         Ok(())
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, RequestError> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, RequestError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| failed(error.to_string()))
 }

@@ -1,7 +1,8 @@
 //! Requests that the leader sends to Consul.
 //!
-//! A response only counts if this server was still the leader, and no switch had begun, when it arrived. The last
-//! snapshot of the switch then contains everything that a client has written or seen.
+//! A response only counts if this server was still the leader, and no switch had begun, when it
+//! arrived. The last snapshot of the switch then contains everything that a client has written or
+//! seen.
 
 use migration::ForwardError;
 use model::{Deregistration, MigrationPhase, Registration, Token};
@@ -18,17 +19,26 @@ const HEADERS: [&str; 2] = ["content-type", "content-security-policy"];
 
 impl Server {
     /// Sends a request to Consul, unless this cluster owns the data.
-    pub(super) async fn forward(&self, token: &Token, request: &Forwarded) -> Result<MigrationReply, ProposeError> {
+    pub(super) async fn forward(
+        &self,
+        token: &Token,
+        request: &Forwarded,
+    ) -> Result<MigrationReply, ProposeError> {
         let reply = match request.is_read() {
             true => self.forward_read(token, request).await?,
             false => self.forward_write(token, request).await?,
         };
         let Some(reply) = reply else { return Ok(MigrationReply::Switched) };
         let headers = reply.headers.iter().filter_map(|(name, value)| {
-            let is_kept = name.as_str().starts_with("x-consul-") || HEADERS.contains(&name.as_str());
+            let is_kept =
+                name.as_str().starts_with("x-consul-") || HEADERS.contains(&name.as_str());
             Some((name.to_string(), value.to_str().ok().filter(|_| is_kept)?.to_owned()))
         });
-        Ok(MigrationReply::Forwarded { status: reply.status, headers: headers.collect(), body: reply.body })
+        Ok(MigrationReply::Forwarded {
+            status: reply.status,
+            headers: headers.collect(),
+            body: reply.body,
+        })
     }
 
     /// Confirms the leadership, and returns whether Consul owns the data.
@@ -41,7 +51,11 @@ impl Server {
         }
     }
 
-    async fn forward_read(&self, token: &Token, request: &Forwarded) -> Result<Option<client::Reply>, ProposeError> {
+    async fn forward_read(
+        &self,
+        token: &Token,
+        request: &Forwarded,
+    ) -> Result<Option<client::Reply>, ProposeError> {
         let switched = self.migrator.switched.notified();
         if !self.is_source_in_charge(Consistency::Default).await? {
             return Ok(None);
@@ -55,13 +69,24 @@ impl Server {
         };
         let _hold = self.migrator.hold.read().await;
         let is_strict = request.query.iter().any(|(name, _)| name == "consistent");
-        if !self.is_source_in_charge(if is_strict { Consistency::Consistent } else { Consistency::Default }).await? {
+        if !self
+            .is_source_in_charge(if is_strict {
+                Consistency::Consistent
+            } else {
+                Consistency::Default
+            })
+            .await?
+        {
             return Ok(None);
         }
         reply.map(Some).map_err(|error| ProposeError::Failed(failed(error.to_string())))
     }
 
-    async fn forward_write(&self, token: &Token, request: &Forwarded) -> Result<Option<client::Reply>, ProposeError> {
+    async fn forward_write(
+        &self,
+        token: &Token,
+        request: &Forwarded,
+    ) -> Result<Option<client::Reply>, ProposeError> {
         let _hold = self.migrator.hold.read().await;
         if !self.is_source_in_charge(Consistency::Default).await? {
             return Ok(None);
@@ -76,7 +101,8 @@ impl Server {
             ProposeError::Failed(RequestError::new(kind, error.to_string()))
         })?;
         if self.raft.ready_to_read(Consistency::Consistent).await.is_err() || self.owns_data() {
-            let text = "leadership was lost while Consul executed the request; its outcome is unknown";
+            let text =
+                "leadership was lost while Consul executed the request; its outcome is unknown";
             return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
         }
         if request.path.starts_with("/v1/acl/") && reply.status == 200 {
@@ -86,7 +112,8 @@ impl Server {
         Ok(Some(reply))
     }
 
-    /// Writes registrations to Consul's catalog. They are independent, and the response contains the first error.
+    /// Writes registrations to Consul's catalog. They are independent, and the response contains
+    /// the first error.
     pub(super) async fn register_in_source(
         &self,
         token: &Token,
@@ -111,10 +138,23 @@ impl Server {
         self.change_catalog(token, "/v1/catalog/deregister", deregistration).await
     }
 
-    async fn change_catalog(&self, token: &Token, path: &str, body: &impl Serialize) -> Result<Attempt, ProposeError> {
-        let body = migration::catalog_body(body).map_err(|error| ProposeError::Failed(failed(error.to_string())))?;
-        let request = Forwarded { method: "PUT".to_owned(), path: path.to_owned(), body, ..Forwarded::default() };
-        let Some(reply) = self.forward_write(token, &request).await? else { return Ok(Attempt::Retry) };
+    async fn change_catalog(
+        &self,
+        token: &Token,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<Attempt, ProposeError> {
+        let body = migration::catalog_body(body)
+            .map_err(|error| ProposeError::Failed(failed(error.to_string())))?;
+        let request = Forwarded {
+            method: "PUT".to_owned(),
+            path: path.to_owned(),
+            body,
+            ..Forwarded::default()
+        };
+        let Some(reply) = self.forward_write(token, &request).await? else {
+            return Ok(Attempt::Retry);
+        };
         let kind = match reply.status {
             200 => return Ok(Attempt::Done(Ok(Response::Written(true)))),
             400 => ErrorKind::BadRequest,

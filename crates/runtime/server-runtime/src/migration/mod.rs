@@ -1,7 +1,8 @@
-//! Migration from a running Consul. Until the switch, Consul owns the data and these servers have a copy.
+//! Migration from a running Consul. Until the switch, Consul owns the data and these servers have a
+//! copy.
 //!
-//! `follow` keeps the copy up to date and makes the switch. `forward` sends requests to Consul. This file decides which
-//! requests the copy can answer.
+//! `follow` keeps the copy up to date and makes the switch. `forward` sends requests to Consul.
+//! This file decides which requests the copy can answer.
 
 mod follow;
 mod forward;
@@ -14,7 +15,9 @@ use model::{MemberStatus, MigrationPhase, MigrationStatus, Token, TxnOp};
 use raft::node::ProposeError;
 use serf::member_tags::{self, AgentKind};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest};
-use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write};
+use server::request::{
+    Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write,
+};
 use state::{Command, MigrationStep, Outcome, Table};
 use tokio::sync::oneshot;
 
@@ -45,7 +48,9 @@ impl Server {
     fn migration_phase(&self) -> Option<MigrationPhase> {
         let view = self.raft.reader().load();
         let is_expected = || self.migrator.source.is_some() && view.is_new();
-        view.migration().map(|it| it.phase).or_else(|| is_expected().then_some(MigrationPhase::Waiting))
+        view.migration()
+            .map(|it| it.phase)
+            .or_else(|| is_expected().then_some(MigrationPhase::Waiting))
     }
 
     /// Returns whether this cluster may change its data.
@@ -53,7 +58,8 @@ impl Server {
         matches!(self.migration_phase(), None | Some(MigrationPhase::Switched))
     }
 
-    /// Returns whether the state of this server is good enough for a read, as far as a migration is concerned.
+    /// Returns whether the state of this server is good enough for a read, as far as a migration is
+    /// concerned.
     pub(crate) fn has_data_for(&self, options: &ReadOptions) -> bool {
         match self.migration_phase() {
             None | Some(MigrationPhase::Switched) => true,
@@ -67,14 +73,18 @@ impl Server {
         let is_affected = match &request.action {
             Action::Cluster(Cluster::Migration(wanted)) => {
                 let reply = Box::pin(self.migrate(&request.token, wanted)).await;
-                return Some(reply.map_or_else(Attempt::from, |it| Attempt::Done(Ok(Response::Migration(it.into())))));
+                return Some(reply.map_or_else(Attempt::from, |it| {
+                    Attempt::Done(Ok(Response::Migration(it.into())))
+                }));
             }
             Action::Read(options, _) => !self.has_data_for(options),
             Action::Write(_)
-            | Action::Cluster(Cluster::RenewSession { .. } | Cluster::RestoreSnapshot | Cluster::Peering(_)) => {
-                !self.owns_data()
+            | Action::Cluster(
+                Cluster::RenewSession { .. } | Cluster::RestoreSnapshot | Cluster::Peering(_),
+            ) => !self.owns_data(),
+            Action::Cluster(Cluster::SaveSnapshot { .. }) => {
+                !self.has_data_for(&ReadOptions::default())
             }
-            Action::Cluster(Cluster::SaveSnapshot { .. }) => !self.has_data_for(&ReadOptions::default()),
             Action::Cluster(_) => false,
         };
         if !is_affected {
@@ -97,7 +107,8 @@ impl Server {
             }
             self.migrator.outdated.notify_one();
             loop {
-                let watches = self.raft.reader().load().watches(state::Source::Tables(&[Table::AclTokens]));
+                let watches =
+                    self.raft.reader().load().watches(state::Source::Tables(&[Table::AclTokens]));
                 if self.caller(token).is_ok() {
                     return;
                 }
@@ -108,23 +119,36 @@ impl Server {
         let _ = tokio::time::timeout(migration::limits::TOKEN_WAIT, arrival).await;
     }
 
-    /// Sends a registration to Consul. For other requests, returns the error that makes the agent forward them.
+    /// Sends a registration to Consul. For other requests, returns the error that makes the agent
+    /// forward them.
     async fn leave_to_source(&self, request: &Request) -> Result<Attempt, ProposeError> {
         self.raft.ready_to_read(Consistency::Default).await?;
         let text = match self.migration_phase() {
             None | Some(MigrationPhase::Switched) => return Ok(Attempt::Retry),
             Some(MigrationPhase::Aborted) => return Err(ProposeError::Failed(aborted())),
             Some(MigrationPhase::Waiting) => self.waiting(),
-            Some(MigrationPhase::Following) => "this request is not available until the migration is switched".into(),
+            Some(MigrationPhase::Following) => {
+                "this request is not available until the migration is switched".into()
+            }
         };
         let is_for_source = match &request.action {
-            Action::Write(Write::Register(one)) => return self.register_in_source(&request.token, [&**one]).await,
-            Action::Write(Write::RegisterAll(all)) => return self.register_in_source(&request.token, all).await,
-            Action::Write(Write::Deregister(one)) => return self.deregister_in_source(&request.token, one).await,
+            Action::Write(Write::Register(one)) => {
+                return self.register_in_source(&request.token, [&**one]).await;
+            }
+            Action::Write(Write::RegisterAll(all)) => {
+                return self.register_in_source(&request.token, all).await;
+            }
+            Action::Write(Write::Deregister(one)) => {
+                return self.deregister_in_source(&request.token, one).await;
+            }
             // Agents send them again and again.
-            Action::Write(Write::Coordinate(_)) => return Ok(Attempt::Done(Ok(Response::Written(true)))),
+            Action::Write(Write::Coordinate(_)) => {
+                return Ok(Attempt::Done(Ok(Response::Written(true))));
+            }
             // Consul would ignore the TTL.
-            Action::Write(Write::Txn(all)) => !all.iter().any(|it| matches!(it, TxnOp::Kv(change) if change.ttl > 0)),
+            Action::Write(Write::Txn(all)) => {
+                !all.iter().any(|it| matches!(it, TxnOp::Kv(change) if change.ttl > 0))
+            }
             _ => true,
         };
         Ok(Attempt::Done(Err(RequestError { is_for_source, ..failed(text) })))
@@ -132,10 +156,17 @@ impl Server {
 
     fn waiting(&self) -> String {
         let cause = &lock(&self.migrator.progress).last_error;
-        format!("waiting for the first copy of Consul's state{}{cause}", if cause.is_empty() { "" } else { ": " })
+        format!(
+            "waiting for the first copy of Consul's state{}{cause}",
+            if cause.is_empty() { "" } else { ": " }
+        )
     }
 
-    async fn migrate(&self, token: &Token, request: &MigrationRequest) -> Result<MigrationReply, ProposeError> {
+    async fn migrate(
+        &self,
+        token: &Token,
+        request: &MigrationRequest,
+    ) -> Result<MigrationReply, ProposeError> {
         self.raft.ready_to_read(Consistency::Default).await?;
         if let MigrationRequest::Forward(forwarded) = request {
             return self.forward(token, forwarded).await;
@@ -146,7 +177,8 @@ impl Server {
             // No token is known yet.
             return refuse(&self.waiting());
         }
-        self.check_cluster(token, &Cluster::Migration(Box::new(request.clone()))).map_err(ProposeError::Failed)?;
+        self.check_cluster(token, &Cluster::Migration(Box::new(request.clone())))
+            .map_err(ProposeError::Failed)?;
         let Some(phase) = phase else {
             return refuse(match self.migrator.source {
                 Some(_) => follow::HAS_DATA,
@@ -159,38 +191,62 @@ impl Server {
             | (MigrationRequest::Follow, MigrationPhase::Waiting | MigrationPhase::Following)
             | (MigrationRequest::Switch { .. }, MigrationPhase::Switched) => {}
             (MigrationRequest::Follow | MigrationRequest::Abort, MigrationPhase::Switched) => {
-                return refuse("the migration is switched already: see `consul migrate export` for the way back");
+                return refuse(
+                    "the migration is switched already: see `consul migrate export` for the way back",
+                );
             }
-            (MigrationRequest::Follow, MigrationPhase::Aborted) => self.take_step(MigrationStep::Resume).await?,
+            (MigrationRequest::Follow, MigrationPhase::Aborted) => {
+                self.take_step(MigrationStep::Resume).await?
+            }
             (MigrationRequest::Abort, _) => self.abort().await?,
-            (MigrationRequest::Switch { .. }, MigrationPhase::Waiting) => return refuse(&self.waiting()),
-            (MigrationRequest::Switch { .. }, MigrationPhase::Aborted) => return Err(ProposeError::Failed(aborted())),
+            (MigrationRequest::Switch { .. }, MigrationPhase::Waiting) => {
+                return refuse(&self.waiting());
+            }
+            (MigrationRequest::Switch { .. }, MigrationPhase::Aborted) => {
+                return Err(ProposeError::Failed(aborted()));
+            }
             (MigrationRequest::Switch { is_partial, pause_ms_max }, MigrationPhase::Following) => {
-                pause = Some(self.order_switch(*is_partial, Duration::from_millis(*pause_ms_max)).await?);
+                pause = Some(
+                    self.order_switch(*is_partial, Duration::from_millis(*pause_ms_max)).await?,
+                );
             }
         }
-        Ok(MigrationReply::Status(MigrationStatus { pause_ms: pause.map(millis), ..self.migration_status() }))
+        Ok(MigrationReply::Status(MigrationStatus {
+            pause_ms: pause.map(millis),
+            ..self.migration_status()
+        }))
     }
 
     async fn abort(&self) -> Result<(), ProposeError> {
         let moved = self.running(AgentKind::Client);
         if !moved.is_empty() {
-            let text = format!("these agents depend on the new servers: {}; move them back first", moved.join(", "));
+            let text = format!(
+                "these agents depend on the new servers: {}; move them back first",
+                moved.join(", ")
+            );
             return Err(ProposeError::Failed(failed(text)));
         }
         self.take_step(MigrationStep::Abort).await
     }
 
-    async fn order_switch(&self, is_partial: bool, pause_max: Duration) -> Result<Duration, ProposeError> {
+    async fn order_switch(
+        &self,
+        is_partial: bool,
+        pause_max: Duration,
+    ) -> Result<Duration, ProposeError> {
         let (done, result) = oneshot::channel();
         let orders = lock(&self.migrator.switches).clone().ok_or(ProposeError::NotLeader)?;
-        orders.send(SwitchOrder { is_partial, pause_max, done }).await.map_err(|_| ProposeError::NotLeader)?;
+        orders
+            .send(SwitchOrder { is_partial, pause_max, done })
+            .await
+            .map_err(|_| ProposeError::NotLeader)?;
         // A switch can be repeated, so the next leader is asked if this one has stopped following.
         result.await.map_err(|_| ProposeError::NotLeader)?.map_err(ProposeError::Failed)
     }
 
     async fn take_step(&self, step: MigrationStep) -> Result<(), ProposeError> {
-        applied(self.raft.propose(Command::Migration(step).encode().into()).await?).map_err(ProposeError::Failed)
+        applied(self.raft.propose(Command::Migration(step).encode().into()).await?)
+            .map_err(ProposeError::Failed)
     }
 
     /// Returns the sorted names of the running agents of a kind.
@@ -201,8 +257,10 @@ impl Server {
     fn agents(&self, kind: AgentKind, status: MemberStatus) -> Vec<String> {
         let members = self.lan.get().map(serf::Pool::members).unwrap_or_default();
         let found = members.iter().filter(|member| member_tags::status(member.status) == status);
-        let mut names: Vec<String> =
-            found.filter(|member| member_tags::kind(member) == Some(kind)).map(|it| it.name.to_string()).collect();
+        let mut names: Vec<String> = found
+            .filter(|member| member_tags::kind(member) == Some(kind))
+            .map(|it| it.name.to_string())
+            .collect();
         names.sort();
         names
     }
@@ -214,7 +272,10 @@ impl Server {
         MigrationStatus {
             phase: stored.phase,
             source_index: stored.source_index.max(progress.source_index),
-            lag_ms: progress.compared.filter(|_| is_following).map(|compared| millis(compared.elapsed())),
+            lag_ms: progress
+                .compared
+                .filter(|_| is_following)
+                .map(|compared| millis(compared.elapsed())),
             records: progress.records,
             digest: progress.digest,
             last_error: progress.last_error,

@@ -1,5 +1,6 @@
-//! Server certificate for peers. Each server signs its own with the key of the Connect CA, or asks Vault for it. It
-//! replaces the certificate when the CA root changes or half of the lifetime has passed.
+//! Server certificate for peers. Each server signs its own with the key of the Connect CA, or asks
+//! Vault for it. It replaces the certificate when the CA root changes or half of the lifetime has
+//! passed.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -43,21 +44,35 @@ struct Current {
 }
 
 impl Certificate {
-    /// Returns a certificate signed by the active root, with its key. Returns the previous one if there is no new one.
+    /// Returns a certificate signed by the active root, with its key. Returns the previous one if
+    /// there is no new one.
     ///
     /// # Errors
     /// Returns the reason why there is no certificate.
     pub(super) async fn current(&self, server: &Server) -> Result<Arc<CertifiedKey>, String> {
-        let ca = server.raft().reader().load().mesh_ca().cloned().ok_or("the mesh has no certificate authority yet")?;
+        let ca = server
+            .raft()
+            .reader()
+            .load()
+            .mesh_ca()
+            .cloned()
+            .ok_or("the mesh has no certificate authority yet")?;
         let root = ca.active_root().map(|root| root.id.clone()).unwrap_or_default();
         let mut state = self.state.lock().await;
-        let is_due = state.current.as_ref().is_none_or(|it| it.root != root || SystemTime::now() >= it.renew_at);
+        let is_due = state
+            .current
+            .as_ref()
+            .is_none_or(|it| it.root != root || SystemTime::now() >= it.renew_at);
         if is_due && state.retry_at.is_none_or(|at| Instant::now() >= at) {
             // It also applies if the handshake times out meanwhile.
             state.retry_at = Some(Instant::now() + super::limits::CONNECT_TIMEOUT + RETRY_PAUSE);
             match create(server, &ca).await {
                 Ok(created) => {
-                    let current = Current { root, renew_at: created.renew_at, identity: Arc::new(read(&created)?) };
+                    let current = Current {
+                        root,
+                        renew_at: created.renew_at,
+                        identity: Arc::new(read(&created)?),
+                    };
                     *state = State { current: Some(current), retry_at: None };
                 }
                 Err(error) => {
@@ -72,7 +87,8 @@ impl Certificate {
 }
 
 async fn create(server: &Server, ca: &MeshCa) -> Result<ServerCertificate, RequestError> {
-    let (name, now) = (model::peering_server_name(server.datacenter(), &ca.trust_domain()), SystemTime::now());
+    let (name, now) =
+        (model::peering_server_name(server.datacenter(), &ca.trust_domain()), SystemTime::now());
     let Some(vault) = server.authority.vault_of(ca)? else {
         return Ok(server_certificate(ca, &name, rand::random(), now)?);
     };
@@ -84,23 +100,28 @@ async fn create(server: &Server, ca: &MeshCa) -> Result<ServerCertificate, Reque
 }
 
 fn read(created: &ServerCertificate) -> Result<CertifiedKey, String> {
-    let chain = CertificateDer::pem_slice_iter(created.chain_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let chain = chain.map_err(|error| format!("failed to read the certificate for peers: {error}"))?;
+    let chain =
+        CertificateDer::pem_slice_iter(created.chain_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let chain =
+        chain.map_err(|error| format!("failed to read the certificate for peers: {error}"))?;
     let key = PrivateKeyDer::from_pem_slice(created.key_pem.as_bytes())
         .map_err(|error| format!("failed to read the private key for peers: {error}"))?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| format!("invalid certificate for peers: {error}"))
+    CertifiedKey::from_der(chain, key, &provider())
+        .map_err(|error| format!("invalid certificate for peers: {error}"))
 }
 
-/// Returns the configuration of one connection. It offers only one protocol and shares no sessions, so a client cannot
-/// reach one protocol with the rules of the other.
+/// Returns the configuration of one connection. It offers only one protocol and shares no sessions,
+/// so a client cannot reach one protocol with the rules of the other.
 pub(super) fn tls_config(
     identity: Arc<CertifiedKey>,
     protocol: &[u8],
     clients: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<ServerConfig, String> {
-    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
+    let builder = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13]);
     let builder = builder.map_err(|error| error.to_string())?;
-    let builder = builder.with_client_cert_verifier(clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth));
+    let builder = builder
+        .with_client_cert_verifier(clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth));
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});

@@ -31,8 +31,9 @@ pub struct PeerConnection {
 /// Returns the reason why no server is reachable.
 pub async fn connect(peering: &Peering) -> Result<PeerConnection, String> {
     let config = tls_config(peering)?;
-    let name = ServerName::try_from(peering.peer_server_name.clone())
-        .map_err(|error| format!("{:?} is not a valid server name: {error}", peering.peer_server_name))?;
+    let name = ServerName::try_from(peering.peer_server_name.clone()).map_err(|error| {
+        format!("{:?} is not a valid server name: {error}", peering.peer_server_name)
+    })?;
     let mut addresses = peering.peer_server_addresses.clone();
     addresses.shuffle(&mut rand::rng());
     let mut failures = Vec::new();
@@ -63,10 +64,12 @@ fn call_of(peering: &Peering) -> PeerCall {
 }
 
 fn tls_config(peering: &Peering) -> Result<Arc<ClientConfig>, String> {
-    let unusable = |error: &dyn std::fmt::Display| format!("invalid CA certificates in the peering: {error}");
+    let unusable =
+        |error: &dyn std::fmt::Display| format!("invalid CA certificates in the peering: {error}");
     let mut authorities = Authorities::default();
     for pem in &peering.peer_ca_pems {
-        let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| unusable(&error))?;
+        let certificate =
+            CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| unusable(&error))?;
         authorities.add(certificate).map_err(|error| unusable(&error))?;
     }
     let provider = provider();
@@ -74,7 +77,8 @@ fn tls_config(peering: &Peering) -> Result<Arc<ClientConfig>, String> {
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| unusable(&error))?;
     let trust = ServerTrust::new(provider, authorities, Names::OfHost);
-    let mut config = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust)).with_no_client_auth();
+    let mut config =
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(trust)).with_no_client_auth();
     config.alpn_protocols = vec![ALPN.to_vec()];
     Ok(Arc::new(config))
 }
@@ -85,12 +89,18 @@ impl PeerConnection {
     /// # Errors
     /// Returns an error if the response times out or cannot be decoded.
     pub async fn send(&self, message: PeerMessage) -> Result<PeerReply, String> {
-        let wait = if matches!(message, PeerMessage::Pull(_)) { PEERING_HEARTBEAT } else { Duration::ZERO };
+        let wait = if matches!(message, PeerMessage::Pull(_)) {
+            PEERING_HEARTBEAT
+        } else {
+            Duration::ZERO
+        };
         let payload = message::encode(&PeerCall { message, ..self.call.clone() });
-        let response = timeout(wait + limits::RESPONSE_TIMEOUT, self.connection.call(CALL, payload)).await;
+        let response =
+            timeout(wait + limits::RESPONSE_TIMEOUT, self.connection.call(CALL, payload)).await;
         let response = response
             .map_err(|_| "timed out waiting for a response from the other cluster")?
             .map_err(|error| error.to_string())?;
-        message::decode(&response).map_err(|error| format!("failed to decode the other cluster's response: {error}"))
+        message::decode(&response)
+            .map_err(|error| format!("failed to decode the other cluster's response: {error}"))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum number of connections from peers to a server. Unauthenticated ones cannot take the last 1,024.
+/// Maximum number of connections from peers to a server. Unauthenticated ones cannot take the last
+/// 1,024.
 pub const CONNECTIONS_MAX: usize = 1024 + budget::limits::GRPC_NEWCOMERS.total;
 
 /// Timeout for the connection and for the TLS handshake.
@@ -11,7 +12,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a response, in addition to the time that the peer may wait for changes.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Delay before a new peering is dialed, because clients expect the state `ESTABLISHING` right after the request.
+/// Delay before a new peering is dialed, because clients expect the state `ESTABLISHING` right
+/// after the request.
 pub const FIRST_DIAL_DELAY: Duration = Duration::from_millis(500);
 
 /// Delay before reconnecting after a failure. It doubles with each further failure.

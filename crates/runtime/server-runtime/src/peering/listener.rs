@@ -1,4 +1,5 @@
-//! Server side of peering connections. Any server accepts them, and forwards each message to the leader of its cluster.
+//! Server side of peering connections. Any server accepts them, and forwards each message to the
+//! leader of its cluster.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener as StdListener};
@@ -54,18 +55,20 @@ struct Shared {
     closed: CancellationToken,
 }
 
-/// Binds the sockets for peers. If the default port is in use, peering is disabled in the configuration instead.
+/// Binds the sockets for peers. If the default port is in use, peering is disabled in the
+/// configuration instead.
 ///
 /// # Errors
 /// Returns an error that names the port if a configured port cannot be bound.
 pub fn bind(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
     let addresses = backend::listen::addresses(&config.peering.addrs);
-    let bound: io::Result<Vec<StdListener>> = addresses.into_iter().map(backend::listen::tcp).collect();
+    let bound: io::Result<Vec<StdListener>> =
+        addresses.into_iter().map(backend::listen::tcp).collect();
     match bound {
         Ok(sockets) => Ok(sockets),
-        Err(error) if config.peering.is_port_given => {
-            Err(error).with_context(|| format!("cannot listen on ports.grpc_tls at {:?}", config.peering.addrs))
-        }
+        Err(error) if config.peering.is_port_given => Err(error).with_context(|| {
+            format!("cannot listen on ports.grpc_tls at {:?}", config.peering.addrs)
+        }),
         Err(error) => {
             let addresses = &config.peering.addrs;
             tracing::warn!(
@@ -123,8 +126,10 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                     );
                     continue;
                 };
-                let handler =
-                    PeerHandler { server: Arc::clone(&shared.server), newcomer: shared.newcomers.admit(peer.ip()) };
+                let handler = PeerHandler {
+                    server: Arc::clone(&shared.server),
+                    newcomer: shared.newcomers.admit(peer.ip()),
+                };
                 let shared = Arc::clone(&shared);
                 tokio::spawn(async move {
                     let _permit = permit;
@@ -138,7 +143,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                 });
             }
             Err(error) => {
-                // Most likely the process has no file descriptors left. Without a delay, this loop would spin.
+                // Most likely the process has no file descriptors left. Without a delay, this loop
+                // would spin.
                 tracing::warn!(target: "agent::peering", %error, "failed to accept a peering connection");
                 tokio::time::sleep(HOLD_RETRY).await;
             }
@@ -147,11 +153,17 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 }
 
 /// Performs the TLS handshake. Peers authenticate with a secret; all other clients are subject to
-/// `tls.grpc.verify_incoming`. They get the certificate of `tls.grpc`, unless they ask for that of the mesh by its name.
+/// `tls.grpc.verify_incoming`. They get the certificate of `tls.grpc`, unless they ask for that of
+/// the mesh by its name.
 async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpStream>, String> {
     let failed = |error: io::Error| format!("TLS: {}", reason(&error));
-    let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(failed)?;
-    let is_peer = start.client_hello().alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN));
+    let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream)
+        .await
+        .map_err(failed)?;
+    let is_peer = start
+        .client_hello()
+        .alpn()
+        .is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN));
     let wants_mesh = start.client_hello().server_name().is_some_and(model::is_peering_server_name);
     if let Some(configured) = shared.tls.grpc_config().filter(|_| !is_peer && !wants_mesh) {
         return start.into_stream(configured).await.map_err(failed);
@@ -164,7 +176,12 @@ async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpSt
     start.into_stream(Arc::new(config)).await.map_err(failed)
 }
 
-async fn serve(stream: TcpStream, peer: SocketAddr, handler: &PeerHandler, shared: &Shared) -> Result<(), String> {
+async fn serve(
+    stream: TcpStream,
+    peer: SocketAddr,
+    handler: &PeerHandler,
+    shared: &Shared,
+) -> Result<(), String> {
     tune(&stream).map_err(|error| error.to_string())?;
     let accepted = tokio::select! {
         accepted = timeout(limits::CONNECT_TIMEOUT, Box::pin(handshake(stream, shared))) => accepted,
@@ -174,9 +191,17 @@ async fn serve(stream: TcpStream, peer: SocketAddr, handler: &PeerHandler, share
     match stream.get_ref().1.alpn_protocol() {
         Some(ALPN) => {}
         Some(HTTP2) => {
-            return shared.proxies.send((stream, peer.ip())).await.map_err(|_| "the agent is stopping".to_owned());
+            return shared
+                .proxies
+                .send((stream, peer.ip()))
+                .await
+                .map_err(|_| "the agent is stopping".to_owned());
         }
-        _ => return Err("the client supports neither the peering protocol nor HTTP/2 (ALPN)".to_owned()),
+        _ => {
+            return Err(
+                "the client supports neither the peering protocol nor HTTP/2 (ALPN)".to_owned()
+            );
+        }
     }
     let (memory, charged) = (Arc::clone(&shared.memory), Some(peer.ip()));
     let client = Client { kind: ConnectionKind::Requests, may_serve: false, peer, memory, charged };
@@ -190,7 +215,8 @@ struct PeerHandler {
     newcomer: Newcomer,
 }
 
-/// Returns a call with the credentials at the start of a payload, and a message that changes nothing.
+/// Returns a call with the credentials at the start of a payload, and a message that changes
+/// nothing.
 fn credentials(head: &[u8]) -> Option<PeerCall> {
     Some(PeerCall {
         peering: leading_field(head, "peering")?,
@@ -213,7 +239,8 @@ impl Handler for PeerHandler {
         let Some(call) = credentials(head) else { return false };
         let view = self.server.raft().reader().load();
         let known = view.peering_by_id(&call.peering).filter(|known| !known.state.is_over());
-        let is_valid = known.is_some_and(|known| peering::admit(known, &call) != Admission::Refused);
+        let is_valid =
+            known.is_some_and(|known| peering::admit(known, &call) != Admission::Refused);
         if is_valid {
             self.newcomer.authenticate();
         }
@@ -223,7 +250,9 @@ impl Handler for PeerHandler {
     async fn confirm(&self, head: &[u8]) -> Verdict {
         let reply = match credentials(head) {
             Some(call) => handle_call(&self.server, call).await,
-            None => Ok(PeerReply::Failed("invalid message: it does not start with the secrets".to_owned())),
+            None => Ok(PeerReply::Failed(
+                "invalid message: it does not start with the secrets".to_owned(),
+            )),
         };
         match reply {
             Ok(PeerReply::Versions(_)) => Verdict::Authenticated,
@@ -236,10 +265,12 @@ impl Handler for PeerHandler {
         let local = Arc::clone(&self.server);
         Box::pin(async move {
             let reply = match message::decode::<PeerCall>(&payload) {
-                Ok(call) if method == super::CALL => {
-                    handle_call(&local, call).await.unwrap_or_else(|error| PeerReply::Failed(error.message))
+                Ok(call) if method == super::CALL => handle_call(&local, call)
+                    .await
+                    .unwrap_or_else(|error| PeerReply::Failed(error.message)),
+                Ok(_) => {
+                    PeerReply::Failed(format!("unknown method {method}: upgrade this cluster"))
                 }
-                Ok(_) => PeerReply::Failed(format!("unknown method {method}: upgrade this cluster")),
                 Err(error) => PeerReply::Failed(format!("invalid message: {error}")),
             };
             message::encode(&reply)

@@ -1,4 +1,5 @@
-//! Tests with three servers: forwarding, elections, address changes, leadership transfers, snapshots and removal.
+//! Tests with three servers: forwarding, elections, address changes, leadership transfers,
+//! snapshots and removal.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -90,7 +91,8 @@ async fn leader_of(servers: &[TestServer]) -> usize {
     }
 }
 
-/// Returns options with the longest election timeout, so that a busy machine does not change the leader.
+/// Returns options with the longest election timeout, so that a busy machine does not change the
+/// leader.
 fn stable() -> Options {
     Options { multiplier: Some(MULTIPLIER_MAX), ..Options::default() }
 }
@@ -106,7 +108,8 @@ async fn every_server_takes_writes_and_reads() {
         put(&server.backend, &format!("k/{number}"), "v").await.unwrap();
         for reader in &cluster.servers {
             for consistency in [Consistency::Default, Consistency::Consistent] {
-                let value = get(&reader.backend, &format!("k/{number}"), consistency).await.unwrap();
+                let value =
+                    get(&reader.backend, &format!("k/{number}"), consistency).await.unwrap();
                 assert_eq!(value.as_deref(), Some("v"));
             }
         }
@@ -215,7 +218,8 @@ async fn leadership_is_handed_over_without_waiting_for_an_election() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_lags_gets_a_snapshot() {
-    let options = Options { snapshot_threshold: Some(100), trailing_logs: Some(10), ..Options::default() };
+    let options =
+        Options { snapshot_threshold: Some(100), trailing_logs: Some(10), ..Options::default() };
     let mut cluster = TestCluster::start(options).await;
     let at = cluster.position(false).unwrap();
     let server = cluster.servers.remove(at);
@@ -223,7 +227,9 @@ async fn a_server_that_lags_gets_a_snapshot() {
     server.stop().await;
     let leader = cluster.leader().await;
     for number in 0..1000 {
-        put(&cluster.servers[leader].backend, &format!("k/{number}"), &number.to_string()).await.unwrap();
+        put(&cluster.servers[leader].backend, &format!("k/{number}"), &number.to_string())
+            .await
+            .unwrap();
     }
     let data = cluster.dir_of(at);
     cluster.servers.push(TestServer::start(id, &on(&cluster.options, &data)).await);
@@ -238,7 +244,10 @@ async fn a_server_that_lags_gets_a_snapshot() {
         let value = get(&back.backend, &format!("k/{number}"), Consistency::Stale).await.unwrap();
         assert_eq!(value, Some(number.to_string()));
     }
-    until("a snapshot exists", || back.raft.stats()["last_snapshot_index"].parse::<u64>().unwrap() > 100).await;
+    until("a snapshot exists", || {
+        back.raft.stats()["last_snapshot_index"].parse::<u64>().unwrap() > 100
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -255,26 +264,35 @@ async fn servers_join_and_leave() {
     assert_eq!(value.as_deref(), Some("1"));
     let voters = |at: usize| -> BTreeSet<String> {
         let servers = cluster.servers[at].raft.configuration().servers;
-        servers.into_iter().filter(|server| server.voter).map(|server| server.id.to_string()).collect()
+        servers
+            .into_iter()
+            .filter(|server| server.voter)
+            .map(|server| server.id.to_string())
+            .collect()
     };
     until("there are four voters", || voters(leader).len() == 4).await;
     cluster.servers[leader].raft.remove(fourth.id).await.unwrap();
     until("there are three voters", || voters(leader).len() == 3).await;
-    // The leader itself can be removed as well: it transfers leadership, and the next leader removes it.
+    // The leader itself can be removed as well: it transfers leadership, and the next leader
+    // removes it.
     let own = cluster.servers[leader].id;
-    let remove = Cluster::RemovePeer { id: cluster.servers[leader].raft.id(), address: String::new() };
+    let remove =
+        Cluster::RemovePeer { id: cluster.servers[leader].raft.id(), address: String::new() };
     cluster.servers[leader].backend.call(request(Action::Cluster(remove))).await.unwrap();
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     put(&cluster.servers[others[0]].backend, "b", "1").await.unwrap();
     until("the old leader is removed", || !voters(others[0]).contains(&own.to_string())).await;
 }
 
-/// A leader that was cut off may decide that a session has expired although the next leader knows that it has not.
+/// A leader that was cut off may decide that a session has expired although the next leader knows
+/// that it has not.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_decisions_are_not_forwarded() {
     let cluster = TestCluster::start(stable()).await;
     let leader = cluster.leader().await;
-    let write = || request(Action::Write(Write::SessionDestroy("11111111-2222-3333-4444-555555555555".into())));
+    let write = || {
+        request(Action::Write(Write::SessionDestroy("11111111-2222-3333-4444-555555555555".into())))
+    };
     for (at, server) in cluster.servers.iter().enumerate() {
         assert!(server.backend.call(write()).await.is_ok(), "clients can ask any server");
         let kind = server.local.call_as_leader(write()).await.map_err(|error| error.kind).err();
@@ -299,7 +317,8 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
         })
         .collect();
     let gossip = |count: usize| {
-        let known: Vec<_> = servers[..count].iter().map(|it| KnownServer { expect: 3, ..it.as_known() }).collect();
+        let known: Vec<_> =
+            servers[..count].iter().map(|it| KnownServer { expect: 3, ..it.as_known() }).collect();
         for server in &servers {
             server.directory.update_from_gossip(known.clone());
         }

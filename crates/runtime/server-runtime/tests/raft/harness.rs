@@ -15,7 +15,8 @@ use rpc::frame::ConnectionKind;
 use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use server::request::{
-    Action, Answer, Body, Consistency, KvChange, KvVerb, Query, ReadOptions, Request, RequestError, Response, Write,
+    Action, Answer, Body, Consistency, KvChange, KvVerb, Query, ReadOptions, Request, RequestError,
+    Response, Write,
 };
 use server_runtime::RpcHandler;
 use server_runtime::server::Server;
@@ -71,7 +72,12 @@ impl Handler for LossyHandler {
         self.0.confirm(head)
     }
 
-    fn handle(&self, kind: ConnectionKind, method: u8, payload: bytes::Bytes) -> rpc::calls::Answer {
+    fn handle(
+        &self,
+        kind: ConnectionKind,
+        method: u8,
+        payload: bytes::Bytes,
+    ) -> rpc::calls::Answer {
         if self.1.as_ref().is_some_and(|loses| loses(method)) {
             return Box::pin(std::future::ready(bytes::Bytes::new()));
         }
@@ -92,7 +98,8 @@ impl TestServer {
         let directory = Directory::new(pool.clone(), file);
         let name = format!("server-{id}").into();
         let mut settings = RaftSettings::new(id, name, address, options.data_dir.clone());
-        settings.snapshot_threshold = options.snapshot_threshold.unwrap_or(settings.snapshot_threshold);
+        settings.snapshot_threshold =
+            options.snapshot_threshold.unwrap_or(settings.snapshot_threshold);
         settings.snapshot_interval = Duration::from_millis(10);
         settings.trailing_logs = options.trailing_logs.unwrap_or(settings.trailing_logs);
         settings.multiplier = options.multiplier.unwrap_or(settings.multiplier);
@@ -102,7 +109,15 @@ impl TestServer {
         let local = Arc::new(Server::new("dc1", raft.clone(), pool, directory.clone()));
         let handler = LossyHandler(RpcHandler(local.clone()), options.loses.clone());
         let listener = Listener::run(socket, id, Admission::default(), handler).unwrap();
-        Self { id, address, directory, backend: Backend::new(local.clone()), local, raft, _listener: listener }
+        Self {
+            id,
+            address,
+            directory,
+            backend: Backend::new(local.clone()),
+            local,
+            raft,
+            _listener: listener,
+        }
     }
 
     pub fn as_new(&self) -> NewServer {
@@ -165,7 +180,11 @@ pub fn request(action: Action) -> Request {
     Request { datacenter: String::new(), token: model::Token::default(), action }
 }
 
-pub async fn get(backend: &Backend, key: &str, consistency: Consistency) -> Result<Option<String>, RequestError> {
+pub async fn get(
+    backend: &Backend,
+    key: &str,
+    consistency: Consistency,
+) -> Result<Option<String>, RequestError> {
     let options = ReadOptions { consistency, ..ReadOptions::default() };
     get_with(backend, key, options).await.map(|(_, value)| value)
 }
@@ -175,7 +194,10 @@ pub async fn get_with(
     key: &str,
     options: ReadOptions,
 ) -> Result<(u64, Option<String>), RequestError> {
-    match backend.call(request(Action::Read(options, Query::KvGet { key: Key::from(key), times: false }))).await? {
+    match backend
+        .call(request(Action::Read(options, Query::KvGet { key: Key::from(key), times: false })))
+        .await?
+    {
         Response::Read(meta, Body::Rows(Answer::Kv(rows))) => {
             let value = rows.first().map(|row| String::from_utf8(row.value.0.to_vec()).unwrap());
             Ok((meta.index, value))

@@ -1,4 +1,5 @@
-//! Tests of servers that differ: in their versions, in their states, or in the requests that reach them.
+//! Tests of servers that differ: in their versions, in their states, or in the requests that reach
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -64,14 +65,18 @@ async fn a_new_command_is_used_only_after_all_servers_know_it() {
     let is_refused = |result| matches!(result, Err(ProposeError::Failed(it)) if it.message.contains(&id.to_string()));
     assert!(is_refused(propose().await));
     put(&servers[2].backend, "mixed", "1").await.unwrap();
-    until("the older server follows", || servers[2].raft.reader().load().kv(&"mixed".into()).is_some()).await;
+    until("the older server follows", || {
+        servers[2].raft.reader().load().kv(&"mixed".into()).is_some()
+    })
+    .await;
     assert_eq!(leader.level(), Level::FIRST);
 
     servers.remove(2).stop().await;
     assert!(is_refused(propose().await), "a stopped server may return with its old version");
     servers.push(TestServer::start(id, &on_disk(current())).await);
     gossip(&servers);
-    until("the level is raised", || servers.iter().all(|it| it.raft.level() == Level::SUPPORTED)).await;
+    until("the level is raised", || servers.iter().all(|it| it.raft.level() == Level::SUPPORTED))
+        .await;
     assert!(matches!(propose().await, Ok(Outcome::Bool(true))));
 }
 
@@ -97,8 +102,13 @@ async fn no_server_gets_a_field_that_one_would_ignore() {
     assert!(leader.propose(Command::Checkpoint(Level::SUPPORTED).encode().into()).await.is_err());
     // A server that reads this authorization skips the command, because it does not cover the node.
     let view = leader.reader().view();
-    let node = Registration { node: "n".into(), address: "127.0.0.9".to_owned(), ..Registration::default() };
-    let command = view.authorization("", view.write_set(&set("a"))).encode(&Command::Register(node));
+    let node = Registration {
+        node: "n".into(),
+        address: "127.0.0.9".to_owned(),
+        ..Registration::default()
+    };
+    let command =
+        view.authorization("", view.write_set(&set("a"))).encode(&Command::Register(node));
     assert_eq!(Store::new().apply(1, &command), Outcome::Outdated);
     assert!(matches!(leader.propose(command.into()).await, Ok(Outcome::Bool(true))));
 }
@@ -124,9 +134,11 @@ async fn the_leader_names_a_server_with_another_state() {
 async fn a_leadership_transfer_is_repeated_if_its_request_is_lost() {
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = requests.clone();
-    let loses_first =
-        move |method| method == Method::TransferLeader as u8 && counted.fetch_add(1, Ordering::SeqCst) == 0;
-    let servers = start(&[current(), Options { loses: Some(Arc::new(loses_first)), ..current() }]).await;
+    let loses_first = move |method| {
+        method == Method::TransferLeader as u8 && counted.fetch_add(1, Ordering::SeqCst) == 0
+    };
+    let servers =
+        start(&[current(), Options { loses: Some(Arc::new(loses_first)), ..current() }]).await;
     form(&servers).await;
     servers[0].raft.transfer_leader(Some(servers[1].id)).await.unwrap();
     assert!(requests.load(Ordering::SeqCst) > 1);

@@ -1,5 +1,5 @@
-//! Tests with several servers in one process, using loopback sockets and real files: elections, restarts, address
-//! changes and snapshots.
+//! Tests with several servers in one process, using loopback sockets and real files: elections,
+//! restarts, address changes and snapshots.
 
 mod cluster;
 mod harness;

@@ -7,7 +7,8 @@ use backend::Backend;
 use model::MemberStatus;
 use rpc::directory::Directory;
 use rpc::frame::{
-    ConnectionKind, HANDSHAKE_REQUEST_BYTES, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse,
+    ConnectionKind, HANDSHAKE_REQUEST_BYTES, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest,
+    HandshakeResponse,
 };
 use rpc::pool::ConnectionPool;
 use rpc::router::Router;
@@ -63,7 +64,8 @@ async fn a_client_follows_a_server_to_its_new_address() {
     directory.update_from_gossip(vec![server.as_known()]);
     put(&backend, "a", "1").await.unwrap();
     let mut moved = server.as_known();
-    // Another server now has this address. The handshake names the expected server, so the new one must reject it.
+    // Another server now has this address. The handshake names the expected server, so the new one
+    // must reject it.
     let other = one_server().await;
     moved.address = other.address;
     directory.update_from_gossip(vec![moved.clone()]);
@@ -73,7 +75,10 @@ async fn a_client_follows_a_server_to_its_new_address() {
     moved.status = MemberStatus::Failed;
     directory.update_from_gossip(vec![moved]);
     put(&backend, "b", "1").await.unwrap();
-    assert_eq!(get(&server.backend, "b", Consistency::Default).await.unwrap().as_deref(), Some("1"));
+    assert_eq!(
+        get(&server.backend, "b", Consistency::Default).await.unwrap().as_deref(),
+        Some("1")
+    );
     assert_eq!(get(&other.backend, "b", Consistency::Default).await.unwrap(), None);
 }
 
@@ -125,9 +130,12 @@ async fn an_incomplete_greeting_times_out() {
     let mut streams = Vec::new();
     for length in 0..HANDSHAKE_REQUEST_BYTES {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        let handshake =
-            HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None, is_from_server: false }
-                .encode();
+        let handshake = HandshakeRequest {
+            connection_kind: ConnectionKind::Requests,
+            server: None,
+            is_from_server: false,
+        }
+        .encode();
         stream.write_all(&handshake[..length]).await.unwrap();
         streams.push(stream);
     }
@@ -139,10 +147,15 @@ async fn an_incomplete_greeting_times_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_frames_close_the_connection_and_invalid_calls_get_an_error() {
     let server = one_server().await;
-    for connection_kind in
-        [ConnectionKind::Requests, ConnectionKind::Entries, ConnectionKind::Heartbeats, ConnectionKind::Snapshots]
-    {
-        let handshake = HandshakeRequest { connection_kind, server: Some(server.id), is_from_server: false }.encode();
+    for connection_kind in [
+        ConnectionKind::Requests,
+        ConnectionKind::Entries,
+        ConnectionKind::Heartbeats,
+        ConnectionKind::Snapshots,
+    ] {
+        let handshake =
+            HandshakeRequest { connection_kind, server: Some(server.id), is_from_server: false }
+                .encode();
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream.write_all(&handshake).await.unwrap();
         let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];
@@ -176,8 +189,12 @@ async fn one_address_cannot_take_all_connections() {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream
             .write_all(
-                &HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None, is_from_server: false }
-                    .encode(),
+                &HandshakeRequest {
+                    connection_kind: ConnectionKind::Requests,
+                    server: None,
+                    is_from_server: false,
+                }
+                .encode(),
             )
             .await
             .unwrap();

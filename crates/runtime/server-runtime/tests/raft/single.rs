@@ -39,7 +39,12 @@ async fn a_blocking_query_wakes_with_the_write() {
     let (index, _) = get_with(&server.backend, "a", ReadOptions::default()).await.unwrap();
     let backend = server.backend.clone();
     let waiting = tokio::spawn(async move {
-        get_with(&backend, "a", ReadOptions { min_index: index, wait_ms: 10_000, ..ReadOptions::default() }).await
+        get_with(
+            &backend,
+            "a",
+            ReadOptions { min_index: index, wait_ms: 10_000, ..ReadOptions::default() },
+        )
+        .await
     });
     put(&server.backend, "a", "2").await.unwrap();
     let (later, value) = waiting.await.unwrap().unwrap();
@@ -61,7 +66,9 @@ async fn a_restarted_server_recovers_its_state() {
         let server = TestServer::start(id, &on_disk(dir.path())).await;
         assert!(server.raft.is_initialized().await.unwrap());
         for number in 0..100 {
-            let value = get(&server.backend, &format!("k/{number}"), Consistency::Consistent).await.unwrap();
+            let value = get(&server.backend, &format!("k/{number}"), Consistency::Consistent)
+                .await
+                .unwrap();
             assert_eq!(value, Some(number.to_string()), "round {round}");
         }
         put(&server.backend, &format!("round/{round}"), "x").await.unwrap();
@@ -73,8 +80,11 @@ async fn a_restarted_server_recovers_its_state() {
 async fn a_snapshot_replaces_the_log_and_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let id = Uuid::new_v4();
-    let options =
-        super::harness::Options { snapshot_threshold: Some(50), trailing_logs: Some(5), ..on_disk(dir.path()) };
+    let options = super::harness::Options {
+        snapshot_threshold: Some(50),
+        trailing_logs: Some(5),
+        ..on_disk(dir.path())
+    };
     let server = TestServer::start(id, &options).await;
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
     for number in 0..300 {
@@ -85,7 +95,8 @@ async fn a_snapshot_replaces_the_log_and_survives_a_restart() {
     assert!(dir.path().join("raft/snapshots/current.snap").exists());
     let server = TestServer::start(id, &options).await;
     for number in 0..300 {
-        let value = get(&server.backend, &format!("k/{number}"), Consistency::Default).await.unwrap();
+        let value =
+            get(&server.backend, &format!("k/{number}"), Consistency::Default).await.unwrap();
         assert_eq!(value, Some(number.to_string()));
     }
     server.stop().await;
@@ -107,7 +118,8 @@ async fn a_running_server_replaces_damaged_files_from_memory() {
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
     put(&server.backend, "key", "value").await.unwrap();
     assert_eq!(server.raft.verify_files().await.unwrap(), None);
-    for file in ["raft/wal/00000000000000000001.wal", "raft/snapshots/current.snap", "raft.receipt"] {
+    for file in ["raft/wal/00000000000000000001.wal", "raft/snapshots/current.snap", "raft.receipt"]
+    {
         let path = dir.path().join(file);
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[40] ^= 1;
@@ -117,7 +129,10 @@ async fn a_running_server_replaces_damaged_files_from_memory() {
     }
     server.stop().await;
     let server = TestServer::start(id, &on_disk(dir.path())).await;
-    assert_eq!(get(&server.backend, "key", Consistency::Consistent).await.unwrap().as_deref(), Some("value"));
+    assert_eq!(
+        get(&server.backend, "key", Consistency::Consistent).await.unwrap().as_deref(),
+        Some("value")
+    );
     server.stop().await;
 }
 
@@ -136,6 +151,9 @@ async fn the_compaction_can_be_changed_while_the_server_runs() {
     until("a snapshot exists", || number("last_snapshot_index") >= 30).await;
     assert_eq!(server.raft.first_log_index(), 0);
     server.raft.set_compaction(raft::compaction::Compaction { trailing_logs: 5, ..compaction });
-    until("five entries are left", || server.raft.first_log_index() + 4 == number("last_snapshot_index")).await;
+    until("five entries are left", || {
+        server.raft.first_log_index() + 4 == number("last_snapshot_index")
+    })
+    .await;
     server.stop().await;
 }

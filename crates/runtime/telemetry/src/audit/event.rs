@@ -1,5 +1,5 @@
-//! Events of the audit log. They never contain secrets: the query string, the body and all headers except the user
-//! agent are omitted.
+//! Events of the audit log. They never contain secrets: the query string, the body and all headers
+//! except the user agent are omitted.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -63,7 +63,9 @@ pub fn text(asked: &AuditedRequest<'_>, stage: &Stage) -> String {
     let created = now();
     let (stage, response) = match stage {
         Stage::Start => ("OperationStart", None),
-        Stage::Complete(status) => ("OperationComplete", Some(json!({"status": status.to_string()}))),
+        Stage::Complete(status) => {
+            ("OperationComplete", Some(json!({"status": status.to_string()})))
+        }
     };
     let mut payload = json!({
         "id": asked.id,
@@ -87,7 +89,8 @@ pub fn text(asked: &AuditedRequest<'_>, stage: &Stage) -> String {
 
 /// Returns an event that reports the number of lost events.
 pub fn lost(count: u64) -> String {
-    json!({"created_at": now(), "event_type": "audit", "payload": {"type": "Lost", "count": count}}).to_string()
+    json!({"created_at": now(), "event_type": "audit", "payload": {"type": "Lost", "count": count}})
+        .to_string()
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! Audit log of all requests to this agent and their results. It consists of JSON lines. Each line contains the hash of
-//! the previous one, so that modified or missing lines can be detected.
+//! Audit log of all requests to this agent and their results. It consists of JSON lines. Each line
+//! contains the hash of the previous one, so that modified or missing lines can be detected.
 //!
-//! Requests never wait for the disk: events are passed to a writer through a bounded queue. Events that do not fit or
-//! cannot be written are counted, and the count is logged as an event once writing succeeds again.
+//! Requests never wait for the disk: events are passed to a writer through a bounded queue. Events
+//! that do not fit or cannot be written are counted, and the count is logged as an event once
+//! writing succeeds again.
 
 mod event;
 mod sink;
@@ -64,7 +65,8 @@ struct AuditWriter {
 }
 
 impl AuditWriter {
-    /// Writes the number of previously lost events, then the event. Returns the number of events that are still lost.
+    /// Writes the number of previously lost events, then the event. Returns the number of events
+    /// that are still lost.
     fn write(&mut self, event: &str, before: u64) -> u64 {
         let mut written = Ok(());
         if before > 0 {

@@ -31,8 +31,8 @@ fn open(path: &PathBuf) -> io::Result<File> {
 }
 
 impl Sink {
-    /// Opens the file and continues the hash chain of this or the last rotated file. An incomplete line at the end,
-    /// which a power failure may cause, is removed.
+    /// Opens the file and continues the hash chain of this or the last rotated file. An incomplete
+    /// line at the end, which a power failure may cause, is removed.
     pub fn open(settings: &AuditSink) -> io::Result<Self> {
         let path = settings.path.clone();
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
@@ -116,7 +116,10 @@ fn end_of(file: &mut File) -> io::Result<Option<Link>> {
     }
     let line = end[..whole].rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     let wrong = |reason: String| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("the last line of the audit log: {reason}"))
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("the last line of the audit log: {reason}"),
+        )
     };
     std::str::from_utf8(line)
         .map_err(|error| wrong(error.to_string()))
@@ -183,8 +186,10 @@ mod tests {
         let path = dir.path().join("audit.json");
         let mut sink = Sink::open(&settings(path.clone())).expect("open");
         sink.append(r#"{"a":1}"#).expect("written");
-        let good =
-            std::mem::replace(&mut sink.file, File::options().write(true).open("/dev/full").expect("a full disk"));
+        let good = std::mem::replace(
+            &mut sink.file,
+            File::options().write(true).open("/dev/full").expect("a full disk"),
+        );
         assert!(sink.append(r#"{"a":2}"#).is_err());
         sink.file = good;
         sink.append(r#"{"a":3}"#).expect("written");

@@ -1,8 +1,9 @@
 //! Hash chain of the audit log: creation and verification.
 //!
-//! A line starts with `{"seq":N,"prev":"HASH",`, followed by the fields of the event and `,"hash":"HASH"}`. The hash is
-//! the SHA-256 of everything before `,"hash":`, and `prev` is the hash of the previous line. Anyone who can write the
-//! file can still replace the whole chain; to detect that, store the last hash elsewhere.
+//! A line starts with `{"seq":N,"prev":"HASH",`, followed by the fields of the event and
+//! `,"hash":"HASH"}`. The hash is the SHA-256 of everything before `,"hash":`, and `prev` is the
+//! hash of the previous line. Anyone who can write the file can still replace the whole chain; to
+//! detect that, store the last hash elsewhere.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -52,7 +53,8 @@ fn hash_of(text: &str) -> String {
 /// Returns the next line for an event (a JSON object), including its line feed.
 pub(super) fn sealed(event: &str, last: &Link) -> (String, Link) {
     let sequence = last.sequence + 1;
-    let fields = event.strip_prefix('{').and_then(|event| event.strip_suffix('}')).unwrap_or_default();
+    let fields =
+        event.strip_prefix('{').and_then(|event| event.strip_suffix('}')).unwrap_or_default();
     let comma = if fields.is_empty() { "" } else { "," };
     let mut line = format!("{{\"seq\":{sequence},\"prev\":\"{}\"{comma}{fields}", last.hash);
     let hash = hash_of(&line);
@@ -72,7 +74,8 @@ pub(super) fn read_link(line: &str) -> Result<Link, String> {
     Ok(Link { sequence, hash: hash.to_owned() })
 }
 
-/// Verifies files, oldest first. The first file may start at any position of the chain; all others must continue it.
+/// Verifies files, oldest first. The first file may start at any position of the chain; all others
+/// must continue it.
 ///
 /// # Errors
 /// Returns the first invalid line and the reason.
@@ -88,7 +91,8 @@ pub fn verify(paths: &[PathBuf]) -> Result<Vec<Checked>, String> {
 
 fn check(path: &Path, before: &mut Option<Link>) -> Result<Option<Checked>, String> {
     let rendered = path.display();
-    let mut reader = BufReader::new(File::open(path).map_err(|error| format!("{rendered}: {error}"))?);
+    let mut reader =
+        BufReader::new(File::open(path).map_err(|error| format!("{rendered}: {error}"))?);
     let mut checked: Option<Checked> = None;
     let mut line = String::new();
     for number in 1_u64.. {
@@ -98,7 +102,8 @@ fn check(path: &Path, before: &mut Option<Link>) -> Result<Option<Checked>, Stri
         if read.map_err(|error| wrong(error.to_string()))? == 0 {
             break;
         }
-        let text = line.strip_suffix('\n').ok_or_else(|| wrong("the line is cut off".to_owned()))?;
+        let text =
+            line.strip_suffix('\n').ok_or_else(|| wrong("the line is cut off".to_owned()))?;
         let link = read_link(text).map_err(wrong)?;
         let fields: Value = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
         if let Some(before) = before {
@@ -110,8 +115,11 @@ fn check(path: &Path, before: &mut Option<Link>) -> Result<Option<Checked>, Stri
                 return Err(wrong("it does not follow the line before it".to_owned()));
             }
         }
-        let lost =
-            if fields["payload"]["type"] == "Lost" { fields["payload"]["count"].as_u64().unwrap_or(0) } else { 0 };
+        let lost = if fields["payload"]["type"] == "Lost" {
+            fields["payload"]["count"].as_u64().unwrap_or(0)
+        } else {
+            0
+        };
         let file = checked.get_or_insert_with(|| Checked {
             path: path.to_owned(),
             first: link.sequence,
@@ -131,7 +139,12 @@ mod tests {
 
     fn log() -> Vec<String> {
         let mut last = Link::default();
-        let events = [r#"{"a":1}"#, r#"{"b":{"c":2}}"#, r#"{"payload":{"type":"Lost","count":3}}"#, r#"{"d":"}"}"#];
+        let events = [
+            r#"{"a":1}"#,
+            r#"{"b":{"c":2}}"#,
+            r#"{"payload":{"type":"Lost","count":3}}"#,
+            r#"{"d":"}"}"#,
+        ];
         let seal = |event: &&str| {
             let (line, link) = sealed(event, &last);
             last = link;
@@ -165,7 +178,9 @@ mod tests {
             change(&mut lines);
             verified(&lines).expect_err("it was changed")
         };
-        assert!(broken(&|lines| lines[1] = lines[1].replace("2}", "3}")).contains(":2: it was changed"));
+        assert!(
+            broken(&|lines| lines[1] = lines[1].replace("2}", "3}")).contains(":2: it was changed")
+        );
         assert!(broken(&|lines| drop(lines.remove(1))).contains("event 2 is missing"));
         assert!(broken(&|lines| lines.swap(1, 2)).contains("is missing"));
         assert!(broken(&|lines| lines.insert(2, lines[1].clone())).contains("is missing"));

@@ -1,7 +1,7 @@
 //! Log file with rotation by size or age. The oldest files are removed.
 //!
-//! As in Consul, the name of each file contains its creation time: `consul-NANOSECONDS.log`. Log shippers match
-//! `consul-*.log`.
+//! As in Consul, the name of each file contains its creation time: `consul-NANOSECONDS.log`. Log
+//! shippers match `consul-*.log`.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -13,7 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Settings of the log file and its rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileSettings {
-    /// File name before the time is added. A directory with a trailing slash uses the name `consul.log`.
+    /// File name before the time is added. A directory with a trailing slash uses the name
+    /// `consul.log`.
     pub path: PathBuf,
     /// Maximum size of a file in bytes; 0 disables the limit.
     pub bytes_max: u64,
@@ -41,7 +42,8 @@ impl RotatingFile {
     /// If the file cannot be created.
     pub fn open(settings: FileSettings) -> io::Result<Self> {
         let is_dir = settings.path.as_os_str().as_bytes().ends_with(b"/");
-        let mut base = if is_dir { settings.path.join("consul.log") } else { settings.path.clone() };
+        let mut base =
+            if is_dir { settings.path.join("consul.log") } else { settings.path.clone() };
         if base.extension().is_none() {
             base.set_extension("log");
         }
@@ -119,8 +121,8 @@ pub fn rotated_files(path: &Path) -> io::Result<Vec<(u128, PathBuf)>> {
         let other = entry?.path();
         let stem = other.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let stamp = stem.rsplit('-').next().and_then(|digits| digits.parse::<u128>().ok());
-        if let Some(stamp) =
-            stamp.filter(|stamp| rotated_path(path, &stamp.to_string()).file_name() == other.file_name())
+        if let Some(stamp) = stamp
+            .filter(|stamp| rotated_path(path, &stamp.to_string()).file_name() == other.file_name())
         {
             found.push((stamp, other));
         }
@@ -133,14 +135,21 @@ mod tests {
     use super::*;
 
     fn names(dir: &Path) -> Vec<String> {
-        let mut names: Vec<_> =
-            fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned()).collect();
+        let mut names: Vec<_> = fs::read_dir(dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
+            .collect();
         names.sort();
         names
     }
 
     fn settings(dir: &Path, files_max: i64) -> FileSettings {
-        FileSettings { path: dir.join(""), bytes_max: 10, age_max: Duration::from_secs(60), files_max }
+        FileSettings {
+            path: dir.join(""),
+            bytes_max: 10,
+            age_max: Duration::from_secs(60),
+            files_max,
+        }
     }
 
     #[test]
@@ -150,7 +159,9 @@ mod tests {
         let mut log = RotatingFile::open(settings(dir.path(), 2)).unwrap();
         let start = log.since;
         let after = |seconds: u64| start + Duration::from_secs(seconds);
-        for (line, seconds) in [("12345678", 1), ("abcdef", 2), ("z", 70), ("12345678901", 71), ("x", 72)] {
+        for (line, seconds) in
+            [("12345678", 1), ("abcdef", 2), ("z", 70), ("12345678901", 71), ("x", 72)]
+        {
             log.write_at(line.as_bytes(), after(seconds)).unwrap();
         }
         let names = names(dir.path());
@@ -171,11 +182,14 @@ mod tests {
             ("agent.log", "agent-", ".log"),
             ("x.y.txt", "x.y-", ".txt"),
         ] {
-            let settings =
-                FileSettings { path: format!("{}/{path}", dir.path().display()).into(), ..settings(dir.path(), 0) };
+            let settings = FileSettings {
+                path: format!("{}/{path}", dir.path().display()).into(),
+                ..settings(dir.path(), 0)
+            };
             let log = RotatingFile::open(settings).unwrap();
             let name = log.path.strip_prefix(dir.path()).unwrap().to_str().unwrap();
-            let stamp = name.strip_prefix(begin).and_then(|name| name.strip_suffix(end)).unwrap_or(name);
+            let stamp =
+                name.strip_prefix(begin).and_then(|name| name.strip_suffix(end)).unwrap_or(name);
             let nanoseconds = log.since.duration_since(UNIX_EPOCH).unwrap().as_nanos().to_string();
             assert_eq!(stamp, nanoseconds, "{path}");
         }

@@ -39,8 +39,8 @@ impl Verbosity {
         }
     }
 
-    /// Returns whether an event is logged. Our own events follow the level. Events of libraries are only logged as
-    /// warnings, or with `trace`.
+    /// Returns whether an event is logged. Our own events follow the level. Events of libraries are
+    /// only logged as warnings, or with `trace`.
     pub(super) fn admits(self, target: &str, level: &Level) -> bool {
         let limit = match self.0 {
             level if is_own(target) => level,
@@ -72,8 +72,8 @@ fn is_own(target: &str) -> bool {
     OWN_CRATES.contains(&target.split("::").next().unwrap_or_default())
 }
 
-/// Interval in which a repeated warning of a library is logged once. Raft logs ten warnings per second about each
-/// unreachable server.
+/// Interval in which a repeated warning of a library is logged once. Raft logs ten warnings per
+/// second about each unreachable server.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Rate limiter for repeated warnings of libraries.
@@ -82,7 +82,11 @@ pub(super) struct RepeatLimiter(HashMap<(&'static str, Option<u32>), Instant>);
 
 impl RepeatLimiter {
     /// Returns whether to log an event from this target and line.
-    pub(super) fn admits(&mut self, (target, line): (&'static str, Option<u32>), now: Instant) -> bool {
+    pub(super) fn admits(
+        &mut self,
+        (target, line): (&'static str, Option<u32>),
+        now: Instant,
+    ) -> bool {
         if is_own(target) {
             return true;
         }
@@ -103,7 +107,10 @@ impl<S> LayerFilter<S> for Filter {
         self.0.admits(metadata.target(), metadata.level())
     }
 
-    fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> tracing::subscriber::Interest {
+    fn callsite_enabled(
+        &self,
+        metadata: &'static Metadata<'static>,
+    ) -> tracing::subscriber::Interest {
         if self.0.admits(metadata.target(), metadata.level()) {
             tracing::subscriber::Interest::always()
         } else {
@@ -124,14 +131,21 @@ mod tests {
     fn levels_are_known_by_both_spellings() {
         assert_eq!(Verbosity::parse("ERR").ok(), Some(Verbosity(LevelFilter::ERROR)));
         assert_eq!(Verbosity::parse("warning").ok(), Some(Verbosity(LevelFilter::WARN)));
-        assert!(Verbosity::parse("zz").is_err_and(|error| error.to_string() == "Unknown log level: zz"));
+        assert!(
+            Verbosity::parse("zz").is_err_and(|error| error.to_string() == "Unknown log level: zz")
+        );
     }
 
     #[test]
     fn libraries_log_less_than_the_agent() {
         let info = Verbosity::parse("info").unwrap();
-        assert!(info.admits("agent::dns", &Level::INFO) && info.admits("openraft::core", &Level::WARN));
-        assert!(!info.admits("openraft::core", &Level::INFO) && !info.admits("agent::dns", &Level::DEBUG));
+        assert!(
+            info.admits("agent::dns", &Level::INFO) && info.admits("openraft::core", &Level::WARN)
+        );
+        assert!(
+            !info.admits("openraft::core", &Level::INFO)
+                && !info.admits("agent::dns", &Level::DEBUG)
+        );
         assert!(!Verbosity::parse("debug").unwrap().admits("openraft::core", &Level::INFO));
         assert!(Verbosity::parse("trace").unwrap().admits("openraft::core", &Level::DEBUG));
     }
@@ -139,11 +153,14 @@ mod tests {
     #[test]
     fn a_library_repeats_a_warning_once_a_minute() {
         let (mut limiter, start) = (RepeatLimiter::default(), Instant::now());
-        let mut admits =
-            |target, line, seconds| limiter.admits((target, Some(line)), start + Duration::from_secs(seconds));
+        let mut admits = |target, line, seconds| {
+            limiter.admits((target, Some(line)), start + Duration::from_secs(seconds))
+        };
         assert!(admits("openraft::core", 1, 0) && admits("openraft::core", 2, 1));
         assert!(
-            !admits("openraft::core", 1, 59) && admits("openraft::core", 1, 60) && !admits("openraft::core", 1, 61)
+            !admits("openraft::core", 1, 59)
+                && admits("openraft::core", 1, 60)
+                && !admits("openraft::core", 1, 61)
         );
         assert!(admits("agent::dns", 1, 0) && admits("agent::dns", 1, 0));
     }

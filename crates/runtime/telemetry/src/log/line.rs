@@ -32,8 +32,16 @@ impl Line {
 
     /// Creates a line that reports the number of lost lines.
     pub(super) fn lost(count: u64) -> Self {
-        let message = format!("{count} lines of the log are missing: they came faster than they could be written");
-        Self { time: SystemTime::now(), level: Level::WARN, target: "agent".to_owned(), message, fields: Vec::new() }
+        let message = format!(
+            "{count} lines of the log are missing: they came faster than they could be written"
+        );
+        Self {
+            time: SystemTime::now(),
+            level: Level::WARN,
+            target: "agent".to_owned(),
+            message,
+            fields: Vec::new(),
+        }
     }
 
     /// Formats the event as `    TIME [LEVEL] part: message: key=value` with a line feed.
@@ -69,7 +77,12 @@ impl Line {
             Level::ERROR => "error",
         };
         let time = humantime::format_rfc3339_micros(self.time).to_string();
-        let own = [("@level", level), ("@message", &self.message), ("@module", &self.target), ("@timestamp", &time)];
+        let own = [
+            ("@level", level),
+            ("@message", &self.message),
+            ("@module", &self.target),
+            ("@timestamp", &time),
+        ];
         let mut object: Map<String, Value> =
             own.into_iter().map(|(key, value)| (key.to_owned(), Value::from(value))).collect();
         for (key, value) in &self.fields {
@@ -94,7 +107,8 @@ impl Visit for Line {
     }
 }
 
-/// Returns the logger name in Consul's format: `agent::dns` becomes `agent.dns`, the agent itself is `agent`.
+/// Returns the logger name in Consul's format: `agent::dns` becomes `agent.dns`, the agent itself
+/// is `agent`.
 fn part(path: &str) -> String {
     let path = match path.split_once("::") {
         Some(("server_runtime", module)) => format!("server::{module}"),
@@ -128,11 +142,16 @@ mod tests {
             message: "listening \"now\"".to_owned(),
             fields: vec![("address", "127.0.0.1:80".to_owned()), ("tls", "false".to_owned())],
         };
-        let text =
-            "    1970-01-01T00:00:00.000Z [INFO]  agent.http: listening \"now\": address=127.0.0.1:80 tls=false\n";
+        let text = "    1970-01-01T00:00:00.000Z [INFO]  agent.http: listening \"now\": address=127.0.0.1:80 tls=false\n";
         assert_eq!(line.text(), text);
         let json: Value = serde_json::from_str(&line.json()).unwrap();
-        assert_eq!((&json["@level"], &json["@module"]), (&Value::from("info"), &Value::from("agent.http")));
-        assert_eq!((&json["@message"], &json["tls"]), (&Value::from("listening \"now\""), &Value::from("false")));
+        assert_eq!(
+            (&json["@level"], &json["@module"]),
+            (&Value::from("info"), &Value::from("agent.http"))
+        );
+        assert_eq!(
+            (&json["@message"], &json["tls"]),
+            (&Value::from("listening \"now\""), &Value::from("false"))
+        );
     }
 }

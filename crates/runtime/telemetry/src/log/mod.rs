@@ -1,7 +1,9 @@
-//! Log output: one line per event in the format of Consul's agent, or JSON lines. Destinations are standard output, a
-//! rotated file, syslog, and clients of `/v1/agent/monitor`. The level can be changed at run time.
+//! Log output: one line per event in the format of Consul's agent, or JSON lines. Destinations are
+//! standard output, a rotated file, syslog, and clients of `/v1/agent/monitor`. The level can be
+//! changed at run time.
 //!
-//! Example: `2026-11-22T13:33:37.892Z [INFO]  agent.server: message: key=value`. Targets in the code omit `agent.`.
+//! Example: `2026-11-22T13:33:37.892Z [INFO]  agent.server: message:
+//! key=value`. Targets in the code omit `agent.`.
 
 pub mod file;
 mod level;
@@ -45,16 +47,19 @@ pub struct LogSettings {
     pub syslog: Option<Syslog>,
 }
 
-/// Starts logging. Must be called before anything is logged. Another call in the same process (tests) keeps the first
-/// settings.
+/// Starts logging. Must be called before anything is logged. Another call in the same process
+/// (tests) keeps the first settings.
 ///
 /// # Errors
 /// If the level is unknown, or the writer thread cannot be created.
 pub fn start(settings: LogSettings) -> anyhow::Result<()> {
     let verbosity = Verbosity::parse(&settings.level)?;
-    let output = Arc::new(Output::new(verbosity, settings).context("cannot start the thread that writes the log")?);
+    let output = Arc::new(
+        Output::new(verbosity, settings).context("cannot start the thread that writes the log")?,
+    );
     let (filter, handle) = reload::Layer::new(Filter(verbosity));
-    let subscriber = tracing_subscriber::registry().with(output::Events(output.clone()).with_filter(filter));
+    let subscriber =
+        tracing_subscriber::registry().with(output::Events(output.clone()).with_filter(filter));
     if tracing::subscriber::set_global_default(subscriber).is_ok() {
         RUNNING.get_or_init(|| Running { output, filter: handle });
     }
@@ -87,8 +92,8 @@ pub fn set_level(level: &str) -> Result<(), UnknownLevel> {
     Ok(())
 }
 
-/// Subscribes to the log with a separate level, which may be more verbose than the log's. Returns `None` if logging has
-/// not started.
+/// Subscribes to the log with a separate level, which may be more verbose than the log's. Returns
+/// `None` if logging has not started.
 ///
 /// # Errors
 /// If `level` is unknown.

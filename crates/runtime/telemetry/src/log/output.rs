@@ -62,7 +62,9 @@ impl Output {
 }
 
 /// Starts the writer thread.
-pub(super) fn write_to(mut sinks: Sinks<impl io::Write + Send + 'static>) -> io::Result<BackgroundWriter<Line>> {
+pub(super) fn write_to(
+    mut sinks: Sinks<impl io::Write + Send + 'static>,
+) -> io::Result<BackgroundWriter<Line>> {
     BackgroundWriter::start("log", move |line, missing| {
         sinks.take(line.as_ref(), missing);
         0

@@ -1,5 +1,6 @@
-//! Background thread that writes the log, so that a blocked pipe or disk cannot stop the agent. Lines that do not fit
-//! into the queue are dropped and counted, and the count is logged once there is space again.
+//! Background thread that writes the log, so that a blocked pipe or disk cannot stop the agent.
+//! Lines that do not fit into the queue are dropped and counted, and the count is logged once there
+//! is space again.
 
 use std::io::Write;
 
@@ -81,6 +82,10 @@ mod tests {
         let text = text.lock().unwrap();
         let lost = WAITING_MAX + 11 - text.lines().count();
         assert!((9..=10).contains(&lost), "one was on its way: {lost}");
-        assert!(text.contains(&format!("[WARN]  agent: {lost} lines of the log are missing")), "{}", &text[..200]);
+        assert!(
+            text.contains(&format!("[WARN]  agent: {lost} lines of the log are missing")),
+            "{}",
+            &text[..200]
+        );
     }
 }

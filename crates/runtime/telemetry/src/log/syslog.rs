@@ -10,8 +10,9 @@ use tracing::Level;
 const SOCKETS: [&str; 3] = ["/dev/log", "/run/systemd/journal/dev-log", "/var/run/syslog"];
 /// Names of RFC 3164's facilities, indexed by their number.
 const FACILITIES: [&str; 24] = [
-    "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP", "NTP",
-    "AUDIT", "ALERT", "CLOCK", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",
+    "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV",
+    "FTP", "NTP", "AUDIT", "ALERT", "CLOCK", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4",
+    "LOCAL5", "LOCAL6", "LOCAL7",
 ];
 
 /// Connection to the local syslog daemon.
@@ -28,7 +29,9 @@ pub enum SyslogError {
     #[error("unknown syslog_facility {0:?}; use one of LOCAL0 to LOCAL7, DAEMON or USER")]
     Facility(String),
     /// No syslog daemon is running.
-    #[error("enable_syslog is set, but no syslog daemon is running ({0}); start one or remove enable_syslog")]
+    #[error(
+        "enable_syslog is set, but no syslog daemon is running ({0}); start one or remove enable_syslog"
+    )]
     NoDaemon(io::Error),
 }
 
@@ -67,7 +70,9 @@ impl Syslog {
             Level::DEBUG | Level::TRACE => 7,
         };
         let priority = self.facility * 8 + severity;
-        let _ = self.socket.send(format!("<{priority}>consul[{}]: {words}", std::process::id()).as_bytes());
+        let _ = self
+            .socket
+            .send(format!("<{priority}>consul[{}]: {words}", std::process::id()).as_bytes());
     }
 }
 

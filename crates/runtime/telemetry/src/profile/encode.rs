@@ -83,13 +83,15 @@ impl Strings {
 
 /// Encodes a profile.
 pub fn profile(contents: &Contents) -> Vec<u8> {
-    let (mut profile, mut strings) = (Message::default(), Strings(HashMap::from([(String::new(), 0)])));
+    let (mut profile, mut strings) =
+        (Message::default(), Strings(HashMap::from([(String::new(), 0)])));
     for value in contents.values {
         profile.bytes(1, &strings.value_type(*value));
     }
     // Each row is a sample with one location and one function, which all have the same ID.
     for (id, row) in (1..).zip(&contents.rows) {
-        let [mut sample, mut location, mut line, mut function] = std::array::from_fn(|_| Message::default());
+        let [mut sample, mut location, mut line, mut function] =
+            std::array::from_fn(|_| Message::default());
         sample.numbers(1, std::iter::once(id));
         sample.numbers(2, row.values.iter().copied());
         profile.bytes(2, &sample.0);

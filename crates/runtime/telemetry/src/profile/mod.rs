@@ -1,7 +1,8 @@
-//! Profiles of the running agent in the format of `go tool pprof`: CPU time by thread, and memory by mapping.
+//! Profiles of the running agent in the format of `go tool pprof`: CPU time by thread, and memory
+//! by mapping.
 //!
-//! They come from the kernel's counters and have no call stacks, because those need signal handlers or a custom
-//! allocator, which safe Rust cannot provide.
+//! They come from the kernel's counters and have no call stacks, because those need signal handlers
+//! or a custom allocator, which safe Rust cannot provide.
 
 mod encode;
 mod usage;
@@ -37,7 +38,9 @@ async fn record(duration: Duration) -> io::Result<Vec<Reading>> {
         sleep(interval).await;
         let (now, mut nanos) = (usage::threads()?, BTreeMap::new());
         for (id, thread) in &now {
-            let used = thread.cpu_nanos.saturating_sub(before.get(id).map_or(0, |earlier| earlier.cpu_nanos));
+            let used = thread
+                .cpu_nanos
+                .saturating_sub(before.get(id).map_or(0, |earlier| earlier.cpu_nanos));
             *nanos.entry(thread.name.clone()).or_default() += used;
         }
         readings.push(Reading { at: started.elapsed(), nanos });
@@ -47,9 +50,20 @@ async fn record(duration: Duration) -> io::Result<Vec<Reading>> {
 }
 
 /// Encodes a profile with one type of values.
-fn encoded(kind: &'static [ValueType; 1], values: BTreeMap<String, u64>, period: u64, duration: Duration) -> Vec<u8> {
+fn encoded(
+    kind: &'static [ValueType; 1],
+    values: BTreeMap<String, u64>,
+    period: u64,
+    duration: Duration,
+) -> Vec<u8> {
     let rows = values.into_iter().map(|(name, value)| Row { name, values: vec![value] }).collect();
-    encode::profile(&Contents { values: kind, rows, period: (kind[0], period), duration, time: SystemTime::now() })
+    encode::profile(&Contents {
+        values: kind,
+        rows,
+        period: (kind[0], period),
+        duration,
+        time: SystemTime::now(),
+    })
 }
 
 /// Records the CPU time of each group of threads.
@@ -95,7 +109,8 @@ pub fn threads_as_text() -> io::Result<String> {
     Ok(usage::threads()?.into_iter().map(line).collect())
 }
 
-/// Records the CPU time of each group of threads over time, as counters in the trace event format of Perfetto.
+/// Records the CPU time of each group of threads over time, as counters in the trace event format
+/// of Perfetto.
 ///
 /// # Errors
 /// If `/proc` cannot be read.

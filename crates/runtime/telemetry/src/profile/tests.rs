@@ -13,10 +13,19 @@ fn unzipped(profile: &[u8]) -> String {
 #[test]
 fn the_files_of_the_kernel_are_parsed() {
     let thread = usage::parse_thread("7 (a) b) D 1 7 7 0 -1 4194560 100 0 0 0 30 12 0 0 20 0 1");
-    assert_eq!(thread, Some(Thread { name: "a) b".to_owned(), state: "waiting for the disk", cpu_nanos: 420_000_000 }));
-    let smaps =
-        "1-2 r-xp 0 08:01 5 /bin/consul\nRss: 8 kB\n2-3 rw-p 0 00:00 0\nRss: 4 kB\n3-4 rw-p 0 00:00 0\nRss: 4 kB";
-    assert_eq!(usage::parse_memory(smaps), [("/bin/consul".to_owned(), 8192), ("[anonymous]".to_owned(), 8192)].into());
+    assert_eq!(
+        thread,
+        Some(Thread {
+            name: "a) b".to_owned(),
+            state: "waiting for the disk",
+            cpu_nanos: 420_000_000
+        })
+    );
+    let smaps = "1-2 r-xp 0 08:01 5 /bin/consul\nRss: 8 kB\n2-3 rw-p 0 00:00 0\nRss: 4 kB\n3-4 rw-p 0 00:00 0\nRss: 4 kB";
+    assert_eq!(
+        usage::parse_memory(smaps),
+        [("/bin/consul".to_owned(), 8192), ("[anonymous]".to_owned(), 8192)].into()
+    );
 }
 
 #[tokio::test]

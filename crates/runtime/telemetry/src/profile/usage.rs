@@ -50,7 +50,8 @@ pub(super) fn parse_memory(smaps: &str) -> BTreeMap<String, u64> {
         let mut words = line.split_whitespace();
         match words.next() {
             Some("Rss:") => {
-                let kilobytes: u64 = words.next().and_then(|number| number.parse().ok()).unwrap_or(0);
+                let kilobytes: u64 =
+                    words.next().and_then(|number| number.parse().ok()).unwrap_or(0);
                 *resident.entry(mapping.to_owned()).or_default() += kilobytes * 1024;
             }
             Some(first) if !first.ends_with(':') => mapping = words.nth(4).unwrap_or("[anonymous]"),

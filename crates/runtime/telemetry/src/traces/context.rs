@@ -21,8 +21,8 @@ pub enum Parent {
 }
 
 impl Parent {
-    /// Parses the header. Returns `None` if it is invalid, in which case the standard requires ignoring it. Later
-    /// versions may have additional fields at the end.
+    /// Parses the header. Returns `None` if it is invalid, in which case the standard requires
+    /// ignoring it. Later versions may have additional fields at the end.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.trim().split('-');
@@ -35,12 +35,17 @@ impl Parent {
         if version == "ff" || (version == "00" && parts.next().is_some()) {
             return None;
         }
-        let (trace, span) = (u128::from_str_radix(trace, 16).ok()?, u64::from_str_radix(span, 16).ok()?);
+        let (trace, span) =
+            (u128::from_str_radix(trace, 16).ok()?, u64::from_str_radix(span, 16).ok()?);
         if trace == 0 || span == 0 {
             return None;
         }
         let is_recorded = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
-        Some(if is_recorded { Self::Recorded(TraceContext { trace, span }) } else { Self::Unrecorded })
+        Some(if is_recorded {
+            Self::Recorded(TraceContext { trace, span })
+        } else {
+            Self::Unrecorded
+        })
     }
 }
 

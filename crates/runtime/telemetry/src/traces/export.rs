@@ -1,5 +1,5 @@
-//! Export of finished spans to a collector, in batches. Spans for an unreachable collector are dropped; a collector
-//! never slows down the agent.
+//! Export of finished spans to a collector, in batches. Spans for an unreachable collector are
+//! dropped; a collector never slows down the agent.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector for `http://host:port` with an optional path. The headers are sent with every request.
+    /// Creates a collector for `http://host:port` with an optional path. The headers are sent with
+    /// every request.
     ///
     /// # Errors
     /// If the address or a header is invalid; the message contains it.
@@ -36,10 +37,13 @@ impl Collector {
         headers: impl IntoIterator<Item = (&'a str, &'a str)>,
         resource: Resource,
     ) -> Result<Self, String> {
-        let (scheme, rest) = endpoint.split_once("://").ok_or_else(|| format!("{endpoint:?} is not a URL"))?;
+        let (scheme, rest) =
+            endpoint.split_once("://").ok_or_else(|| format!("{endpoint:?} is not a URL"))?;
         let (authority, below) = rest.split_once('/').unwrap_or((rest, ""));
-        let client = Client::new(&format!("{scheme}://{authority}")).map_err(|error| error.to_string())?;
-        let mut client = client.with_timeout(Duration::from_secs(10)).with_proxies(Proxies::from_env());
+        let client =
+            Client::new(&format!("{scheme}://{authority}")).map_err(|error| error.to_string())?;
+        let mut client =
+            client.with_timeout(Duration::from_secs(10)).with_proxies(Proxies::from_env());
         for (name, value) in [("content-type", "application/json")].into_iter().chain(headers) {
             client = client.with_header(name, value).map_err(|error| error.to_string())?;
         }

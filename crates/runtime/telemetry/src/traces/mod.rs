@@ -1,13 +1,14 @@
-//! Traces of HTTP requests, the RPCs they cause and their Raft proposals. They are exported to an OpenTelemetry
-//! collector with OTLP. Tracing is disabled unless `telemetry.otlp_endpoint` is set.
+//! Traces of HTTP requests, the RPCs they cause and their Raft proposals. They are exported to an
+//! OpenTelemetry collector with OTLP. Tracing is disabled unless `telemetry.otlp_endpoint` is set.
 //!
 //! A request with a `traceparent` header continues the trace of its caller. For other requests,
-//! `telemetry.otlp_sample_ratio` is the probability of starting a new trace. The current span is stored in the task
-//! ([`Span::run`]), so that it does not have to be passed through all functions. RPC requests include it
-//! (`rpc::message`).
+//! `telemetry.otlp_sample_ratio` is the probability of starting a new trace. The current span is
+//! stored in the task ([`Span::run`]), so that it does not have to be passed through all functions.
+//! RPC requests include it (`rpc::message`).
 //!
-//! This module does not use the `opentelemetry` crates, because their exporter would add twelve dependencies, including
-//! protocol buffers, for five types of spans and one JSON body. The HTTP client is already available.
+//! This module does not use the `opentelemetry` crates, because their exporter would add twelve
+//! dependencies, including protocol buffers, for five types of spans and one JSON body. The HTTP
+//! client is already available.
 
 mod context;
 mod export;
@@ -133,7 +134,8 @@ impl Span {
         Self::begin(trace, parent, name().into(), Kind::Server)
     }
 
-    /// Starts a span for an RPC from another agent. It is only recorded if the caller records the trace.
+    /// Starts a span for an RPC from another agent. It is only recorded if the caller records the
+    /// trace.
     pub fn of_call(parent: Option<TraceContext>, name: &'static str) -> Self {
         match parent {
             Some(parent) if RECORDER.get().is_some() => {
@@ -155,7 +157,16 @@ impl Span {
         let context = TraceContext { trace, span: rand::random::<u64>().max(1) };
         let now = SystemTime::now();
         let (attributes, failure) = (Vec::new(), None);
-        Self(Some(Box::new(Finished { context, parent, name, kind, started: now, ended: now, attributes, failure })))
+        Self(Some(Box::new(Finished {
+            context,
+            parent,
+            name,
+            kind,
+            started: now,
+            ended: now,
+            attributes,
+            failure,
+        })))
     }
 
     /// Runs a future within this span, which becomes the parent of spans started in it.

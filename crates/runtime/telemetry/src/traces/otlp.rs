@@ -88,7 +88,8 @@ mod tests {
             attributes: vec![("http.response.status_code", 500.into())],
             failure: Some("No cluster leader".to_owned()),
         };
-        let resource = Resource { node: "n1".into(), datacenter: "dc1".into(), version: "0.1.0".into() };
+        let resource =
+            Resource { node: "n1".into(), datacenter: "dc1".into(), version: "0.1.0".into() };
         let body = body(&resource, &[finished]);
         let span = &body["resourceSpans"][0]["scopeSpans"][0]["spans"][0];
         let expected = json!({
@@ -104,6 +105,9 @@ mod tests {
         });
         assert_eq!(span, &expected);
         let about = &body["resourceSpans"][0]["resource"]["attributes"];
-        assert_eq!(about[0], json!({ "key": "service.name", "value": { "stringValue": "consul" } }));
+        assert_eq!(
+            about[0],
+            json!({ "key": "service.name", "value": { "stringValue": "consul" } })
+        );
     }
 }

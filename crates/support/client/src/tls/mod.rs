@@ -1,7 +1,7 @@
 //! TLS configuration of outgoing connections, based on PEM files with certificates and keys.
 //!
-//! The command line, health checks and the agent's own listeners read their files with this module, so that the same
-//! error always has the same message. It does not open connections.
+//! The command line, health checks and the agent's own listeners read their files with this module,
+//! so that the same error always has the same message. It does not open connections.
 
 mod trust;
 mod validity;
@@ -23,7 +23,8 @@ pub const CA_FILES_MAX: usize = 1024;
 /// CA certificates and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// PEM file with CA certificates. If neither this nor `ca_path` is set, those of the system are used.
+    /// PEM file with CA certificates. If neither this nor `ca_path` is set, those of the system are
+    /// used.
     pub ca_file: Option<PathBuf>,
     /// Directory of PEM files with CA certificates.
     pub ca_path: Option<PathBuf>,
@@ -33,7 +34,8 @@ pub struct TlsSettings {
     pub key_file: Option<PathBuf>,
     /// Expected name in the server's certificate, if it differs from the hostname.
     pub server_name: String,
-    /// Accept any certificate. This is insecure; only use it for tests and for checks that request it.
+    /// Accept any certificate. This is insecure; only use it for tests and for checks that request
+    /// it.
     pub skip_verify: bool,
 }
 
@@ -116,7 +118,10 @@ pub fn read_authorities(file: Option<&Path>, dir: Option<&Path>) -> Result<Autho
             }
         }
         if paths.len() > CA_FILES_MAX {
-            return Err(TlsError::Refused(format!("more than {CA_FILES_MAX} files in {}", dir.display())));
+            return Err(TlsError::Refused(format!(
+                "more than {CA_FILES_MAX} files in {}",
+                dir.display()
+            )));
         }
         paths.sort();
     }
@@ -133,7 +138,8 @@ pub fn read_authorities(file: Option<&Path>, dir: Option<&Path>) -> Result<Autho
     Ok(found)
 }
 
-/// Returns the CA certificates of the system; empty if it has none, as in a minimal container image.
+/// Returns the CA certificates of the system; empty if it has none, as in a minimal container
+/// image.
 fn system_authorities() -> Authorities {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -141,8 +147,8 @@ fn system_authorities() -> Authorities {
 }
 
 impl TlsSettings {
-    /// Returns the TLS configuration for connections with one of these ALPN protocols (`h2`), or without ALPN if the
-    /// list is empty.
+    /// Returns the TLS configuration for connections with one of these ALPN protocols (`h2`), or
+    /// without ALPN if the list is empty.
     ///
     /// # Errors
     /// If a file cannot be used.
@@ -155,19 +161,22 @@ impl TlsSettings {
         let trust = match (self.skip_verify, &self.ca_file, &self.ca_path) {
             (true, ..) => ServerTrust::any(provider),
             (false, None, None) => ServerTrust::new(provider, system_authorities(), Names::OfHost),
-            (false, file, dir) => {
-                ServerTrust::new(provider, read_authorities(file.as_deref(), dir.as_deref())?, Names::OfHost)
-            }
+            (false, file, dir) => ServerTrust::new(
+                provider,
+                read_authorities(file.as_deref(), dir.as_deref())?,
+                Names::OfHost,
+            ),
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
         let mut config = match (&self.cert_file, &self.key_file) {
             (None, None) => builder.with_no_client_auth(),
-            (Some(cert), Some(key)) => {
-                builder.with_client_auth_cert(read_certificates(cert)?, read_key(key)?).map_err(refused)?
-            }
+            (Some(cert), Some(key)) => builder
+                .with_client_auth_cert(read_certificates(cert)?, read_key(key)?)
+                .map_err(refused)?,
             _ => return Err(TlsError::HalfAnIdentity),
         };
-        config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        config.alpn_protocols =
+            protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         Ok(Arc::new(config))
     }
 }

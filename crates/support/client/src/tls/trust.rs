@@ -1,8 +1,9 @@
 //! Certificate verification with webpki, and one exception.
 //!
-//! webpki rejects a CA certificate that is used as a server or client certificate. Many small installations use one
-//! self-signed certificate for both purposes, which Go accepts. It is therefore also accepted here if it is one of the
-//! trusted CA certificates. This is safe, because the owner of its key could sign any certificate anyway.
+//! webpki rejects a CA certificate that is used as a server or client certificate. Many small
+//! installations use one self-signed certificate for both purposes, which Go accepts. It is
+//! therefore also accepted here if it is one of the trusted CA certificates. This is safe, because
+//! the owner of its key could sign any certificate anyway.
 
 use std::sync::Arc;
 
@@ -11,7 +12,10 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::TlsError;
@@ -59,7 +63,8 @@ impl Authorities {
         &self.certificates
     }
 
-    /// Returns the verifier for client certificates. `optional` accepts clients without a certificate.
+    /// Returns the verifier for client certificates. `optional` accepts clients without a
+    /// certificate.
     ///
     /// # Errors
     /// If there are no CA certificates.
@@ -68,14 +73,21 @@ impl Authorities {
         provider: Arc<CryptoProvider>,
         optional: bool,
     ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots.clone()), provider);
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots.clone()), provider);
         let builder = if optional { builder.allow_unauthenticated() } else { builder };
         let strict = builder.build().map_err(|error| TlsError::Refused(error.to_string()))?;
         Ok(Arc::new(ClientTrust { strict, authorities: self }))
     }
 
-    /// Checks a certificate rejected by webpki again: a trusted CA certificate is accepted while it is valid.
-    fn verify_self_signed(&self, refused: Error, presented: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+    /// Checks a certificate rejected by webpki again: a trusted CA certificate is accepted while it
+    /// is valid.
+    fn verify_self_signed(
+        &self,
+        refused: Error,
+        presented: &CertificateDer<'_>,
+        now: UnixTime,
+    ) -> Result<(), Error> {
         let is_authority = refused.to_string().contains("CaUsedAsEndEntity");
         if !is_authority {
             return Err(refused);
@@ -85,7 +97,8 @@ impl Authorities {
                         certificate of its own, made without CA:TRUE";
             return Err(Error::General(text.to_owned()));
         }
-        let time = validity(presented).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        let time =
+            validity(presented).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
         let now = now.as_secs().cast_signed();
         let wrong = match () {
             () if now < time.from => CertificateError::NotValidYet,
@@ -119,14 +132,15 @@ pub struct ServerTrust {
 }
 
 impl ServerTrust {
-    /// Creates a verifier that accepts certificates signed by these authorities. Without any, it rejects all
-    /// certificates.
+    /// Creates a verifier that accepts certificates signed by these authorities. Without any, it
+    /// rejects all certificates.
     #[must_use]
     pub fn new(provider: Arc<CryptoProvider>, authorities: Authorities, names: Names) -> Self {
         Self { provider, policy: Policy::Authorities(authorities, names) }
     }
 
-    /// Creates a verifier that accepts any certificate, but still checks that the server has its key.
+    /// Creates a verifier that accepts any certificate, but still checks that the server has its
+    /// key.
     #[must_use]
     pub fn any(provider: Arc<CryptoProvider>) -> Self {
         Self { provider, policy: Policy::Anyone }
@@ -142,15 +156,24 @@ impl ServerCertVerifier for ServerTrust {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Policy::Authorities(authorities, names) = &self.policy else { return Ok(ServerCertVerified::assertion()) };
+        let Policy::Authorities(authorities, names) = &self.policy else {
+            return Ok(ServerCertVerified::assertion());
+        };
         if authorities.is_empty() {
-            let text = "no certificate authorities are known on this system; name a ca_file or a ca_path";
+            let text =
+                "no certificate authorities are known on this system; name a ca_file or a ca_path";
             return Err(Error::General(text.to_owned()));
         }
         let parsed = ParsedCertificate::try_from(presented)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &authorities.roots, chain, now, algorithms)
-            .or_else(|refused| authorities.verify_self_signed(refused, presented, now))?;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &authorities.roots,
+            chain,
+            now,
+            algorithms,
+        )
+        .or_else(|refused| authorities.verify_self_signed(refused, presented, now))?;
         match names {
             Names::OfHost => verify_server_name(&parsed, name)?,
             Names::Any => {}
@@ -164,7 +187,12 @@ impl ServerCertVerifier for ServerTrust {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            certificate,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -173,7 +201,12 @@ impl ServerCertVerifier for ServerTrust {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            certificate,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -204,7 +237,9 @@ impl ClientCertVerifier for ClientTrust {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.strict.verify_client_cert(presented, chain, now).or_else(|refused| {
-            self.authorities.verify_self_signed(refused, presented, now).map(|()| ClientCertVerified::assertion())
+            self.authorities
+                .verify_self_signed(refused, presented, now)
+                .map(|()| ClientCertVerified::assertion())
         })
     }
 

@@ -40,7 +40,10 @@ mod tests {
     #[test]
     fn a_period_has_a_length_and_a_remaining_time() {
         let period = Validity { from: 10, until: 70 };
-        assert_eq!((period.length(), period.left(40)), (Duration::from_secs(60), Duration::from_secs(30)));
+        assert_eq!(
+            (period.length(), period.left(40)),
+            (Duration::from_secs(60), Duration::from_secs(30))
+        );
         assert_eq!(period.left(i64::MAX), Duration::ZERO);
         assert_eq!(validity(b"no certificate"), None);
     }

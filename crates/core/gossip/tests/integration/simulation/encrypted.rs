@@ -8,7 +8,12 @@ use super::{cluster, seconds, seeds};
 
 fn key_question(verb: &str, key: &[u8]) -> QueryRequest {
     let payload = SerfMessage::KeyRequest { key: key.to_vec() }.encode();
-    QueryRequest { name: format!("_serf_{verb}"), payload, relay_factor: 2, ..QueryRequest::default() }
+    QueryRequest {
+        name: format!("_serf_{verb}"),
+        payload,
+        relay_factor: 2,
+        ..QueryRequest::default()
+    }
 }
 
 /// Sends a query from the first node and waits for its end.
@@ -20,8 +25,9 @@ fn send_query(world: &mut World, question: QueryRequest) -> QueryResponses {
 }
 
 fn succeeded(responses: &QueryResponses) -> usize {
-    let fine =
-        |payload: &&Vec<u8>| matches!(SerfMessage::decode(payload), Ok(SerfMessage::KeyResponse { result: true, .. }));
+    let fine = |payload: &&Vec<u8>| {
+        matches!(SerfMessage::decode(payload), Ok(SerfMessage::KeyResponse { result: true, .. }))
+    };
     responses.responses.values().filter(fine).count()
 }
 
@@ -31,7 +37,11 @@ fn all_nodes_respond_to_a_query_despite_packet_loss() {
         let mut world = cluster(seed, 30, 0.1);
         let responses = send_query(
             &mut world,
-            QueryRequest { name: "anything".to_owned(), relay_factor: 3, ..QueryRequest::default() },
+            QueryRequest {
+                name: "anything".to_owned(),
+                relay_factor: 3,
+                ..QueryRequest::default()
+            },
         );
         println!("seed {seed}: {} of {} acks", responses.acks.len(), responses.asked);
         assert_eq!(responses.asked, 30);
@@ -62,14 +72,19 @@ fn keys_are_rotated_while_a_node_is_down_and_it_comes_back() {
             let responses = send_query(&mut world, key_question(verb, &new));
             assert_eq!((responses.asked, succeeded(&responses)), (7, 7), "{verb}: {responses:?}");
         }
-        // The node missed the change: it still encrypts with the old key, but can decrypt with the new one.
+        // The node missed the change: it still encrypts with the old key, but can decrypt with the
+        // new one.
         let first = world.nodes[0].addr;
         world.keys = vec![old.clone(), new.clone()];
         let back = world.start("node-005");
         world.with(back, |core, now| core.join(now, first));
         world.run_until(seconds(60), "back", |w| w.all_see_alive(8));
         let responses = send_query(&mut world, key_question("remove-key", &old));
-        assert_eq!(succeeded(&responses), 7, "the one that encrypts with it refuses: {responses:?}");
+        assert_eq!(
+            succeeded(&responses),
+            7,
+            "the one that encrypts with it refuses: {responses:?}"
+        );
         assert_eq!(world.nodes[0].core.as_ref().expect("runs").keys(), vec![new]);
     }
 }
@@ -113,7 +128,9 @@ fn nodes_of_another_datacenter_or_with_a_duplicate_id_are_rejected() {
 
     // The ID becomes available when the node that had it is gone.
     world.kill(1);
-    world.run_until(seconds(60), "death known", |w| w.view(0, "node-001").is_some_and(|m| m.status == Status::Failed));
+    world.run_until(seconds(60), "death known", |w| {
+        w.view(0, "node-001").is_some_and(|m| m.status == Status::Failed)
+    });
     world.with(copy, |core, now| core.join(now, first));
     world.run_until(seconds(20), "taken in", |w| w.view(0, "copy").is_some());
 }

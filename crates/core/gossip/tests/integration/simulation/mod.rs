@@ -30,7 +30,10 @@ fn cluster(seed: u64, count: usize, loss: f64) -> World {
 fn gather(mut world: World, seed: u64, count: usize) -> World {
     world.boot(count);
     let took = world.run_until(seconds(120), "all see all", |w| w.all_see_alive(count));
-    println!("seed {seed}: {count} nodes, loss {}: all see all {took:?} after the last start", world.loss);
+    println!(
+        "seed {seed}: {count} nodes, loss {}: all see all {took:?} after the last start",
+        world.loss
+    );
     world
 }
 
@@ -48,7 +51,8 @@ fn a_hundred_nodes_join_and_detect_failures_and_leaves() {
         assert!(rate <= 2.2, "idle cluster sends {rate} datagrams/s/node");
 
         world.with(3, |core, now| core.leave(now));
-        let took = world.run_until(seconds(15), "leave known", |w| w.all_see("node-003", Status::Left));
+        let took =
+            world.run_until(seconds(15), "leave known", |w| w.all_see("node-003", Status::Left));
         println!("seed {seed}: leave known to all after {took:?}");
         assert_eq!(world.failures(quiet), []);
 
@@ -67,7 +71,8 @@ fn a_hundred_nodes_join_and_detect_failures_and_leaves() {
         world.with(1, |core, now| core.user_event(now, "deploy", b"1", false)).unwrap();
         world.run(seconds(3));
         for node in world.running() {
-            let got = |e: &(_, PoolEvent)| matches!(&e.1, PoolEvent::UserEvent(u) if u.name == "deploy");
+            let got =
+                |e: &(_, PoolEvent)| matches!(&e.1, PoolEvent::UserEvent(u) if u.name == "deploy");
             assert_eq!(world.nodes[node].events.iter().filter(|e| got(e)).count(), 1);
         }
     }
@@ -82,7 +87,8 @@ fn packet_loss_alone_causes_no_failures() {
             world.run(seconds(90));
             assert_eq!(world.failures(since), [], "seed {seed}, loss {loss}");
             world.kill(7);
-            let took = world.run_until(seconds(60), "death known", |w| w.all_see("node-007", Status::Failed));
+            let took = world
+                .run_until(seconds(60), "death known", |w| w.all_see("node-007", Status::Failed));
             println!("seed {seed}: loss {loss}: kill known to all after {took:?}");
         }
     }
@@ -95,8 +101,9 @@ fn a_healed_partition_becomes_one_cluster_again() {
         for node in 0..20 {
             world.nodes[node].side = 1;
         }
-        let took = world
-            .run_until(seconds(90), "split", |w| (0..20).all(|i| (20..50).all(|j| !alive(w, i, j) && !alive(w, j, i))));
+        let took = world.run_until(seconds(90), "split", |w| {
+            (0..20).all(|i| (20..50).all(|j| !alive(w, i, j) && !alive(w, j, i)))
+        });
         println!("seed {seed}: both sides alone after {took:?}");
         for node in 0..20 {
             world.nodes[node].side = 0;
@@ -124,7 +131,9 @@ fn a_node_back_at_a_new_address_is_accepted_at_once() {
             world.with(back, |core, now| core.join(now, through));
             let moved = world.nodes[back].addr;
             let took = world.run_until(seconds(5), "new address known", |w| {
-                w.running().into_iter().all(|i| w.view(i, "node-005").is_some_and(|m| m.addr == moved))
+                w.running()
+                    .into_iter()
+                    .all(|i| w.view(i, "node-005").is_some_and(|m| m.addr == moved))
             });
             println!("seed {seed}: loss {loss}: new address known to all after {took:?}");
             world.run(seconds(30));
@@ -153,8 +162,8 @@ fn all_nodes_rejoin_after_a_restart_with_swapped_addresses() {
     }
 }
 
-/// Simulates the deletion of all server pods in Kubernetes: nodes with the same names and IDs return at new addresses
-/// and know the address of one remaining member.
+/// Simulates the deletion of all server pods in Kubernetes: nodes with the same names and IDs
+/// return at new addresses and know the address of one remaining member.
 #[test]
 fn servers_that_failed_together_return_at_new_addresses() {
     for seed in seeds(3) {
@@ -186,7 +195,8 @@ fn a_slow_node_causes_no_false_failures() {
         world.nodes[4].lag = seconds(3);
         world.run(seconds(60));
         assert!(world.nodes[4].core.as_ref().unwrap().health_score() > 0, "it doubts itself");
-        let wrong: Vec<_> = world.failures(since).into_iter().filter(|(_, victim)| victim != "node-004").collect();
+        let wrong: Vec<_> =
+            world.failures(since).into_iter().filter(|(_, victim)| victim != "node-004").collect();
         assert_eq!(wrong, [], "seed {seed}");
         world.nodes[4].lag = Duration::ZERO;
         world.run_until(seconds(60), "recovered", |w| w.all_see_alive(50));
@@ -202,9 +212,9 @@ fn tags_reach_all_nodes_and_the_newest_ones_apply() {
         world.run(Duration::from_millis(100));
     }
     world.run_until(seconds(10), "tags known", |w| {
-        w.running()
-            .into_iter()
-            .all(|i| w.view(i, "node-003").is_some_and(|m| m.tags.get("round").is_some_and(|r| r == "4")))
+        w.running().into_iter().all(|i| {
+            w.view(i, "node-003").is_some_and(|m| m.tags.get("round").is_some_and(|r| r == "4"))
+        })
     });
 }
 

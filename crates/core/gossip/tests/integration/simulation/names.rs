@@ -23,7 +23,8 @@ fn a_new_node_with_the_name_of_a_member_must_leave() {
             let newcomer = world.start_tagged("node-003", &[("id", "another id")]);
             let through = world.nodes[6].addr;
             world.with(newcomer, |core, now| core.join(now, through));
-            let took = world.run_until(seconds(90), "the newcomer lost", |w| lost_to(w, newcomer).is_some());
+            let took = world
+                .run_until(seconds(90), "the newcomer lost", |w| lost_to(w, newcomer).is_some());
             println!("seed {seed}: loss {loss}: the newcomer knows after {took:?}");
             assert_eq!(lost_to(&world, newcomer), Some(owner));
             world.kill(newcomer);
@@ -44,7 +45,9 @@ fn the_larger_of_two_merged_clusters_keeps_the_name() {
     for seed in seeds(4) {
         let mut world = World::new(seed, Timing::lan(), 0.0);
         world.allows_duplicate_names = true;
-        for (side, names) in [(0, ["a1", "a2", "a3", "a4", "a5", "same"].as_slice()), (1, &["b1", "b2", "same"])] {
+        for (side, names) in
+            [(0, ["a1", "a2", "a3", "a4", "a5", "same"].as_slice()), (1, &["b1", "b2", "same"])]
+        {
             let first = world.nodes.len();
             for name in names {
                 let node = world.start_tagged(name, &[("id", &format!("{name} of {side}"))]);

@@ -22,7 +22,8 @@ fn new_node() -> GossipCore {
     GossipCore::new(&config, None, Time::ZERO).unwrap()
 }
 
-/// Returns a node that has joined a pool of this size. Nothing that it sends afterwards is answered.
+/// Returns a node that has joined a pool of this size. Nothing that it sends afterwards is
+/// answered.
 fn joined(members: usize) -> GossipCore {
     let (mut world, mut node) = (World::new(1, Timing::lan(), 0.0), new_node());
     world.assemble(members, &[]);

@@ -1,5 +1,5 @@
-//! Simulated network in virtual time: one event queue, one seed, one thread. Datagrams are lost and delayed; streams
-//! are delayed, refused by dead processes and dropped by partitions.
+//! Simulated network in virtual time: one event queue, one seed, one thread. Datagrams are lost and
+//! delayed; streams are delayed, refused by dead processes and dropped by partitions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use gossip::wire::stream::{Frame, FrameReader};
 use gossip::{
-    Admission, CoreConfig, Encryption, GossipCore, Keyring, Member, Output, PoolEvent, QueryId, QueryResponses, Status,
-    StreamId, Time, Timing,
+    Admission, CoreConfig, Encryption, GossipCore, Keyring, Member, Output, PoolEvent, QueryId,
+    QueryResponses, Status, StreamId, Time, Timing,
 };
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -113,11 +113,17 @@ impl World {
     /// Starts a process with these tags at a new address.
     pub fn start_tagged(&mut self, name: &str, tags: &[(&str, &str)]) -> usize {
         let index = self.nodes.len();
-        let addr = SocketAddr::from((Ipv4Addr::new(10, 0, (index / 250) as u8, (index % 250) as u8), 8301));
+        let addr = SocketAddr::from((
+            Ipv4Addr::new(10, 0, (index / 250) as u8, (index % 250) as u8),
+            8301,
+        ));
         let config = CoreConfig {
             name: name.to_owned(),
             advertise: addr,
-            tags: tags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
+            tags: tags
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+                .collect(),
             timing: self.timing.clone(),
             seed: self.rng.random(),
             admission: self.admission.clone(),
@@ -153,8 +159,8 @@ impl World {
         }
     }
 
-    /// Starts `count` nodes that know each other. The `movable` ones have an ID, which allows them to change their
-    /// address immediately.
+    /// Starts `count` nodes that know each other. The `movable` ones have an ID, which allows them
+    /// to change their address immediately.
     pub fn assemble(&mut self, count: usize, movable: &[usize]) {
         for index in 0..count {
             let name = format!("node-{index:05}");
@@ -164,7 +170,8 @@ impl World {
                 self.start_tagged(&name, &AGENT_TAGS)
             };
         }
-        let members: Vec<_> = self.nodes.iter().flat_map(|node| node.core.as_ref().map(GossipCore::local)).collect();
+        let members: Vec<_> =
+            self.nodes.iter().flat_map(|node| node.core.as_ref().map(GossipCore::local)).collect();
         for node in &mut self.nodes {
             node.core.as_mut().expect("just started").acquaint(&members);
             node.others = Some((Status::Alive, 1));
@@ -201,7 +208,12 @@ impl World {
     }
 
     /// Runs until `done` returns true, checking every 50 ms. Returns the elapsed time.
-    pub fn run_until(&mut self, limit: Duration, what: &str, done: impl Fn(&mut World) -> bool) -> Duration {
+    pub fn run_until(
+        &mut self,
+        limit: Duration,
+        what: &str,
+        done: impl Fn(&mut World) -> bool,
+    ) -> Duration {
         let started = self.now;
         while !done(self) {
             assert!(self.now - started < limit, "{what}: not within {limit:?}");
@@ -211,7 +223,9 @@ impl World {
     }
 
     pub fn running(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|i| self.nodes[*i].core.is_some() && !self.nodes[*i].left).collect()
+        (0..self.nodes.len())
+            .filter(|i| self.nodes[*i].core.is_some() && !self.nodes[*i].left)
+            .collect()
     }
 
     /// Returns the member `name` as seen by `observer`.
@@ -278,7 +292,10 @@ impl World {
                 let may_be_unreadable = self.mixed_keys;
                 if let Some(core) = &mut self.nodes[node].core {
                     let read = core.on_datagram(now, from, &bytes);
-                    assert!(read.is_ok() || may_be_unreadable, "our own datagrams are readable: {read:?}");
+                    assert!(
+                        read.is_ok() || may_be_unreadable,
+                        "our own datagrams are readable: {read:?}"
+                    );
                 }
                 self.settle(node);
             }
@@ -295,7 +312,14 @@ impl World {
         }
     }
 
-    fn serve(&mut self, from: usize, stream: StreamId, to: SocketAddr, bytes: &[u8], deadline: Time) {
+    fn serve(
+        &mut self,
+        from: usize,
+        stream: StreamId,
+        to: SocketAddr,
+        bytes: &[u8],
+        deadline: Time,
+    ) {
         let now = self.now;
         let frame = FrameReader::new().push(bytes).expect("our own frames are readable");
         let Some(node) = self.node_at(self.nodes[from].addr, to) else {
@@ -316,7 +340,8 @@ impl World {
             None => Err("connection refused".to_owned()),
         };
         let at = now + self.latency() + self.nodes[from].lag;
-        let (at, reply) = if at > deadline { (deadline, Err("timed out".to_owned())) } else { (at, reply) };
+        let (at, reply) =
+            if at > deadline { (deadline, Err("timed out".to_owned())) } else { (at, reply) };
         self.push(at, Event::Reply { to: from, stream, reply });
     }
 
@@ -346,7 +371,11 @@ impl World {
         let from = self.nodes[node].addr;
         match output {
             Output::Datagram { to, bytes } => {
-                assert!(bytes.len() <= gossip::limits::DATAGRAM_BYTES_MAX, "datagram of {}", bytes.len());
+                assert!(
+                    bytes.len() <= gossip::limits::DATAGRAM_BYTES_MAX,
+                    "datagram of {}",
+                    bytes.len()
+                );
                 self.datagrams += 1;
                 if self.rng.random_bool(self.loss) {
                     return;
@@ -368,8 +397,12 @@ impl World {
             Output::LeaveDone => {
                 self.nodes[node].left = true;
             }
-            Output::Answered { query, responses } => self.nodes[node].responses.push((query, responses)),
-            Output::StoreKeys { change } => self.with(node, |core, now| core.keys_stored(now, change, Ok(()))),
+            Output::Answered { query, responses } => {
+                self.nodes[node].responses.push((query, responses))
+            }
+            Output::StoreKeys { change } => {
+                self.with(node, |core, now| core.keys_stored(now, change, Ok(())))
+            }
             Output::Joined { .. } | Output::ForceLeaveDone { .. } => {}
         }
     }
@@ -385,7 +418,9 @@ impl World {
             PoolEvent::Conflict { known, claimed } => {
                 panic!("{} sees {} at {claimed} too", self.nodes[node].name, known.name)
             }
-            PoolEvent::UserEvent(_) | PoolEvent::NameLost { .. } | PoolEvent::Cloned { .. } => return,
+            PoolEvent::UserEvent(_) | PoolEvent::NameLost { .. } | PoolEvent::Cloned { .. } => {
+                return;
+            }
         };
         let Node { statuses, others, .. } = &mut self.nodes[node];
         if let Some((before, incarnation)) = statuses.get(&*member.name).copied().or(*others) {

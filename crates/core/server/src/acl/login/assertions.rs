@@ -1,7 +1,8 @@
-//! Claim assertions for `auto_config`: filter expressions in which `${node}` is replaced with the agent's node name.
+//! Claim assertions for `auto_config`: filter expressions in which `${node}` is replaced with the
+//! agent's node name.
 //!
-//! The node name is provided by an unauthenticated client. An expression can only contain it as an [`AgentName`], which
-//! has no characters with a special meaning in expressions.
+//! The node name is provided by an unauthenticated client. An expression can only contain it as an
+//! [`AgentName`], which has no characters with a special meaning in expressions.
 
 use crate::request::{RequestError, failure};
 use filter::{Filter, JsonRow};
@@ -26,11 +27,14 @@ impl AgentName {
     /// Returns an error if a name contains characters other than letters, digits, `-` and `_`.
     pub fn new(node: &str, segment: &str) -> Result<Self, RequestError> {
         let is_plain = |text: &str| {
-            text.len() <= NAME_MAX && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            text.len() <= NAME_MAX
+                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         for (what, name) in [("node", node), ("segment", segment)] {
             if !is_plain(name) {
-                return Err(failure!("invalid {what} name {name:?}: only letters, digits, '-' and '_' are allowed"));
+                return Err(failure!(
+                    "invalid {what} name {name:?}: only letters, digits, '-' and '_' are allowed"
+                ));
             }
         }
         if node.is_empty() {
@@ -82,7 +86,9 @@ impl Assertions {
         let row = JsonRow { value: &identity.fields, schema: &method::JWT };
         for expression in &self.0 {
             if !read(&name.within(expression)?)?.matches_certainly(&row) {
-                return Err(failure!("the JWT does not satisfy the claim assertion {expression:?}"));
+                return Err(failure!(
+                    "the JWT does not satisfy the claim assertion {expression:?}"
+                ));
             }
         }
         Ok(())
@@ -103,7 +109,10 @@ mod tests {
     use super::*;
 
     fn claims(node: &str) -> Identity {
-        Identity { fields: json!({"value": {"node": node}, "list": {"groups": ["a"]}}), variables: BTreeMap::new() }
+        Identity {
+            fields: json!({"value": {"node": node}, "list": {"groups": ["a"]}}),
+            variables: BTreeMap::new(),
+        }
     }
 
     #[test]
@@ -119,13 +128,21 @@ mod tests {
 
     #[test]
     fn expressions_are_validated_at_startup() {
-        let wrong = |text: &str| Assertions::new(vec![text.to_owned()]).expect_err("a wrong one").message;
-        assert!(wrong("value.x ==").starts_with("claim_assertion \"value.x ==\" is invalid: 1:11 (10): "));
-        assert!(wrong("value.x == \"${zz}\"").ends_with("is invalid: 1:15: unknown variable accessed: zz"));
+        let wrong =
+            |text: &str| Assertions::new(vec![text.to_owned()]).expect_err("a wrong one").message;
+        assert!(
+            wrong("value.x ==")
+                .starts_with("claim_assertion \"value.x ==\" is invalid: 1:11 (10): ")
+        );
+        assert!(
+            wrong("value.x == \"${zz}\"")
+                .ends_with("is invalid: 1:15: unknown variable accessed: zz")
+        );
     }
 
     proptest! {
-        /// For any agent name, an assertion about the node only matches the claim with exactly this name.
+        /// For any agent name, an assertion about the node only matches the claim with exactly this
+        /// name.
         #[test]
         fn no_name_talks_its_way_in(node in ".{0,12}|[a-z]{1,3}\" (or|and) \"?[a-z ]{0,9}(==|!=)? ?\"?[a-z]{0,3}", claimed in "[a-z]{1,4}") {
             let rules = Assertions::new(vec!["value.node == \"${node}\"".to_owned()]).expect("a good one");

@@ -28,7 +28,10 @@ pub enum BindNameError {
 ///
 /// # Errors
 /// Returns an error if the text cannot be parsed or contains an unknown variable.
-pub fn interpolate(text: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String, BindNameError> {
+pub fn interpolate(
+    text: &str,
+    value: &dyn Fn(&str) -> Option<String>,
+) -> Result<String, BindNameError> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.find("${") {
@@ -44,13 +47,16 @@ pub fn interpolate(text: &str, value: &dyn Fn(&str) -> Option<String>) -> Result
         let inside = &after[..end];
         let name = inside.trim();
         let column = text.len() - after.len() + (inside.len() - inside.trim_start().len()) + 1;
-        if let Some((function, _)) = name.split_once('(').filter(|(function, _)| is_variable(function)) {
+        if let Some((function, _)) =
+            name.split_once('(').filter(|(function, _)| is_variable(function))
+        {
             return Err(BindNameError::Function { column, name: function.to_owned() });
         }
         if !is_variable(name) {
             return Err(BindNameError::Syntax);
         }
-        let found = value(name).ok_or_else(|| BindNameError::Variable { column, name: name.to_owned() })?;
+        let found =
+            value(name).ok_or_else(|| BindNameError::Variable { column, name: name.to_owned() })?;
         out.push_str(&found);
         rest = &after[end + 1..];
     }
@@ -59,7 +65,8 @@ pub fn interpolate(text: &str, value: &dyn Fn(&str) -> Option<String>) -> Result
 }
 
 fn is_variable(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '*'))
+    !text.is_empty()
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '*'))
 }
 
 #[cfg(test)]
@@ -82,7 +89,10 @@ mod tests {
     #[test]
     fn errors_contain_the_position() {
         assert_eq!(with("x-${bad}"), Err("1:5: unknown variable accessed: bad".to_owned()));
-        assert_eq!(with("${upper(value.name)}"), Err("1:3: unknown function called: upper".to_owned()));
+        assert_eq!(
+            with("${upper(value.name)}"),
+            Err("1:3: unknown function called: upper".to_owned())
+        );
         for text in ["x-${value.name", "${}", "${a b}", "${é}"] {
             assert_eq!(with(text), Err("parse error: syntax error".to_owned()), "{text}");
         }

@@ -1,5 +1,5 @@
-//! Parsed `Config` of an auth method. It is validated completely when it is written, and never refers to files:
-//! certificates and keys are in PEM format.
+//! Parsed `Config` of an auth method. It is validated completely when it is written, and never
+//! refers to files: certificates and keys are in PEM format.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,10 @@ use model::{AclAuthMethod, Json, Token};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
-pub(super) static JWT: Schema = Schema(&[("value", Kind::Map(&Kind::Text)), ("list", Kind::Map(&Kind::Texts))]);
-static SERVICE_ACCOUNT: Schema = Schema(&[("namespace", Kind::Text), ("name", Kind::Text), ("uid", Kind::Text)]);
+pub(super) static JWT: Schema =
+    Schema(&[("value", Kind::Map(&Kind::Text)), ("list", Kind::Map(&Kind::Texts))]);
+static SERVICE_ACCOUNT: Schema =
+    Schema(&[("namespace", Kind::Text), ("name", Kind::Text), ("uid", Kind::Text)]);
 static KUBERNETES: Schema = Schema(&[("serviceaccount", Kind::Struct(&SERVICE_ACCOUNT))]);
 
 /// Validated auth method.
@@ -30,10 +32,11 @@ pub enum Method {
 pub enum KeySource {
     /// Keys in the configuration.
     Static(Keys),
-    /// URL of a key set, with the certificate authorities (PEM) for its server. If they are empty, those of the system
-    /// are used.
+    /// URL of a key set, with the certificate authorities (PEM) for its server. If they are empty,
+    /// those of the system are used.
     Url(String, String),
-    /// URL of an issuer with a discovery document, with the certificate authorities as for [`Self::Url`].
+    /// URL of an issuer with a discovery document, with the certificate authorities as for
+    /// [`Self::Url`].
     Discovery(String, String),
 }
 
@@ -131,8 +134,14 @@ const TOKEN_FIELDS: &[&str] = &[
     "NotBeforeLeeway",
     "ClockSkewLeeway",
 ];
-const OIDC_FIELDS: &[&str] =
-    &["OIDCClientID", "OIDCClientSecret", "AllowedRedirectURIs", "OIDCScopes", "OIDCACRValues", "VerboseOIDCLogging"];
+const OIDC_FIELDS: &[&str] = &[
+    "OIDCClientID",
+    "OIDCClientSecret",
+    "AllowedRedirectURIs",
+    "OIDCScopes",
+    "OIDCACRValues",
+    "VerboseOIDCLogging",
+];
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -155,15 +164,22 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> 
     Ok(if nanos > 0 { (nanos / 1_000_000_000).max(1) } else { nanos.signum() })
 }
 
-fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Result<T, RequestError> {
-    let wrong =
-        |reason: String| failure!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {reason}");
+fn decode<T: DeserializeOwned + Default>(
+    config: &Json,
+    known: &[&[&str]],
+) -> Result<T, RequestError> {
+    let wrong = |reason: String| {
+        failure!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {reason}")
+    };
     if config.is_null() {
         return Ok(T::default());
     }
     let fields = config.as_object().ok_or_else(|| wrong("it is not an object".to_owned()))?;
-    let is_known = |name: &String| known.iter().copied().flatten().any(|field| lenient::same_name(field, name));
-    let unknown: Vec<&str> = fields.keys().filter(|name| !is_known(name)).map(String::as_str).collect();
+    let is_known = |name: &String| {
+        known.iter().copied().flatten().any(|field| lenient::same_name(field, name))
+    };
+    let unknown: Vec<&str> =
+        fields.keys().filter(|name| !is_known(name)).map(String::as_str).collect();
     if !unknown.is_empty() {
         return Err(wrong(format!("'' has invalid keys: {}", unknown.join(", "))));
     }
@@ -186,7 +202,10 @@ impl Method {
                 Ok(Self::Jwt(jwt_method(&config)?))
             }
             "oidc" => oidc_method(&decode(&method.config, &[TOKEN_FIELDS, OIDC_FIELDS])?),
-            "kubernetes" => kubernetes_method(decode(&method.config, &[&["Host", "CACert", "ServiceAccountJWT"]])?),
+            "kubernetes" => kubernetes_method(decode(
+                &method.config,
+                &[&["Host", "CACert", "ServiceAccountJWT"]],
+            )?),
             _ => Err(failure!("Invalid Auth Method: Type should be one of: [jwt kubernetes oidc]")),
         }
     }
@@ -219,13 +238,20 @@ fn jwt_method(config: &JwtConfig) -> Result<JwtMethod, RequestError> {
     let keys = match (pems, &*config.key_set, &*config.discovery) {
         ([_, ..], "", "") => {
             let read = |(at, pem): (usize, &String)| {
-                PublicKey::from_pem(pem)
-                    .map_err(|error| invalid(format!("error parsing public key JWTValidationPubKeys[{at}]: {error}")))
+                PublicKey::from_pem(pem).map_err(|error| {
+                    invalid(format!("error parsing public key JWTValidationPubKeys[{at}]: {error}"))
+                })
             };
-            KeySource::Static(Keys::unnamed(pems.iter().enumerate().map(read).collect::<Result<_, _>>()?))
+            KeySource::Static(Keys::unnamed(
+                pems.iter().enumerate().map(read).collect::<Result<_, _>>()?,
+            ))
         }
-        ([], url, "") if !url.is_empty() => KeySource::Url(url.to_owned(), config.key_set_ca.clone()),
-        ([], "", issuer) if !issuer.is_empty() => KeySource::Discovery(issuer.to_owned(), config.discovery_ca.clone()),
+        ([], url, "") if !url.is_empty() => {
+            KeySource::Url(url.to_owned(), config.key_set_ca.clone())
+        }
+        ([], "", issuer) if !issuer.is_empty() => {
+            KeySource::Discovery(issuer.to_owned(), config.discovery_ca.clone())
+        }
         _ => {
             return Err(invalid(
                 "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\"",
@@ -234,7 +260,10 @@ fn jwt_method(config: &JwtConfig) -> Result<JwtMethod, RequestError> {
     };
     let named = config.algorithms.iter().flatten();
     let algorithms = named
-        .map(|name| Algorithm::parse(name).ok_or_else(|| invalid(format!("Invalid supported algorithm: {name}"))))
+        .map(|name| {
+            Algorithm::parse(name)
+                .ok_or_else(|| invalid(format!("Invalid supported algorithm: {name}")))
+        })
         .collect::<Result<_, _>>()?;
     let mappings = Mappings {
         values: config.claim_mappings.clone().unwrap_or_default(),
@@ -297,8 +326,9 @@ fn kubernetes_method(config: KubernetesConfig) -> Result<Method, RequestError> {
     if token.is_empty() {
         return Err(invalid("Config.ServiceAccountJWT is required"));
     }
-    Unverified::parse(token)
-        .map_err(|error| invalid(format!("Config.ServiceAccountJWT is not a valid JWT: {error}")))?;
+    Unverified::parse(token).map_err(|error| {
+        invalid(format!("Config.ServiceAccountJWT is not a valid JWT: {error}"))
+    })?;
     Ok(Method::Kubernetes(KubernetesMethod {
         host: config.host.trim_end_matches('/').to_owned(),
         ca: config.ca,

@@ -1,7 +1,8 @@
-//! Login: creates a token for a verified identity according to the binding rules of the auth method.
+//! Login: creates a token for a verified identity according to the binding rules of the auth
+//! method.
 //!
-//! Verifying the identity requires network access and is done by the server runtime. This module parses auth methods
-//! and evaluates binding rules without I/O.
+//! Verifying the identity requires network access and is done by the server runtime. This module
+//! parses auth methods and evaluates binding rules without I/O.
 
 mod assertions;
 mod bind_name;
@@ -11,8 +12,8 @@ mod rules;
 use std::collections::BTreeMap;
 
 use model::{
-    AclAuthMethod, AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplateVariables, TemplatedPolicy, Timestamp,
-    Token, parse_nanos,
+    AclAuthMethod, AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplateVariables,
+    TemplatedPolicy, Timestamp, Token, parse_nanos,
 };
 use serde_json::Value;
 use state::{AclCommand, View};
@@ -49,9 +50,12 @@ pub struct Identity {
 
 impl From<jwt::Mapped> for Identity {
     fn from(mapped: jwt::Mapped) -> Self {
-        let fields =
-            Value::from_iter([("value", model::to_value(&mapped.values)), ("list", model::to_value(&mapped.lists))]);
-        let variables = mapped.values.into_iter().map(|(name, text)| (format!("value.{name}"), text)).collect();
+        let fields = Value::from_iter([
+            ("value", model::to_value(&mapped.values)),
+            ("list", model::to_value(&mapped.lists)),
+        ]);
+        let variables =
+            mapped.values.into_iter().map(|(name, text)| (format!("value.{name}"), text)).collect();
         Self { fields, variables }
     }
 }
@@ -61,18 +65,20 @@ impl Identity {
     #[must_use]
     pub fn service_account(namespace: &str, name: &str, uid: &str) -> Self {
         let fields = [("namespace", namespace), ("name", name), ("uid", uid)];
-        let variables =
-            fields.iter().map(|(key, text)| (format!("serviceaccount.{key}"), (*text).to_owned())).collect();
+        let variables = fields
+            .iter()
+            .map(|(key, text)| (format!("serviceaccount.{key}"), (*text).to_owned()))
+            .collect();
         Self { fields: Value::from_iter([("serviceaccount", Value::from_iter(fields))]), variables }
     }
 }
 
-/// Returns the command that creates a token for an identity. `seen` is the auth method with which the identity was
-/// verified.
+/// Returns the command that creates a token for an identity. `seen` is the auth method with which
+/// the identity was verified.
 ///
 /// # Errors
-/// Returns `Permission denied` if no binding rule matches, and `ACL not found` if the auth method has changed since the
-/// verification.
+/// Returns `Permission denied` if no binding rule matches, and `ACL not found` if the auth method
+/// has changed since the verification.
 pub fn token(
     view: &View,
     seen: &AclAuthMethod,
@@ -80,7 +86,8 @@ pub fn token(
     meta: &BTreeMap<String, String>,
     context: &Context<'_>,
 ) -> Result<Prepared, RequestError> {
-    let method = view.acl_auth_method(&seen.name).filter(|now| now.modify_index == seen.modify_index);
+    let method =
+        view.acl_auth_method(&seen.name).filter(|now| now.modify_index == seen.modify_index);
     let method = method.ok_or_else(not_found)?;
     let kind = Method::parse(method)?;
     let mut token = AclToken {
@@ -99,18 +106,25 @@ pub fn token(
         if !rules::selects(&kind, &rule.selector, identity)? {
             continue;
         }
-        // The names of services and nodes are lower case. Only ASCII is folded: the Kelvin sign must not become a `k`.
-        let value = |name: &str| identity.variables.get(name).map(|value| value.to_ascii_lowercase());
+        // The names of services and nodes are lower case. Only ASCII is folded: the Kelvin sign
+        // must not become a `k`.
+        let value =
+            |name: &str| identity.variables.get(name).map(|value| value.to_ascii_lowercase());
         let text = rule.bind_vars.as_ref().map_or(&rule.bind_name, |variables| &variables.name);
         let name = bind_name::interpolate(text, &value);
-        if matches!(&name, Err(bind_name::BindNameError::Variable { name, .. }) if kind.has_variable(name)) {
+        if matches!(&name, Err(bind_name::BindNameError::Variable { name, .. }) if kind.has_variable(name))
+        {
             // The identity does not have that claim.
             continue;
         }
-        let name = name.map_err(|error| failed(format!("cannot compute {:?} bind name: {error}", rule.bind_type)))?;
+        let name = name.map_err(|error| {
+            failed(format!("cannot compute {:?} bind name: {error}", rule.bind_type))
+        })?;
         if !rules::is_bind_name(&rule.bind_type, &name) {
             let kind = &rule.bind_type;
-            return Err(failed(format!("computed {kind:?} bind name for bind target is invalid: {name:?}")));
+            return Err(failed(format!(
+                "computed {kind:?} bind name for bind target is invalid: {name:?}"
+            )));
         }
         match rule.bind_type.as_str() {
             "role" => {
@@ -133,7 +147,9 @@ pub fn token(
                 let datacenter = context.datacenter.to_owned();
                 token.node_identities.push(NodeIdentity { node_name: name, datacenter });
             }
-            _ => token.service_identities.push(ServiceIdentity { service_name: name, datacenters: Vec::new() }),
+            _ => token
+                .service_identities
+                .push(ServiceIdentity { service_name: name, datacenters: Vec::new() }),
         }
     }
     let has_identity = !token.service_identities.is_empty() || !token.node_identities.is_empty();
@@ -147,14 +163,24 @@ pub fn token(
 }
 
 /// Returns the token name according to the template of the auth method.
-fn token_name(method: &AclAuthMethod, kind: &Method, identity: &Identity) -> Result<String, RequestError> {
+fn token_name(
+    method: &AclAuthMethod,
+    kind: &Method,
+    identity: &Identity,
+) -> Result<String, RequestError> {
     let value = |name: &str| match name {
         "auth_method_name" => Some(method.name.clone()),
         "auth_method_type" => Some(method.kind.clone()),
-        _ => identity.variables.get(name).cloned().or_else(|| kind.has_variable(name).then(String::new)),
+        _ => identity
+            .variables
+            .get(name)
+            .cloned()
+            .or_else(|| kind.has_variable(name).then(String::new)),
     };
     let name = bind_name::interpolate(&method.token_name_format, &value);
-    name.map_err(|error| failed(format!("cannot compute the token name of auth method {:?}: {error}", method.name)))
+    name.map_err(|error| {
+        failed(format!("cannot compute the token name of auth method {:?}: {error}", method.name))
+    })
 }
 
 fn description(meta: &BTreeMap<String, String>) -> String {

@@ -21,7 +21,11 @@ const ROLE_NAME_MAX: usize = 256;
 const POLICY_NAME_MAX: usize = 128;
 
 /// Returns whether a rule matches an identity.
-pub(super) fn selects(method: &Method, selector: &str, identity: &Identity) -> Result<bool, RequestError> {
+pub(super) fn selects(
+    method: &Method,
+    selector: &str,
+    identity: &Identity,
+) -> Result<bool, RequestError> {
     if selector.is_empty() {
         return Ok(true);
     }
@@ -66,7 +70,9 @@ pub(in super::super) fn put_binding_rule(
         return Err(failed("Invalid Binding Rule: no AuthMethod is set"));
     }
     let method = view.acl_auth_method(&rule.auth_method);
-    let method = method.ok_or_else(|| failed(format!("cannot find auth method with name {:?}", rule.auth_method)))?;
+    let method = method.ok_or_else(|| {
+        failed(format!("cannot find auth method with name {:?}", rule.auth_method))
+    })?;
     check_rule(&Method::parse(method)?, &rule)?;
     let id = rule.id.clone();
     Ok((Some(AclCommand::PutBindingRule(Box::new(rule))), Subject::BindingRule(id)))
@@ -84,25 +90,40 @@ fn check_rule(method: &Method, rule: &AclBindingRule) -> Result<(), RequestError
         return Err(failed("Invalid Binding Rule: no BindName is set"));
     }
     if rule.bind_type == TEMPLATED && ::acl::Template::find(&rule.bind_name).is_none() {
-        return Err(failed(format!("Invalid Binding Rule: unknown templated policy {:?}", rule.bind_name)));
+        return Err(failed(format!(
+            "Invalid Binding Rule: unknown templated policy {:?}",
+            rule.bind_name
+        )));
     }
     if rule.bind_type != TEMPLATED && rule.bind_vars.is_some() {
-        return Err(failed("Invalid Binding Rule: BindVars can only be set for the BindType \"templated-policy\""));
+        return Err(failed(
+            "Invalid Binding Rule: BindVars can only be set for the BindType \"templated-policy\"",
+        ));
     }
     let any = |name: &str| method.has_variable(name).then(|| "any".to_owned());
     let text = rule.bind_vars.as_ref().map_or(&rule.bind_name, |variables| &variables.name);
-    let name =
-        interpolate(text, &any).map_err(|error| failed(format!("Invalid Binding Rule: invalid BindName: {error}")))?;
-    if is_bind_name(&rule.bind_type, &name) { Ok(()) } else { Err(failed("Invalid Binding Rule: invalid BindName")) }
+    let name = interpolate(text, &any)
+        .map_err(|error| failed(format!("Invalid Binding Rule: invalid BindName: {error}")))?;
+    if is_bind_name(&rule.bind_type, &name) {
+        Ok(())
+    } else {
+        Err(failed("Invalid Binding Rule: invalid BindName"))
+    }
 }
 
-pub(in super::super) fn delete_binding_rule(view: &View, id: &str) -> Result<Prepared, RequestError> {
+pub(in super::super) fn delete_binding_rule(
+    view: &View,
+    id: &str,
+) -> Result<Prepared, RequestError> {
     check_id("binding rule", id)?;
     view.acl_binding_rule(id).ok_or_else(|| nothing_to_delete("binding rule"))?;
     Ok((Some(AclCommand::DeleteBindingRule(id.to_owned())), Subject::DeletedNames))
 }
 
-pub(in super::super) fn put_auth_method(view: &View, given: &AclAuthMethod) -> Result<Prepared, RequestError> {
+pub(in super::super) fn put_auth_method(
+    view: &View,
+    given: &AclAuthMethod,
+) -> Result<Prepared, RequestError> {
     if given.name.is_empty() {
         return Err(failed("Invalid Auth Method: no Name is set"));
     }
@@ -121,27 +142,35 @@ pub(in super::super) fn put_auth_method(view: &View, given: &AclAuthMethod) -> R
     method.max_token_ttl = token_ttl(&given.max_token_ttl)?;
     let kind = Method::parse(&method)?;
     let known = |name: &str| {
-        (matches!(name, "auth_method_name" | "auth_method_type") || kind.has_variable(name)).then(String::new)
+        (matches!(name, "auth_method_name" | "auth_method_type") || kind.has_variable(name))
+            .then(String::new)
     };
-    interpolate(&method.token_name_format, &known)
-        .map_err(|error| failed(format!("Invalid Auth Method: invalid TokenNameFormat: {error}")))?;
+    interpolate(&method.token_name_format, &known).map_err(|error| {
+        failed(format!("Invalid Auth Method: invalid TokenNameFormat: {error}"))
+    })?;
     let name = method.name.clone();
     Ok((Some(AclCommand::PutAuthMethod(Box::new(method))), Subject::AuthMethod(name)))
 }
 
 /// Validates a duration and returns it in Go's format; empty for no limit.
 fn token_ttl(text: &str) -> Result<String, RequestError> {
-    let nanos = if text.is_empty() { 0 } else { parse_nanos(text).map_err(|error| failed(error.to_string()))? };
+    let nanos = if text.is_empty() {
+        0
+    } else {
+        parse_nanos(text).map_err(|error| failed(error.to_string()))?
+    };
     let ttl = Duration::from_nanos(nanos.unsigned_abs());
     let rendered = format!("{}{}", if nanos < 0 { "-" } else { "" }, format_duration(ttl));
     match nanos {
         0 => Ok(String::new()),
-        _ if nanos < 0 || ttl < TOKEN_TTL_MIN => {
-            Err(failed(format!("MaxTokenTTL {rendered} cannot be less than {}", format_duration(TOKEN_TTL_MIN))))
-        }
-        _ if ttl > TOKEN_TTL_MAX => {
-            Err(failed(format!("MaxTokenTTL {rendered} cannot be more than {}", format_duration(TOKEN_TTL_MAX))))
-        }
+        _ if nanos < 0 || ttl < TOKEN_TTL_MIN => Err(failed(format!(
+            "MaxTokenTTL {rendered} cannot be less than {}",
+            format_duration(TOKEN_TTL_MIN)
+        ))),
+        _ if ttl > TOKEN_TTL_MAX => Err(failed(format!(
+            "MaxTokenTTL {rendered} cannot be more than {}",
+            format_duration(TOKEN_TTL_MAX)
+        ))),
         _ => Ok(rendered),
     }
 }

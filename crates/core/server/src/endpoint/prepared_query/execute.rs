@@ -1,5 +1,5 @@
-//! Execution of a prepared query in a single place: the local datacenter, or a datacenter or cluster peer as a failover
-//! target.
+//! Execution of a prepared query in a single place: the local datacenter, or a datacenter or
+//! cluster peer as a failover target.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::mesh::sameness;
 use crate::near::Near;
 use crate::request::{Answer, ExecuteQuery, QuerySource, RequestError, ServeQuery};
 
-/// Executes the query with this ID or name. The instances are shuffled with `seed`, and then sorted by distance if
-/// requested.
+/// Executes the query with this ID or name. The instances are shuffled with `seed`, and then sorted
+/// by distance if requested.
 pub(in crate::endpoint) fn execute(
     view: &View,
     caller: &Caller,
@@ -29,10 +29,11 @@ pub(in crate::endpoint) fn execute(
     if let Some(first) = sameness::members(view, &service.sameness_group).into_iter().next() {
         service.peer = first;
     }
-    let mut nodes: Vec<CheckServiceNode> = instances(view, caller, &service, service.connect || wanted.connect)
-        .into_iter()
-        .map(|instance| instance.row())
-        .collect();
+    let mut nodes: Vec<CheckServiceNode> =
+        instances(view, caller, &service, service.connect || wanted.connect)
+            .into_iter()
+            .map(|instance| instance.row())
+            .collect();
     let mut rng = SmallRng::seed_from_u64(wanted.seed);
     nodes.shuffle(&mut rng);
     let near = near(view, &service, &wanted.query_source);
@@ -44,24 +45,48 @@ pub(in crate::endpoint) fn execute(
     }
     let ServiceQuery { service, peer: peer_name, .. } = service;
     let datacenter = datacenter.to_owned();
-    Ok(Answer::Execution(QueryExecution { service, nodes, dns, datacenter, peer_name, failovers: 0 }))
+    Ok(Answer::Execution(QueryExecution {
+        service,
+        nodes,
+        dns,
+        datacenter,
+        peer_name,
+        failovers: 0,
+    }))
 }
 
-/// Executes a query that failed over to this datacenter or to one of its peers. The instances are shuffled with `seed`,
-/// because their distance from the client is unknown.
-pub(in crate::endpoint) fn serve(view: &View, caller: &Caller, wanted: &ServeQuery, datacenter: &str) -> Answer {
+/// Executes a query that failed over to this datacenter or to one of its peers. The instances are
+/// shuffled with `seed`, because their distance from the client is unknown.
+pub(in crate::endpoint) fn serve(
+    view: &View,
+    caller: &Caller,
+    wanted: &ServeQuery,
+    datacenter: &str,
+) -> Answer {
     let found = instances(view, caller, &wanted.service, wanted.service.connect);
-    let mut nodes: Vec<CheckServiceNode> = found.into_iter().map(|instance| instance.row()).collect();
+    let mut nodes: Vec<CheckServiceNode> =
+        found.into_iter().map(|instance| instance.row()).collect();
     nodes.shuffle(&mut SmallRng::seed_from_u64(wanted.seed));
     if wanted.limit > 0 {
         nodes.truncate(wanted.limit);
     }
     let ServiceQuery { service, peer: peer_name, .. } = wanted.service.clone();
     let datacenter = datacenter.to_owned();
-    Answer::Execution(QueryExecution { service, nodes, datacenter, peer_name, ..QueryExecution::default() })
+    Answer::Execution(QueryExecution {
+        service,
+        nodes,
+        datacenter,
+        peer_name,
+        ..QueryExecution::default()
+    })
 }
 
-fn instances<'a>(view: &'a View, caller: &Caller, wanted: &'a ServiceQuery, connect: bool) -> Vec<&'a Arc<Instance>> {
+fn instances<'a>(
+    view: &'a View,
+    caller: &Caller,
+    wanted: &'a ServiceQuery,
+    connect: bool,
+) -> Vec<&'a Arc<Instance>> {
     let name = ServiceName::new(&wanted.service);
     let imported = || view.imported_service(&wanted.peer, &name);
     let all: Vec<&Arc<Instance>> = match (wanted.peer.is_empty(), connect) {
@@ -71,8 +96,9 @@ fn instances<'a>(view: &'a View, caller: &Caller, wanted: &'a ServiceQuery, conn
         (false, false) => imported().into_iter().flat_map(|found| &found.instances).collect(),
     };
     // Permissions apply to all imported services together.
-    let is_visible =
-        |instance: &&Arc<Instance>| !wanted.peer.is_empty() || visibility::can_read_instance(caller, instance);
+    let is_visible = |instance: &&Arc<Instance>| {
+        !wanted.peer.is_empty() || visibility::can_read_instance(caller, instance)
+    };
     all.into_iter().filter(is_visible).filter(|instance| wants(wanted, instance)).collect()
 }
 
@@ -80,7 +106,8 @@ fn wants(wanted: &ServiceQuery, instance: &Instance) -> bool {
     let ignored = wanted.ignore_check_ids.as_deref().unwrap_or_default();
     let row = instance.row();
     let mut checks = row.checks.iter().filter(|check| !ignored.contains(&check.check_id));
-    let is_healthy = checks.all(|check| if wanted.only_passing { check.is_passing() } else { !check.is_critical() });
+    let is_healthy = checks
+        .all(|check| if wanted.only_passing { check.is_passing() } else { !check.is_critical() });
     let none = model::TextMap::new();
     is_healthy
         && has_meta(row.node.meta.as_ref(), wanted.node_meta.as_ref().unwrap_or(&none))
@@ -88,21 +115,24 @@ fn wants(wanted: &ServiceQuery, instance: &Instance) -> bool {
         && wanted.tags.iter().flatten().all(|tag| has_tag(&row.service.tags, tag))
 }
 
-/// Returns whether the tags include the given one, ignoring case. With the prefix `!`, returns whether they do not
-/// include it.
+/// Returns whether the tags include the given one, ignoring case. With the prefix `!`, returns
+/// whether they do not include it.
 fn has_tag(tags: &[String], wanted: &str) -> bool {
     let (name, is_wanted) = wanted.strip_prefix('!').map_or((wanted, true), |name| (name, false));
     tags.iter().any(|tag| tag.to_lowercase() == name.to_lowercase()) == is_wanted
 }
 
-/// Returns the node from which distances are measured; empty if there is none. The request takes precedence over the
-/// query.
+/// Returns the node from which distances are measured; empty if there is none. The request takes
+/// precedence over the query.
 fn near(view: &View, service: &ServiceQuery, query_source: &QuerySource) -> String {
-    let near = if query_source.near.is_empty() { service.near.as_str() } else { &query_source.near };
+    let near =
+        if query_source.near.is_empty() { service.near.as_str() } else { &query_source.near };
     match near {
         "_agent" => query_source.agent.to_string(),
         "_ip" => {
-            let node = view.nodes().find(|node| !query_source.ip.is_empty() && node.address == query_source.ip);
+            let node = view
+                .nodes()
+                .find(|node| !query_source.ip.is_empty() && node.address == query_source.ip);
             node.map(|node| node.node.to_string()).unwrap_or_default()
         }
         name => name.to_owned(),
@@ -112,7 +142,10 @@ fn near(view: &View, service: &ServiceQuery, query_source: &QuerySource) -> Stri
 /// Moves the given node to the front if it is one of the nearest.
 fn put_first(nodes: &mut [CheckServiceNode], near: &str) {
     let first = nodes.iter().take(NEAREST_SEARCHED_MAX);
-    if let Some(at) = first.into_iter().position(|row| !near.is_empty() && row.node.node.eq_ignore_ascii_case(near)) {
+    if let Some(at) = first
+        .into_iter()
+        .position(|row| !near.is_empty() && row.node.node.eq_ignore_ascii_case(near))
+    {
         nodes.swap(0, at);
     }
 }

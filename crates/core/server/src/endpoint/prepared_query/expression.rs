@@ -1,5 +1,5 @@
-//! Interpolation of `${...}` expressions: variables, `match(N)`, numbers, strings and integer arithmetic. `$${`
-//! produces a literal `${`.
+//! Interpolation of `${...}` expressions: variables, `match(N)`, numbers, strings and integer
+//! arithmetic. `$${` produces a literal `${`.
 
 use crate::limits::EXPRESSION_DEPTH_MAX;
 
@@ -73,7 +73,8 @@ pub(super) fn fill(scope: &Scope<'_>, text: &str) -> Result<String, WrongText> {
             continue;
         }
         filled.push_str(before);
-        let mut reader = Reader { scope, whole: text, at: text.len() - after.len() + 2, depth: 0, wrong };
+        let mut reader =
+            Reader { scope, whole: text, at: text.len() - after.len() + 2, depth: 0, wrong };
         let value = reader.sum()?;
         reader.expect('}')?;
         filled.push_str(&value.into_text());
@@ -172,7 +173,8 @@ impl Reader<'_> {
     }
 
     fn word(&mut self, belongs: impl Fn(char) -> bool) -> String {
-        let word: String = self.whole[self.at..].chars().take_while(|letter| belongs(*letter)).collect();
+        let word: String =
+            self.whole[self.at..].chars().take_while(|letter| belongs(*letter)).collect();
         self.at += word.len();
         word
     }
@@ -194,7 +196,9 @@ impl Reader<'_> {
 
     fn name(&mut self) -> Result<Value, WrongText> {
         let location = self.location();
-        let name = self.word(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '.' | '-' | '*'));
+        let name = self.word(|letter| {
+            letter.is_ascii_alphanumeric() || matches!(letter, '_' | '.' | '-' | '*')
+        });
         if self.take('(') {
             return self.call(&name, &location);
         }

@@ -27,15 +27,19 @@ pub enum FailoverDestination {
     Peer(String),
 }
 
-/// Returns the failover of a query; `None` if the query has no failover or no longer exists. `nearest` contains all
-/// other known datacenters, sorted by distance.
+/// Returns the failover of a query; `None` if the query has no failover or no longer exists.
+/// `nearest` contains all other known datacenters, sorted by distance.
 #[must_use]
 pub fn fail_over(view: &View, executed: &ExecuteQuery, nearest: &[String]) -> Option<FailOver> {
     let mut service = resolve(view, &executed.id_or_name).ok()?.service;
     let destinations = match service.sameness_group.as_str() {
         "" => destinations(&service.failover, nearest),
         // The query was already executed for the first member.
-        group => sameness::members(view, group).into_iter().skip(1).map(FailoverDestination::Peer).collect(),
+        group => sameness::members(view, group)
+            .into_iter()
+            .skip(1)
+            .map(FailoverDestination::Peer)
+            .collect(),
     };
     service.connect |= executed.connect;
     service.peer.clear();
@@ -44,14 +48,14 @@ pub fn fail_over(view: &View, executed: &ExecuteQuery, nearest: &[String]) -> Op
     (!destinations.is_empty()).then_some(FailOver { wanted, token, destinations })
 }
 
-/// Returns the targets: either the nearest datacenters followed by the other configured ones that are known, or the
-/// configured targets without unknown datacenters.
+/// Returns the targets: either the nearest datacenters followed by the other configured ones that
+/// are known, or the configured targets without unknown datacenters.
 fn destinations(failover: &QueryFailover, nearest: &[String]) -> Vec<FailoverDestination> {
     if let Some(targets) = &failover.targets {
         let destination = |target: &QueryTarget| match (target.peer.as_str(), &target.datacenter) {
-            ("", datacenter) => {
-                nearest.contains(datacenter).then(|| FailoverDestination::Datacenter(datacenter.clone()))
-            }
+            ("", datacenter) => nearest
+                .contains(datacenter)
+                .then(|| FailoverDestination::Datacenter(datacenter.clone())),
             (peer, _) => Some(FailoverDestination::Peer(peer.to_owned())),
         };
         return targets.iter().filter_map(destination).collect();
@@ -86,9 +90,12 @@ mod tests {
         assert_eq!(chosen(9, &["dc2"]), "dc3 dc2 dc4");
         assert_eq!(chosen(0, &[]), "");
         let targets = [("dc4", ""), ("", ""), ("dc9", ""), ("", "west"), ("dc3", "")];
-        let targets =
-            targets.map(|(datacenter, peer)| QueryTarget { datacenter: datacenter.into(), peer: peer.into() });
-        let failover = QueryFailover { targets: Some(targets.to_vec()), ..QueryFailover::default() };
+        let targets = targets.map(|(datacenter, peer)| QueryTarget {
+            datacenter: datacenter.into(),
+            peer: peer.into(),
+        });
+        let failover =
+            QueryFailover { targets: Some(targets.to_vec()), ..QueryFailover::default() };
         assert_eq!(names(destinations(&failover, &nearest)), "dc4 west.peer dc3");
     }
 }

@@ -24,13 +24,17 @@ use template::Template;
 /// Replacement for the token of a query if the caller cannot read it.
 const HIDDEN: &str = "<hidden>";
 
-/// Returns the queries that the caller can read. Queries without a name are only visible with `acl:write`.
+/// Returns the queries that the caller can read. Queries without a name are only visible with
+/// `acl:write`.
 pub(super) fn list(view: &View, caller: &Caller) -> Answer {
     let is_listed = |query: &&Arc<PreparedQuery>| {
         let is_named = !query.name.is_empty() || query.is_template();
-        can_read_tokens(caller) || (is_named && caller.allows(Resource::Query, &*query.name, Level::Read))
+        can_read_tokens(caller)
+            || (is_named && caller.allows(Resource::Query, &*query.name, Level::Read))
     };
-    Answer::PreparedQueries(view.prepared_queries().filter(is_listed).map(|query| redacted(caller, query)).collect())
+    Answer::PreparedQueries(
+        view.prepared_queries().filter(is_listed).map(|query| redacted(caller, query)).collect(),
+    )
 }
 
 /// Returns whether the caller can read the tokens of queries.
@@ -46,7 +50,8 @@ fn redacted(caller: &Caller, query: &Arc<PreparedQuery>) -> Arc<PreparedQuery> {
     Arc::new(PreparedQuery { token: Token::new(HIDDEN), ..PreparedQuery::clone(query) })
 }
 
-/// Authorizes reading a query by its name. A query without a name can be read by anyone who knows its ID.
+/// Authorizes reading a query by its name. A query without a name can be read by anyone who knows
+/// its ID.
 fn authorize_read(caller: &Caller, query: &PreparedQuery) -> Result<(), RequestError> {
     let is_named = !query.name.is_empty() || query.is_template();
     if is_named { caller.require(Resource::Query, &*query.name, Level::Read) } else { Ok(()) }
@@ -63,7 +68,11 @@ pub(super) fn get(view: &View, caller: &Caller, id: &str) -> Result<Answer, Requ
     }
 }
 
-pub(super) fn explain(view: &View, caller: &Caller, id_or_name: &str) -> Result<Answer, RequestError> {
+pub(super) fn explain(
+    view: &View,
+    caller: &Caller,
+    id_or_name: &str,
+) -> Result<Answer, RequestError> {
     let query = Arc::new(resolve(view, id_or_name)?);
     authorize_read(caller, &query)?;
     Ok(Answer::PreparedQueries(vec![redacted(caller, &query)]))
@@ -80,15 +89,19 @@ pub(super) fn own_token<'a>(view: &'a View, id_or_name: &str) -> Option<&'a Toke
 
 fn find<'a>(view: &'a View, id_or_name: &str) -> Option<&'a Arc<PreparedQuery>> {
     let by_id = check_id(id_or_name).ok().and_then(|()| view.prepared_query(id_or_name));
-    by_id.or_else(|| view.prepared_query_named(id_or_name)).or_else(|| view.template_for(id_or_name))
+    by_id
+        .or_else(|| view.prepared_query_named(id_or_name))
+        .or_else(|| view.template_for(id_or_name))
 }
 
-/// Returns the query with an ID or name, rendered if it is a template. An ID takes precedence over an exact name, and
-/// an exact name over the template with the longest matching prefix.
+/// Returns the query with an ID or name, rendered if it is a template. An ID takes precedence over
+/// an exact name, and an exact name over the template with the longest matching prefix.
 fn resolve(view: &View, id_or_name: &str) -> Result<PreparedQuery, RequestError> {
     if let Some(query) = check_id(id_or_name).ok().and_then(|()| view.prepared_query(id_or_name)) {
         if query.is_template() {
-            return Err(failed("prepared query templates can only be resolved up by name, not by ID"));
+            return Err(failed(
+                "prepared query templates can only be resolved up by name, not by ID",
+            ));
         }
         return Ok(PreparedQuery::clone(query));
     }
@@ -112,7 +125,9 @@ fn check_id(id: &str) -> Result<(), RequestError> {
     match digits.chars().find(|digit| !digit.is_ascii_hexdigit()) {
         Some(wrong) => {
             let code = u32::from(wrong);
-            Err(failure!("index error: Invalid UUID: encoding/hex: invalid byte: U+{code:04X} '{wrong}'"))
+            Err(failure!(
+                "index error: Invalid UUID: encoding/hex: invalid byte: U+{code:04X} '{wrong}'"
+            ))
         }
         None => Ok(()),
     }
@@ -185,12 +200,15 @@ fn check(query: &PreparedQuery) -> Result<(), RequestError> {
 
 fn check_failover(service: &ServiceQuery) -> Result<(), RequestError> {
     let failover = &service.failover;
-    let has_datacenters = failover.nearest_n != 0 || failover.datacenters.iter().any(|names| !names.is_empty());
+    let has_datacenters =
+        failover.nearest_n != 0 || failover.datacenters.iter().any(|names| !names.is_empty());
     let has_targets = failover.targets.iter().any(|targets| !targets.is_empty());
     if has_targets && has_datacenters {
         return Err(failure!("Failover.Targets cannot be combined with NearestN or Datacenters"));
     }
-    if !service.sameness_group.is_empty() && (has_targets || has_datacenters || !service.peer.is_empty()) {
+    if !service.sameness_group.is_empty()
+        && (has_targets || has_datacenters || !service.peer.is_empty())
+    {
         return Err(failure!("SamenessGroup cannot be combined with Failover or Peer"));
     }
     Ok(())
@@ -209,7 +227,9 @@ fn check_ttl(ttl: &str) -> Result<(), RequestError> {
 
 fn check_meta(meta: &TextMap) -> Result<(), RequestError> {
     if meta.len() > QUERY_META_PAIRS_MAX {
-        return Err(failure!("Node metadata cannot contain more than {QUERY_META_PAIRS_MAX} key/value pairs"));
+        return Err(failure!(
+            "Node metadata cannot contain more than {QUERY_META_PAIRS_MAX} key/value pairs"
+        ));
     }
     for (key, value) in meta {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';

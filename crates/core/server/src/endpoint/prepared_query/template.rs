@@ -12,7 +12,8 @@ use crate::endpoint::failed;
 use crate::limits::{TEMPLATE_NAME_BYTES_MAX, TEMPLATE_REGEXES_MAX};
 use crate::request::RequestError;
 
-/// Compiled regular expressions by their text. Anybody can execute a template, but only its author pays for compiling.
+/// Compiled regular expressions by their text. Anybody can execute a template, but only its author
+/// pays for compiling.
 static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Pattern>, RequestError>>> =
     LazyLock::new(|| BoundedCache::new(TEMPLATE_REGEXES_MAX));
 
@@ -33,7 +34,8 @@ impl<'a> Template<'a> {
             return Err(wrong(format!("Bad Template.Type '{}'", query.template.kind)));
         }
         let text = &query.template.regexp;
-        let compile = || pattern::compile(text).map(Arc::new).map_err(|reason| failure!("{reason}"));
+        let compile =
+            || pattern::compile(text).map(Arc::new).map_err(|reason| failure!("{reason}"));
         let compiled = || REGEXES.get_or_insert_with(text, compile);
         let regexp = (!text.is_empty()).then(compiled).transpose();
         let regexp = regexp.map_err(|reason| wrong(format!("Bad Regexp: {reason}")))?;
@@ -46,7 +48,9 @@ impl<'a> Template<'a> {
     /// Returns an error that names the field which cannot be interpolated.
     pub(super) fn render(&self, name: &str) -> Result<PreparedQuery, RequestError> {
         if name.len() > TEMPLATE_NAME_BYTES_MAX {
-            return Err(failure!("the name is too long for a template: the limit is {TEMPLATE_NAME_BYTES_MAX} bytes"));
+            return Err(failure!(
+                "the name is too long for a template: the limit is {TEMPLATE_NAME_BYTES_MAX} bytes"
+            ));
         }
         let groups = self.regexp.as_ref().map(|regexp| regexp.groups(name)).unwrap_or_default();
         let group = |number: i64| {
@@ -54,7 +58,12 @@ impl<'a> Template<'a> {
             groups.get(number)?.map(str::to_owned)
         };
         let prefix = self.query.name.as_str();
-        let scope = Scope { full: name, prefix, suffix: name.strip_prefix(prefix).unwrap_or(name), group: &group };
+        let scope = Scope {
+            full: name,
+            prefix,
+            suffix: name.strip_prefix(prefix).unwrap_or(name),
+            group: &group,
+        };
         let mut query = self.query.clone();
         let service = &mut query.service;
         fill_in(&scope, &mut service.service, "Service.Service")?;
@@ -63,7 +72,11 @@ impl<'a> Template<'a> {
             fill_in(&scope, text, &format!("Service.Failover.Datacenters[{at}]"))?;
         }
         for (at, target) in service.failover.targets.iter_mut().flatten().enumerate() {
-            fill_in(&scope, &mut target.datacenter, &format!("Service.Failover.Targets[{at}].Datacenter"))?;
+            fill_in(
+                &scope,
+                &mut target.datacenter,
+                &format!("Service.Failover.Targets[{at}].Datacenter"),
+            )?;
             fill_in(&scope, &mut target.peer, &format!("Service.Failover.Targets[{at}].Peer"))?;
         }
         for (at, id) in service.ignore_check_ids.iter_mut().flatten().enumerate() {
@@ -85,7 +98,11 @@ impl<'a> Template<'a> {
     }
 }
 
-fn fill_map(scope: &Scope<'_>, map: Option<&mut TextMap>, location: &str) -> Result<(), RequestError> {
+fn fill_map(
+    scope: &Scope<'_>,
+    map: Option<&mut TextMap>,
+    location: &str,
+) -> Result<(), RequestError> {
     for (key, text) in map.into_iter().flatten() {
         fill_in(scope, text, &format!("{location}[{key}]"))?;
     }
@@ -98,7 +115,11 @@ fn fill_in(scope: &Scope<'_>, text: &mut String, location: &str) -> Result<(), R
             *text = filled;
             Ok(())
         }
-        Err(WrongText::Format) => Err(failure!("Bad format '{text}' in {location}: parse error: syntax error")),
-        Err(WrongText::Meaning(reason)) => Err(failure!("Bad evaluation for '{text}' in {location}: {reason}")),
+        Err(WrongText::Format) => {
+            Err(failure!("Bad format '{text}' in {location}: parse error: syntax error"))
+        }
+        Err(WrongText::Meaning(reason)) => {
+            Err(failure!("Bad evaluation for '{text}' in {location}: {reason}"))
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Check targets that hang, send endless data, respond slowly, send invalid data or ignore signals. Time and memory
-//! must stay bounded, and the output must contain the cause.
+//! Check targets that hang, send endless data, respond slowly, send invalid data or ignore signals.
+//! Time and memory must stay bounded, and the output must contain the cause.
 
 use client::dial::TlsChoice;
 use nix::sys::signal::{Signal, kill};
@@ -12,7 +12,8 @@ use crate::{GrpcProbe, H2Probe};
 
 const SHORT: Duration = Duration::from_millis(300);
 
-/// Starts a server that sends the header and then repeats the chunk with a delay until the connection is closed.
+/// Starts a server that sends the header and then repeats the chunk with a delay until the
+/// connection is closed.
 async fn endless(head: &'static str, piece: &'static [u8], pause: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = listener.local_addr().expect("bound").to_string();
@@ -45,7 +46,9 @@ async fn an_endless_body_is_read_for_a_while_and_the_status_counts() {
 async fn a_slow_body_ends_with_the_timeout_and_a_slow_head_is_critical() {
     let run = async |address: &str, limit: Duration| {
         let (probe, tls) = (probe_of(&format!("http://{address}/")), tls());
-        tokio::time::timeout(limit + TIMEOUT, http::run(&probe, &tls, limit, 100)).await.expect("the check ends")
+        tokio::time::timeout(limit + TIMEOUT, http::run(&probe, &tls, limit, 100))
+            .await
+            .expect("the check ends")
     };
     let drip = endless("HTTP/1.1 200 OK\r\n\r\n", b"x", Duration::from_millis(20)).await;
     let mut limit = SHORT;
@@ -58,28 +61,43 @@ async fn a_slow_body_ends_with_the_timeout_and_a_slow_head_is_critical() {
     assert_eq!(outcome.status, Status::Passing, "the status line came in time: {}", outcome.output);
     let head = endless("HTTP/1.1 200 OK\r\n", b"a: b\r\n", Duration::from_millis(20)).await;
     let outcome = run(&head, SHORT).await;
-    assert!(outcome.status == Status::Critical && outcome.output.contains("deadline exceeded"), "{}", outcome.output);
+    assert!(
+        outcome.status == Status::Critical && outcome.output.contains("deadline exceeded"),
+        "{}",
+        outcome.output
+    );
 }
 
 #[tokio::test]
 async fn endless_heads_are_refused() {
-    let flood = endless("HTTP/1.1 200 OK\r\n", b"a: bcdefghijklmnopqrstuvwxyz\r\n", Duration::ZERO).await;
+    let flood =
+        endless("HTTP/1.1 200 OK\r\n", b"a: bcdefghijklmnopqrstuvwxyz\r\n", Duration::ZERO).await;
     let outcome = get(&format!("http://{flood}/"), 100).await;
     assert_eq!(outcome.status, Status::Critical, "{}", outcome.output);
 }
 
 #[tokio::test]
 async fn garbage_instead_of_tls_or_http2_is_critical() {
-    for garbage in [&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], b"\x16\x03\x01\xff\xff", b"\0\0\0\0\0\0\0\0\0\0\0\0\0"] {
+    for garbage in [
+        &b"HTTP/1.1 400 Bad Request\r\n\r\n"[..],
+        b"\x16\x03\x01\xff\xff",
+        b"\0\0\0\0\0\0\0\0\0\0\0\0\0",
+    ] {
         let address = endless("", garbage, Duration::ZERO).await;
         let choice = TlsChoice { skip_verify: true, ..TlsChoice::default() };
         let probe = HttpProbe { tls: choice.clone(), ..probe_of(&format!("https://{address}/")) };
         assert_eq!(http::run(&probe, &tls(), SHORT, 100).await.status, Status::Critical);
         for over in [None, Some(choice)] {
             let probe = GrpcProbe { target: address.clone(), tls: over.clone() };
-            assert_eq!(within(SHORT, "grpc", grpc::run(&probe, &tls())).await.status, Status::Critical);
+            assert_eq!(
+                within(SHORT, "grpc", grpc::run(&probe, &tls())).await.status,
+                Status::Critical
+            );
             let probe = H2Probe { address: address.clone(), tls: over };
-            assert_eq!(within(SHORT, "ping", h2ping::run(&probe, &tls())).await.status, Status::Critical);
+            assert_eq!(
+                within(SHORT, "ping", h2ping::run(&probe, &tls())).await.status,
+                Status::Critical
+            );
         }
     }
 }
@@ -93,7 +111,8 @@ async fn only_the_end_of_a_large_script_output_is_kept() {
 
 #[tokio::test]
 async fn a_script_that_ignores_signals_is_killed_with_its_children() {
-    let text = "trap '' TERM INT HUP; for i in 1 2 3; do (trap '' TERM; sleep 77) & echo $!; done; wait";
+    let text =
+        "trap '' TERM INT HUP; for i in 1 2 3; do (trap '' TERM; sleep 77) & echo $!; done; wait";
     assert_killed_with_children(text, 3).await;
 }
 
@@ -117,10 +136,13 @@ async fn hundreds_of_hanging_targets_do_not_delay_a_healthy_one() {
     let hanging = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let silent = hanging.local_addr().expect("bound");
     let good = server(&["HTTP/1.1 200 OK\r\n\r\nup"]).await;
-    let settings = LocalSettings { check_update_interval: Duration::ZERO, ..LocalSettings::default() };
+    let settings =
+        LocalSettings { check_update_interval: Duration::ZERO, ..LocalSettings::default() };
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let register = async |name: &str, url: String| {
-        let spec = format!(r#"{{"Name":"{name}","Check":{{"HTTP":"{url}","Interval":"1s","Timeout":"60s"}}}}"#);
+        let spec = format!(
+            r#"{{"Name":"{name}","Check":{{"HTTP":"{url}","Interval":"1s","Timeout":"60s"}}}}"#
+        );
         let spec: ServiceSpec = serde_json::from_str(&spec).expect("a test's own JSON");
         local.register_service(&spec, &anyone(), false).await.expect("registered");
     };
@@ -130,7 +152,8 @@ async fn hundreds_of_hanging_targets_do_not_delay_a_healthy_one() {
     register("good", format!("http://{good}/")).await;
     let mut changes = local.watch();
     let passes = async {
-        while local.with_registry(|registry| !registry.checks()["service:good"].check.is_passing()) {
+        while local.with_registry(|registry| !registry.checks()["service:good"].check.is_passing())
+        {
             changes.changed().await.expect("the agent lives");
         }
     };
@@ -145,7 +168,8 @@ async fn hundreds_of_hanging_targets_do_not_delay_a_healthy_one() {
     tokio::time::timeout(TIMEOUT, closed).await.expect("the connections are closed");
 }
 
-/// Starts a Docker daemon that responds to each connection with the next text, and then no longer responds.
+/// Starts a Docker daemon that responds to each connection with the next text, and then no longer
+/// responds.
 async fn daemon(dir: &std::path::Path, name: &str, responses: Vec<Vec<u8>>) -> String {
     let path = dir.join(name);
     let listener = tokio::net::UnixListener::bind(&path).expect("a socket");
@@ -176,7 +200,12 @@ async fn docker_daemons_that_hang_or_return_garbage_are_critical() {
     let piece = |length: u32, text: &str| {
         let head = [&[1, 0, 0, 0][..], &length.to_be_bytes()].concat();
         let size = head.len() + text.len();
-        [format!("HTTP/1.1 200 OK\r\ncontent-length: {size}\r\n\r\n").into_bytes(), head, text.into()].concat()
+        [
+            format!("HTTP/1.1 200 OK\r\ncontent-length: {size}\r\n\r\n").into_bytes(),
+            head,
+            text.into(),
+        ]
+        .concat()
     };
     for (name, responses) in [
         ("silent", vec![]),
@@ -186,16 +215,24 @@ async fn docker_daemons_that_hang_or_return_garbage_are_critical() {
         ("no-id", vec![http_answer("{}")]),
         ("long-id", vec![http_answer(&format!(r#"{{"Id":"{}"}}"#, "x".repeat(100_000)))]),
         ("cut", vec![b"HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n{".to_vec()]),
-        ("huge-head", vec![[b"HTTP/1.1 200 OK\r\n".to_vec(), b"a: b\r\n".repeat(200_000)].concat()]),
+        (
+            "huge-head",
+            vec![[b"HTTP/1.1 200 OK\r\n".to_vec(), b"a: b\r\n".repeat(200_000)].concat()],
+        ),
         ("lying-piece", vec![created(), piece(u32::MAX, "short"), http_answer("{}")]),
         ("no-end", vec![created(), piece(2, "ok")]),
         ("odd-code", vec![created(), piece(2, "ok"), http_answer(r#"{"ExitCode":"0"}"#)]),
         ("big-code", vec![created(), piece(2, "ok"), http_answer(r#"{"ExitCode":9999999999}"#)]),
     ] {
         let host = daemon(dir.path(), name, responses).await;
-        let outcome = within(SHORT * 3, "docker", docker::run(&host, "web", &["true".to_owned()], 100)).await;
+        let outcome =
+            within(SHORT * 3, "docker", docker::run(&host, "web", &["true".to_owned()], 100)).await;
         assert_eq!(outcome.status, Status::Critical, "{name}: {}", outcome.output);
-        assert!(!outcome.output.is_empty() && outcome.output.len() < 10_000, "{name}: {}", outcome.output.len());
+        assert!(
+            !outcome.output.is_empty() && outcome.output.len() < 10_000,
+            "{name}: {}",
+            outcome.output.len()
+        );
     }
 }
 
@@ -204,12 +241,19 @@ async fn only_the_end_of_a_large_docker_output_is_kept() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let text = "y".repeat(5_000_000);
     let head = [&[1, 0, 0, 0][..], &5_000_000_u32.to_be_bytes()].concat();
-    let output = [b"HTTP/1.1 200 OK\r\ncontent-length: 5000008\r\n\r\n".to_vec(), head, text.into_bytes()].concat();
+    let output =
+        [b"HTTP/1.1 200 OK\r\ncontent-length: 5000008\r\n\r\n".to_vec(), head, text.into_bytes()]
+            .concat();
     let responses = vec![http_answer(r#"{"Id":"e1"}"#), output, http_answer(r#"{"ExitCode":0}"#)];
     let host = daemon(dir.path(), "flood", responses).await;
-    let outcome = within(TIMEOUT, "docker", docker::run(&host, "web", &["true".to_owned()], 100)).await;
+    let outcome =
+        within(TIMEOUT, "docker", docker::run(&host, "web", &["true".to_owned()], 100)).await;
     assert_eq!(outcome.status, Status::Passing, "{}", outcome.output);
-    assert!(outcome.output.ends_with(&"y".repeat(100)) && outcome.output.len() < 300, "{}", outcome.output.len());
+    assert!(
+        outcome.output.ends_with(&"y".repeat(100)) && outcome.output.len() < 300,
+        "{}",
+        outcome.output.len()
+    );
 }
 
 #[tokio::test]
@@ -236,7 +280,8 @@ async fn grpc_and_http2_targets_that_hang_or_close_are_critical() {
     let hanging = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let silent = hanging.local_addr().expect("bound").to_string();
     let closing = server(&[""]).await;
-    // One server sends an empty SETTINGS frame and then nothing; another one announces more data than it sends.
+    // One server sends an empty SETTINGS frame and then nothing; another one announces more data
+    // than it sends.
     let settings_only = endless("\0\0\0\u{4}\0\0\0\0\0", b"", Duration::from_millis(20)).await;
     let cut_frame = server(&["\0\0\u{7f}\u{1}\u{4}\0\0\0\u{1}abc"]).await;
     for target in [silent, closing, settings_only, cut_frame] {

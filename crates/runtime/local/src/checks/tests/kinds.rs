@@ -1,5 +1,5 @@
-//! Checks that need a server: TLS, UDP, gRPC, HTTP/2, Docker, the service manager and aliases of other nodes. The
-//! servers are small implementations on loopback.
+//! Checks that need a server: TLS, UDP, gRPC, HTTP/2, Docker, the service manager and aliases of
+//! other nodes. The servers are small implementations on loopback.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -23,7 +23,8 @@ use crate::{GrpcProbe, H2Probe, ServerCall, StandaloneCheckSpec};
 
 /// Returns a certificate for `localhost`, and TLS settings that trust it.
 fn identity(dir: &std::path::Path) -> (TlsAcceptor, CheckTls) {
-    let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
+    let created =
+        rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
     let key = rustls_pki_types::PrivateKeyDer::Pkcs8(created.signing_key.serialize_der().into());
     let mut config = rustls::ServerConfig::builder_with_provider(client::tls::provider())
         .with_safe_default_protocol_versions()
@@ -79,7 +80,10 @@ async fn https_verifies_certificates_unless_disabled() {
     assert_eq!(run(&by_name, skipping, &tls()).await.status, Status::Passing);
     // A TCP check establishes the same connection without sending data.
     let host = format!("localhost:{}", address.port());
-    assert_eq!(tcp::run(&host, Some(&TlsChoice::default()), &trusting).await.status, Status::Passing);
+    assert_eq!(
+        tcp::run(&host, Some(&TlsChoice::default()), &trusting).await.status,
+        Status::Passing
+    );
     assert_eq!(tcp::run(&host, Some(&TlsChoice::default()), &tls()).await.status, Status::Critical);
 }
 
@@ -87,13 +91,18 @@ async fn https_verifies_certificates_unless_disabled() {
 async fn udp_passes_unless_refused() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = silent.local_addr().expect("bound").to_string();
-    let passing = Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") };
+    let passing =
+        Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") };
     assert_eq!(udp::run(&address).await, passing);
     // A connected socket refuses all other senders and keeps its port from other tests.
     silent.connect("127.0.0.1:1").await.expect("connected");
-    let refused = Outcome { status: Status::Critical, output: format!("udp {address}: connection refused") };
+    let refused =
+        Outcome { status: Status::Critical, output: format!("udp {address}: connection refused") };
     assert_eq!(udp::run(&address).await, refused);
-    assert_eq!(udp::run("nohost").await.output, "dial udp: address nohost: missing port in address");
+    assert_eq!(
+        udp::run("nohost").await.output,
+        "dial udp: address nohost: missing port in address"
+    );
 }
 
 /// Response of the gRPC test server.
@@ -123,7 +132,10 @@ async fn grpc_server(health: Health, acceptor: Option<TlsAcceptor>) -> SocketAdd
     address
 }
 
-async fn answer_grpc(stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin, health: Health) {
+async fn answer_grpc(
+    stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
+    health: Health,
+) {
     let Ok(mut connection) = h2::server::handshake(stream).await else { return };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
@@ -138,7 +150,10 @@ async fn answer_grpc(stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite +
                 let _ = body.send_trailers(trailers);
             }
             Health::Code(code) => {
-                let response = headers.header("grpc-status", code).header("grpc-message", "unknown%20service").body(());
+                let response = headers
+                    .header("grpc-status", code)
+                    .header("grpc-message", "unknown%20service")
+                    .body(());
                 let _ = respond.send_response(response.expect("valid headers"), true);
             }
         }
@@ -152,7 +167,10 @@ async fn grpc_passes_only_when_serving() {
         let outcome = grpc::run(&GrpcProbe { target: target.clone(), tls: None }, &tls()).await;
         (outcome.status, outcome.output.replace(&target, "TARGET"))
     };
-    assert_eq!(send_request(Health::State(1)).await, (Status::Passing, "gRPC check TARGET: success".to_owned()));
+    assert_eq!(
+        send_request(Health::State(1)).await,
+        (Status::Passing, "gRPC check TARGET: success".to_owned())
+    );
     let not_serving = (Status::Critical, "gRPC TARGET serving status: NOT_SERVING".to_owned());
     assert_eq!(send_request(Health::State(2)).await, not_serving);
     let refused = "rpc error: code = NotFound desc = unknown service".to_owned();
@@ -175,20 +193,30 @@ async fn grpc_and_pings_go_over_tls() {
     assert_eq!(grpc::run(&probe, &tls()).await.status, Status::Critical);
     let ping = H2Probe { address: local, tls: over_tls };
     assert_eq!(h2ping::run(&ping, &trusting).await.output, "HTTP2 ping was successful");
-    assert_eq!(h2ping::run(&H2Probe { tls: None, ..ping }, &trusting).await.status, Status::Critical);
+    assert_eq!(
+        h2ping::run(&H2Probe { tls: None, ..ping }, &trusting).await.status,
+        Status::Critical
+    );
 }
 
 #[tokio::test]
 async fn pings_are_answered_by_http2_alone() {
     let address = grpc_server(Health::State(1), None).await.to_string();
     let outcome = h2ping::run(&H2Probe { address, tls: None }, &tls()).await;
-    assert_eq!(outcome, Outcome { status: Status::Passing, output: "HTTP2 ping was successful".to_owned() });
+    assert_eq!(
+        outcome,
+        Outcome { status: Status::Passing, output: "HTTP2 ping was successful".to_owned() }
+    );
     let address = server(&["HTTP/1.1 200 OK\r\n\r\n"]).await;
     assert_eq!(h2ping::run(&H2Probe { address, tls: None }, &tls()).await.status, Status::Critical);
 }
 
-/// Docker daemon with one container. Its program prints the arguments and exits with the status in the last one.
-async fn daemon(request: Request<Incoming>, args: Arc<Mutex<Vec<String>>>) -> HttpResponse<Full<Bytes>> {
+/// Docker daemon with one container. Its program prints the arguments and exits with the status in
+/// the last one.
+async fn daemon(
+    request: Request<Incoming>,
+    args: Arc<Mutex<Vec<String>>>,
+) -> HttpResponse<Full<Bytes>> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.expect("a whole body").to_bytes();
     let args = || args.lock().expect("no test panics while it holds this");
@@ -210,7 +238,10 @@ async fn daemon(request: Request<Incoming>, args: Arc<Mutex<Vec<String>>>) -> Ht
         }
         _ => (404, br#"{"message":"No such container"}"#.to_vec()),
     };
-    HttpResponse::builder().status(status).body(Full::new(Bytes::from(response))).expect("a valid answer")
+    HttpResponse::builder()
+        .status(status)
+        .body(Full::new(Bytes::from(response)))
+        .expect("a valid answer")
 }
 
 #[tokio::test]
@@ -226,7 +257,10 @@ async fn docker_runs_the_program_in_the_container() {
                 let args = Arc::clone(&args);
                 async move { Ok::<_, std::convert::Infallible>(daemon(request, args).await) }
             });
-            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), service),
+            );
         }
     });
     let host = format!("unix://{}", path.display());
@@ -234,11 +268,18 @@ async fn docker_runs_the_program_in_the_container() {
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
         docker::run(&host, container, &args, 100).await
     };
-    assert_eq!(run("web", &["say", "0"]).await, Outcome { status: Status::Passing, output: "say 0".to_owned() });
+    assert_eq!(
+        run("web", &["say", "0"]).await,
+        Outcome { status: Status::Passing, output: "say 0".to_owned() }
+    );
     assert_eq!(run("web", &["say", "1"]).await.status, Status::Warning);
     assert_eq!(run("web", &["say", "7"]).await.status, Status::Critical);
-    let text = r#"create exec failed for container db: status code 404: {"message":"No such container"}"#;
-    assert_eq!(run("db", &["x"]).await, Outcome { status: Status::Critical, output: text.to_owned() });
+    let text =
+        r#"create exec failed for container db: status code 404: {"message":"No such container"}"#;
+    assert_eq!(
+        run("db", &["x"]).await,
+        Outcome { status: Status::Critical, output: text.to_owned() }
+    );
     let gone = docker::run("unix:///nonexistent.sock", "web", &[], 100).await;
     let reason = "dial unix /nonexistent.sock: connect: no such file or directory";
     assert_eq!(gone.output, format!("create exec failed for container web: {reason}"));
@@ -262,7 +303,10 @@ async fn the_service_manager_is_asked_for_the_state() {
         assert_eq!(outcome, Outcome { status, output: format!("OS service {state}: {state}") });
     }
     let missing = os_service::run("/no/systemctl", "web", TIMEOUT).await;
-    assert_eq!(missing.output, "OS service web: fork/exec /no/systemctl: no such file or directory");
+    assert_eq!(
+        missing.output,
+        "OS service web: fork/exec /no/systemctl: no such file or directory"
+    );
 }
 
 /// Checks of the node `other`, with their index.
@@ -280,7 +324,10 @@ fn servers(remote: &Arc<Remote>) -> ServerCall {
             let response = match query {
                 Query::NodeChecks { node } => {
                     assert_eq!(&*node, "other");
-                    let found = state.wait_for(|(index, _)| *index > options.min_index).await.expect("lives");
+                    let found = state
+                        .wait_for(|(index, _)| *index > options.min_index)
+                        .await
+                        .expect("lives");
                     return Ok(Response::Read(
                         ReadMeta { index: found.0, ..ReadMeta::default() },
                         Body::Rows(Answer::Checks(found.1.clone())),
@@ -307,8 +354,12 @@ async fn an_alias_follows_a_service_of_another_node() {
         })]
     };
     let remote: Arc<Remote> = Arc::new(Remote::new((1, Vec::new())));
-    let settings = LocalSettings { node: Node { node: "n1".into(), ..Node::default() }, ..LocalSettings::default() };
-    let local = LocalAgent::open(settings, None, &[], &[], Some(servers(&remote))).await.expect("opens");
+    let settings = LocalSettings {
+        node: Node { node: "n1".into(), ..Node::default() },
+        ..LocalSettings::default()
+    };
+    let local =
+        LocalAgent::open(settings, None, &[], &[], Some(servers(&remote))).await.expect("opens");
     let spec = r#"{"Name":"far","AliasNode":"other","AliasService":"db"}"#;
     let check_spec = serde_json::from_str(spec).expect("a test's own JSON");
     let spec = StandaloneCheckSpec { check: check_spec, ..StandaloneCheckSpec::default() };
@@ -320,7 +371,9 @@ async fn an_alias_follows_a_service_of_another_node() {
                 changes.changed().await.expect("the agent lives");
             }
         };
-        tokio::time::timeout(TIMEOUT, reached).await.unwrap_or_else(|_| panic!("it never showed {output:?}"));
+        tokio::time::timeout(TIMEOUT, reached)
+            .await
+            .unwrap_or_else(|_| panic!("it never showed {output:?}"));
     };
     shows("Service db could not be found on node other").await;
     remote.send_replace((2, check("passing")));
@@ -333,14 +386,18 @@ async fn an_alias_follows_a_service_of_another_node() {
 async fn checks_behind_a_proxy_that_exposes_them_go_through_it() {
     let proxy = server(&["HTTP/1.1 200 OK\r\n\r\nthrough the proxy"]).await;
     let port: u16 = proxy.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
-    let settings =
-        LocalSettings { expose_ports: port..=port, check_update_interval: Duration::ZERO, ..LocalSettings::default() };
+    let settings = LocalSettings {
+        expose_ports: port..=port,
+        check_update_interval: Duration::ZERO,
+        ..LocalSettings::default()
+    };
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let register = async |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).expect("a test's own JSON");
         local.register_service(&spec, &anyone(), false).await.expect("registered");
     };
-    register(r#"{"Name":"web","Port":1,"Check":{"HTTP":"http://127.0.0.1:1/up","Interval":"1s"}}"#).await;
+    register(r#"{"Name":"web","Port":1,"Check":{"HTTP":"http://127.0.0.1:1/up","Interval":"1s"}}"#)
+        .await;
     register(
         r#"{"Name":"proxy","Kind":"connect-proxy","Port":2,"Address":"127.0.0.1",
         "Proxy":{"DestinationServiceName":"web","DestinationServiceID":"web","Expose":{"Checks":true}}}"#,
@@ -349,13 +406,16 @@ async fn checks_behind_a_proxy_that_exposes_them_go_through_it() {
     let mut changes = local.watch();
     let mut until = async |wanted: &str| {
         let reported = async {
-            while !local.with_registry(|registry| registry.checks()["service:web"].check.output.contains(wanted)) {
+            while !local.with_registry(|registry| {
+                registry.checks()["service:web"].check.output.contains(wanted)
+            }) {
                 changes.changed().await.expect("the agent lives");
             }
         };
         tokio::time::timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("never {wanted}"));
     };
-    let exposed_port = || local.with_registry(|registry| registry.checks()["service:web"].check.exposed_port);
+    let exposed_port =
+        || local.with_registry(|registry| registry.checks()["service:web"].check.exposed_port);
     until(&format!("HTTP GET http://{proxy}/up: 200 OK Output: through the proxy")).await;
     assert_eq!(exposed_port(), i64::from(port));
     local.deregister_service(&"proxy".into(), &anyone()).await.expect("removed");

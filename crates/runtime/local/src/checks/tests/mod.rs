@@ -1,4 +1,5 @@
-//! Checks with real programs and sockets on the loopback interface, and the runner from registration to result.
+//! Checks with real programs and sockets on the loopback interface, and the runner from
+//! registration to result.
 
 use std::time::Duration;
 
@@ -61,13 +62,17 @@ async fn http_statuses_become_states() {
     ] {
         let address = server(Box::leak(Box::new([response]))).await;
         let outcome = get(&format!("http://{address}/x"), 4).await;
-        assert_eq!(outcome, Outcome { status, output: format!("HTTP GET http://{address}/x: {rendered}") });
+        assert_eq!(
+            outcome,
+            Outcome { status, output: format!("HTTP GET http://{address}/x: {rendered}") }
+        );
     }
 }
 
 #[tokio::test]
 async fn http_redirects_are_followed_unless_disabled_and_not_without_end() {
-    const ANSWERS: &[&str] = &["HTTP/1.1 302 Found\r\nlocation: /there\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\nhere"];
+    const ANSWERS: &[&str] =
+        &["HTTP/1.1 302 Found\r\nlocation: /there\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\nhere"];
     let following = |url: String| HttpProbe { follow_redirects: true, ..probe_of(&url) };
     let away = server(ANSWERS).await;
     let outcome = http::run(&following(format!("http://{away}/")), &tls(), TIMEOUT, 100).await;
@@ -98,7 +103,8 @@ async fn http_failures_are_critical_and_say_why() {
     closed.bind(([127, 0, 0, 1], 0).into()).expect("loopback can be bound");
     let address = closed.local_addr().expect("bound");
     let outcome = get(&format!("http://{address}/"), 100).await;
-    let refused = format!("Get \"http://{address}/\": dial tcp {address}: connect: connection refused");
+    let refused =
+        format!("Get \"http://{address}/\": dial tcp {address}: connect: connection refused");
     assert_eq!(outcome, Outcome { status: Status::Critical, output: refused });
     for url in ["http://", "ht tp://x", "ftp://127.0.0.1/", "https://127.0.0.1/", "nonsense"] {
         assert_eq!(get(url, 100).await.status, Status::Critical, "{url}");
@@ -114,13 +120,17 @@ async fn a_silent_server_ends_with_the_timeout() {
     let probe = HttpProbe { method: "POST".to_owned(), body: "x".to_owned(), ..probe_of(&url) };
     let outcome = http::run(&probe, &tls(), Duration::from_millis(50), 100).await;
     assert_eq!(outcome.status, Status::Critical);
-    assert!(outcome.output.starts_with("Post \"http://") && outcome.output.contains("deadline exceeded"));
+    assert!(
+        outcome.output.starts_with("Post \"http://")
+            && outcome.output.contains("deadline exceeded")
+    );
 }
 
 #[tokio::test]
 async fn tcp_checks_connect() {
     let address = server(&[""]).await;
-    let connected = Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") };
+    let connected =
+        Outcome { status: Status::Passing, output: format!("TCP connect {address}: Success") };
     assert_eq!(tcp::run(&address, None, &tls()).await, connected);
     let outcome = tcp::run("127.0.0.1", None, &tls()).await;
     assert_eq!(outcome.output, "dial tcp: address 127.0.0.1: missing port in address");
@@ -131,21 +141,25 @@ async fn shell(text: &str, timeout: Duration, limit: usize) -> Outcome {
     script::run(&args, timeout, limit).await
 }
 
-/// Writes an executable file from another process. If this process opened the file, a program that another test starts
-/// could inherit the descriptor for a moment, and running the file would fail with "text file busy".
+/// Writes an executable file from another process. If this process opened the file, a program that
+/// another test starts could inherit the descriptor for a moment, and running the file would fail
+/// with "text file busy".
 async fn write_program(path: &std::path::Path, text: &str) {
     let path = path.display().to_string();
-    let args = ["/bin/sh", "-c", r#"printf %s "$1" > "$0" && chmod 755 "$0""#, path.as_str(), text].map(str::to_owned);
+    let args = ["/bin/sh", "-c", r#"printf %s "$1" > "$0" && chmod 755 "$0""#, path.as_str(), text]
+        .map(str::to_owned);
     let outcome = script::run(&args, TIMEOUT, 4096).await;
     assert_eq!(outcome.status, Status::Passing, "{}", outcome.output);
 }
 
-/// Runs a script that prints the process IDs of its `count` children and hangs. Checks that the timeout kills them all.
+/// Runs a script that prints the process IDs of its `count` children and hangs. Checks that the
+/// timeout kills them all.
 async fn assert_killed_with_children(text: &str, count: usize) {
     let mut timeout = Duration::from_millis(300);
     let pids = loop {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let outcome = shell(&format!("{{ {text}; }} >> {}", file.path().display()), timeout, 4096).await;
+        let outcome =
+            shell(&format!("{{ {text}; }} >> {}", file.path().display()), timeout, 4096).await;
         let output = format!("Timed out ({}) running check", model::format_duration(timeout));
         assert_eq!(outcome, Outcome { status: Status::Critical, output });
         let pids = std::fs::read_to_string(file.path()).expect("readable");
@@ -172,7 +186,10 @@ async fn assert_killed_with_children(text: &str, count: usize) {
 #[tokio::test]
 async fn exit_codes_become_states_and_both_outputs_are_kept_in_order() {
     let outcome = shell("echo one; echo two >&2; echo three", TIMEOUT, 4096).await;
-    assert_eq!(outcome, Outcome { status: Status::Passing, output: "one\ntwo\nthree\n".to_owned() });
+    assert_eq!(
+        outcome,
+        Outcome { status: Status::Passing, output: "one\ntwo\nthree\n".to_owned() }
+    );
     assert_eq!(shell("exit 1", TIMEOUT, 4096).await.status, Status::Warning);
     assert_eq!(shell("exit 2", TIMEOUT, 4096).await.status, Status::Critical);
     assert_eq!(shell("kill -9 $$", TIMEOUT, 4096).await.status, Status::Critical);
@@ -197,7 +214,8 @@ async fn results_reach_the_registry_and_aliases_follow() {
     };
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let spec = |json: &str| serde_json::from_str::<ServiceSpec>(json).expect("a test's own JSON");
-    let web = spec(r#"{"Name":"web","Check":{"ScriptArgs":["/bin/sh","-c","echo up"],"Interval":"1s"}}"#);
+    let web =
+        spec(r#"{"Name":"web","Check":{"ScriptArgs":["/bin/sh","-c","echo up"],"Interval":"1s"}}"#);
     let front = spec(r#"{"Name":"front","Check":{"AliasService":"web"}}"#);
     let mut changes = local.watch();
     local.register_service(&front, &anyone(), false).await.expect("registered");
@@ -205,7 +223,11 @@ async fn results_reach_the_registry_and_aliases_follow() {
     let passing = async {
         loop {
             let both = local.with_registry(|registry| {
-                registry.checks().values().map(|entry| entry.check.output.clone()).collect::<Vec<_>>()
+                registry
+                    .checks()
+                    .values()
+                    .map(|entry| entry.check.output.clone())
+                    .collect::<Vec<_>>()
             });
             if both == ["All checks passing.", "up\n"] {
                 return;

@@ -1,7 +1,7 @@
 //! TLS on the server port: selection of the protocol, and authorization of clients and servers.
 //!
-//! The port accepts both plain-text and TLS connections, which the first byte distinguishes. With `verify_incoming`, it
-//! only accepts TLS.
+//! The port accepts both plain-text and TLS connections, which the first byte distinguishes. With
+//! `verify_incoming`, it only accepts TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,8 +26,8 @@ const NO_TLS_HERE: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 49];
 /// Maximum number of bytes read from a rejected client.
 const UNREAD_MAX: usize = 16 * 1024;
 
-/// Sends the response to a rejected client. Its data is read first, because closing the socket with unread data would
-/// reset the connection and discard the response.
+/// Sends the response to a rejected client. Its data is read first, because closing the socket with
+/// unread data would reset the connection and discard the response.
 async fn turn_away(mut stream: TcpStream, response: &[u8]) -> io::Result<()> {
     let mut unread = vec![0; 4096];
     let mut total = stream.read(&mut unread).await?;
@@ -83,8 +83,8 @@ impl AgentTls {
         self.current.load().rpc_in.is_some()
     }
 
-    /// Returns the encryption for a connection to a server. `takes_tls` is whether the server supports TLS, and
-    /// `datacenter` is its datacenter, or `None` for the local one.
+    /// Returns the encryption for a connection to a server. `takes_tls` is whether the server
+    /// supports TLS, and `datacenter` is its datacenter, or `None` for the local one.
     ///
     /// # Errors
     /// Returns an error if TLS is required but not available.
@@ -92,7 +92,10 @@ impl AgentTls {
         let must = self.settings.load().internal_rpc.verify_outgoing;
         let out = self.current.load().rpc_out.clone();
         match out.filter(|_| must || takes_tls) {
-            None if must => Err("verify_outgoing is set, but no certificate authorities are configured".to_owned()),
+            None if must => {
+                Err("verify_outgoing is set, but no certificate authorities are configured"
+                    .to_owned())
+            }
             None => Ok(Dial::Plain),
             Some(config) => {
                 let datacenter = datacenter.unwrap_or(&self.role.datacenter);
@@ -114,14 +117,20 @@ impl AgentTls {
     /// Returns the expected name in the certificates of a datacenter's servers.
     fn server_name(&self, datacenter: &str) -> Result<ServerName<'static>, String> {
         let name = format!("server.{datacenter}.{}", self.role.domain.trim_end_matches('.'));
-        ServerName::try_from(name.clone()).map_err(|error| format!("{name:?} is not a valid server name: {error}"))
+        ServerName::try_from(name.clone())
+            .map_err(|error| format!("{name:?} is not a valid server name: {error}"))
     }
 
-    /// Detects whether a client uses TLS, and performs the handshake. There is no timeout; the caller sets one.
+    /// Detects whether a client uses TLS, and performs the handshake. There is no timeout; the
+    /// caller sets one.
     ///
     /// # Errors
     /// Returns the reason why the connection is rejected.
-    pub async fn accept_rpc(&self, stream: TcpStream, peer: SocketAddr) -> Result<(Wire, Caller), String> {
+    pub async fn accept_rpc(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+    ) -> Result<(Wire, Caller), String> {
         let mut first = [0];
         stream.peek(&mut first).await.map_err(|error: io::Error| error.to_string())?;
         if first[0] != TLS_BYTE {
@@ -134,10 +143,13 @@ impl AgentTls {
         }
         let Some(config) = self.current.load().rpc_in.clone() else {
             let _ = turn_away(stream, &NO_TLS_HERE).await;
-            return Err("TLS connection attempted, but this server has no cert_file and key_file".to_owned());
+            return Err("TLS connection attempted, but this server has no cert_file and key_file"
+                .to_owned());
         };
-        let stream =
-            TlsAcceptor::from(config).accept(stream).await.map_err(|error| format!("TLS: {}", reason(&error)))?;
+        let stream = TlsAcceptor::from(config)
+            .accept(stream)
+            .await
+            .map_err(|error| format!("TLS: {}", reason(&error)))?;
         let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
         tracing::trace!(target: "agent::tls", %peer, version = ?stream.get_ref().1.protocol_version(), "RPC over TLS");
         Ok((Wire::tls(stream), Caller { chain, is_private: true }))
@@ -148,12 +160,13 @@ impl AgentTls {
     /// # Errors
     /// Returns the reason why it cannot.
     pub fn check_known(&self, caller: &Caller) -> Result<(), String> {
-        let lacks_certificate = self.settings.load().internal_rpc.verify_incoming && caller.chain.is_empty();
+        let lacks_certificate =
+            self.settings.load().internal_rpc.verify_incoming && caller.chain.is_empty();
         if lacks_certificate { Err("it has no certificate".to_owned()) } else { Ok(()) }
     }
 
-    /// Checks that the client can use `auto_encrypt` and `auto_config`: they must be enabled, and the connection must
-    /// be encrypted.
+    /// Checks that the client can use `auto_encrypt` and `auto_config`: they must be enabled, and
+    /// the connection must be encrypted.
     ///
     /// # Errors
     /// Returns the reason why it cannot.
@@ -167,9 +180,9 @@ impl AgentTls {
         }
     }
 
-    /// Checks that the client can send server-only requests. With `verify_incoming`, this requires a certificate that an
-    /// authority from the files has signed: those of the service mesh never qualify. With `verify_server_hostname`, it must
-    /// also have the name of a server.
+    /// Checks that the client can send server-only requests. With `verify_incoming`, this requires
+    /// a certificate that an authority from the files has signed: those of the service mesh never
+    /// qualify. With `verify_server_hostname`, it must also have the name of a server.
     ///
     /// # Errors
     /// Returns the reason why it cannot.
@@ -183,8 +196,9 @@ impl AgentTls {
             return Err(format!("it has no certificate for {}", name.to_str()));
         };
         let authorities = self.current.load().of_servers.clone();
-        let is_signed =
-            authorities.is_some_and(|it| it.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok());
+        let is_signed = authorities.is_some_and(|it| {
+            it.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok()
+        });
         // `ca_file` may also contain the root of the mesh.
         if !is_signed || connect_ca::Identity::is_in(certificate) {
             return Err(
@@ -195,8 +209,9 @@ impl AgentTls {
             return Ok(());
         }
         let parsed = ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
-        verify_server_name(&parsed, &name)
-            .map_err(|_| format!("its certificate is not that of a server: it is not for {}", name.to_str()))
+        verify_server_name(&parsed, &name).map_err(|_| {
+            format!("its certificate is not that of a server: it is not for {}", name.to_str())
+        })
     }
 }
 

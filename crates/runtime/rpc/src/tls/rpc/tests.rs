@@ -1,4 +1,5 @@
-//! Tests of TLS on the server port from both sides: protocol detection, rejected connections and error messages.
+//! Tests of TLS on the server port from both sides: protocol detection, rejected connections and
+//! error messages.
 
 use config::{Tls, TlsProtocol};
 use tokio::net::TcpListener;
@@ -7,9 +8,17 @@ use super::super::Role;
 use super::super::test_pki::TestCa;
 use super::*;
 
-fn agent(is_server: bool, internal_rpc: TlsProtocol, verify_server_hostname: bool) -> Arc<AgentTls> {
-    let role =
-        Role { is_server, datacenter: "dc1".to_owned(), domain: "consul".to_owned(), accepts_no_client_cert: false };
+fn agent(
+    is_server: bool,
+    internal_rpc: TlsProtocol,
+    verify_server_hostname: bool,
+) -> Arc<AgentTls> {
+    let role = Role {
+        is_server,
+        datacenter: "dc1".to_owned(),
+        domain: "consul".to_owned(),
+        accepts_no_client_cert: false,
+    };
     let settings = Tls { internal_rpc, verify_server_hostname, ..Tls::default() };
     AgentTls::load(role, &settings).expect("usable files")
 }
@@ -29,7 +38,8 @@ struct HandshakeOutcome {
     called: Result<Caller, String>,
 }
 
-/// Opens one connection. The client sends the first byte of an RPC connection and expects the server to echo it.
+/// Opens one connection. The client sends the first byte of an RPC connection and expects the
+/// server to echo it.
 async fn handshake(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> HandshakeOutcome {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = listener.local_addr().expect("bound");
@@ -55,7 +65,8 @@ async fn handshake(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> HandshakeO
 }
 
 fn assert_failed(met: HandshakeOutcome, caller: &str, called: &str) {
-    let (client_error, server_error) = (met.caller.expect_err("no connection"), met.called.expect_err("no connection"));
+    let (client_error, server_error) =
+        (met.caller.expect_err("no connection"), met.called.expect_err("no connection"));
     assert!(client_error.contains(caller), "the caller was told {client_error:?}");
     assert!(server_error.contains(called), "the called side was told {server_error:?}");
 }
@@ -70,8 +81,13 @@ async fn agents_with_and_without_tls_can_connect_unless_tls_is_required() {
             assert_eq!(handshake(called, caller).await.caller, Ok(0xC0));
         }
     }
-    let verifying = agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
-    assert_eq!(handshake(&with, &verifying).await.caller, Ok(0xC0), "an authority is enough for a caller");
+    let verifying =
+        agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
+    assert_eq!(
+        handshake(&with, &verifying).await.caller,
+        Ok(0xC0),
+        "an authority is enough for a caller"
+    );
     assert_failed(
         handshake(&without, &verifying).await,
         "it has no certificate to speak TLS with",
@@ -79,7 +95,10 @@ async fn agents_with_and_without_tls_can_connect_unless_tls_is_required() {
     );
     let met = handshake(&strict_server(&authority, "one"), &without).await;
     assert_eq!(met.caller, Ok(0xC0), "the first byte of an answer");
-    assert_eq!(met.called.expect_err("plain text"), "Non-TLS connection attempted with VerifyIncoming set");
+    assert_eq!(
+        met.called.expect_err("plain text"),
+        "Non-TLS connection attempted with VerifyIncoming set"
+    );
 }
 
 #[tokio::test]
@@ -106,9 +125,17 @@ async fn both_ends_are_told_what_is_wrong_with_a_certificate() {
         "it does not know the authority of this agent's certificate",
         "an authority that is not in ca_file",
     );
-    assert_failed(handshake(&called, &caller(&ours, None)).await, "it wants a certificate", "it showed no certificate");
+    assert_failed(
+        handshake(&called, &caller(&ours, None)).await,
+        "it wants a certificate",
+        "it showed no certificate",
+    );
     let good = caller(&ours, Some("good"));
-    assert_failed(handshake(&server(&ours, "old"), &good).await, "its certificate has expired", "has expired");
+    assert_failed(
+        handshake(&server(&ours, "old"), &good).await,
+        "its certificate has expired",
+        "has expired",
+    );
     assert_failed(
         handshake(&server(&theirs, "good"), &good).await,
         "signed by an authority that is not in ca_file",
@@ -133,13 +160,23 @@ async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
     authority.issue("server", "server.dc1.consul", 2090);
     authority.issue("client", "client.dc1.consul", 2090);
     let called = strict_server(&authority, "server");
-    let as_server = handshake(&called, &server(&authority, "server")).await.called.expect("it may connect");
+    let as_server =
+        handshake(&called, &server(&authority, "server")).await.called.expect("it may connect");
     assert_eq!(called.check_server(&as_server), Ok(()));
-    let as_client = handshake(&called, &server(&authority, "client")).await.called.expect("it may connect");
+    let as_client =
+        handshake(&called, &server(&authority, "client")).await.called.expect("it may connect");
     let error = called.check_server(&as_client).expect_err("it is no server");
     assert!(error.contains("server.dc1.consul"), "{error}");
-    let lax = agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) }, false);
-    assert_eq!(lax.check_server(&as_client), Ok(()), "as in Consul, only with verify_server_hostname");
+    let lax = agent(
+        true,
+        TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) },
+        false,
+    );
+    assert_eq!(
+        lax.check_server(&as_client),
+        Ok(()),
+        "as in Consul, only with verify_server_hostname"
+    );
     let nobody = Caller { chain: Vec::new(), is_private: true };
     assert!(called.check_server(&nobody).is_err());
 }
@@ -148,17 +185,34 @@ async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
 async fn a_certificate_of_the_mesh_is_never_that_of_a_server() {
     let (authority, mesh) = (TestCa::new("the authority"), TestCa::new("the mesh"));
     authority.issue("server", "server.dc1.consul", 2090);
-    authority.issue_with_uri("service", "server.dc1.consul", "spiffe://x.consul/ns/default/dc/dc2/svc/web");
+    authority.issue_with_uri(
+        "service",
+        "server.dc1.consul",
+        "spiffe://x.consul/ns/default/dc/dc2/svc/web",
+    );
     mesh.issue("wildcard", "*.dc1.consul", 2090);
     mesh.issue("exact", "server.dc1.consul", 2090);
     for verifies_names in [true, false] {
-        let called =
-            agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) }, verifies_names);
+        let called = agent(
+            true,
+            TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) },
+            verifies_names,
+        );
         let of_agents = client::tls::read_certificates(&mesh.path("ca.pem")).expect("a root");
-        called.give(super::super::RuntimeCertificates { of_agents, ..Default::default() }).expect("a root");
-        for (issuer, file) in [(&mesh, "wildcard"), (&mesh, "exact"), (&authority, "service"), (&authority, "server")] {
-            let settings = TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..issuer.settings(Some(file)) };
-            let caller = handshake(&called, &agent(false, settings, false)).await.called.expect("it may connect");
+        called
+            .give(super::super::RuntimeCertificates { of_agents, ..Default::default() })
+            .expect("a root");
+        for (issuer, file) in
+            [(&mesh, "wildcard"), (&mesh, "exact"), (&authority, "service"), (&authority, "server")]
+        {
+            let settings = TlsProtocol {
+                ca_file: Some(authority.path("ca.pem")),
+                ..issuer.settings(Some(file))
+            };
+            let caller = handshake(&called, &agent(false, settings, false))
+                .await
+                .called
+                .expect("it may connect");
             assert_eq!(called.check_server(&caller).is_ok(), file == "server", "{file}");
         }
     }
@@ -167,14 +221,21 @@ async fn a_certificate_of_the_mesh_is_never_that_of_a_server() {
 #[tokio::test]
 async fn one_self_signed_certificate_serves_as_authority_and_as_certificate() {
     let authority = TestCa::new("all in one");
-    let both = TlsProtocol { verify_incoming: true, verify_outgoing: true, ..authority.settings(Some("ca")) };
+    let both = TlsProtocol {
+        verify_incoming: true,
+        verify_outgoing: true,
+        ..authority.settings(Some("ca"))
+    };
     let one = agent(true, both, true);
     let met = handshake(&one, &one).await;
     assert_eq!(met.caller, Ok(0xC0));
     assert_eq!(one.check_server(&met.called.expect("connected")), Ok(()));
     let outsider = TestCa::new("another");
-    let outsider =
-        agent(true, TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..outsider.settings(Some("ca")) }, false);
+    let outsider = agent(
+        true,
+        TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..outsider.settings(Some("ca")) },
+        false,
+    );
     let met = handshake(&one, &outsider).await;
     met.caller.expect_err("whoever calls itself an authority");
     met.called.expect_err("is none because of that");
@@ -184,19 +245,31 @@ async fn one_self_signed_certificate_serves_as_authority_and_as_certificate() {
 async fn with_verify_outgoing_nothing_goes_out_in_plain_text() {
     let authority = TestCa::new("the authority");
     for settings in [
-        Tls { internal_rpc: TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, ..Tls::default() },
-        Tls { internal_rpc: TlsProtocol { verify_outgoing: true, ..TlsProtocol::default() }, ..Tls::default() },
+        Tls {
+            internal_rpc: TlsProtocol { verify_outgoing: true, ..authority.settings(None) },
+            ..Tls::default()
+        },
+        Tls {
+            internal_rpc: TlsProtocol { verify_outgoing: true, ..TlsProtocol::default() },
+            ..Tls::default()
+        },
     ] {
-        let caller =
-            AgentTls::load(Role { datacenter: "dc1".into(), domain: "consul".into(), ..Role::default() }, &settings);
+        let caller = AgentTls::load(
+            Role { datacenter: "dc1".into(), domain: "consul".into(), ..Role::default() },
+            &settings,
+        );
         let caller = caller.expect("usable");
         for takes_tls in [false, true] {
-            assert!(!matches!(caller.dial(takes_tls, None), Ok(Dial::Plain)), "{settings:?} {takes_tls}");
+            assert!(
+                !matches!(caller.dial(takes_tls, None), Ok(Dial::Plain)),
+                "{settings:?} {takes_tls}"
+            );
         }
     }
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = listener.local_addr().expect("bound");
-    let caller = agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
+    let caller =
+        agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
     let dialled = tokio::spawn(async move {
         let dial = caller.dial(false, None).expect("there is an authority");
         dial.wrap(TcpStream::connect(address).await.expect("somebody listens")).await.map(drop)

@@ -1,6 +1,6 @@
-//! Discovery of pods to join through the Kubernetes API (`retry_join = ["provider=k8s ..."]`). It lists the pods over
-//! HTTPS with the service account of this agent's pod or with a kubeconfig in JSON format. It neither changes nor
-//! watches resources.
+//! Discovery of pods to join through the Kubernetes API (`retry_join = ["provider=k8s ..."]`). It
+//! lists the pods over HTTPS with the service account of this agent's pod or with a kubeconfig in
+//! JSON format. It neither changes nor watches resources.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -78,13 +78,24 @@ struct Api {
 /// # Errors
 /// If the request fails or is denied. The message contains the cause and what to check.
 pub async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, String> {
-    let api = if pods.kubeconfig.is_empty() { in_cluster()? } else { of_file(Path::new(&pods.kubeconfig))? };
+    let api = if pods.kubeconfig.is_empty() {
+        in_cluster()?
+    } else {
+        of_file(Path::new(&pods.kubeconfig))?
+    };
     let (mut found, mut more) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
         let path = path(pods, &more);
         let response = tokio::time::timeout(TIMEOUT, send_query(&api, &path)).await;
-        let list = response.map_err(|_| format!("timed out waiting for the Kubernetes API at {}", api.server))??;
-        found.extend(list["items"].as_array().into_iter().flatten().filter_map(|pod| address(pod, pods.host_network)));
+        let list = response
+            .map_err(|_| format!("timed out waiting for the Kubernetes API at {}", api.server))??;
+        found.extend(
+            list["items"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|pod| address(pod, pods.host_network)),
+        );
         list["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut more);
         if more.is_empty() {
             break;
@@ -99,9 +110,11 @@ fn path(pods: &KubernetesPods, more: &str) -> String {
         namespace => format!("/api/v1/namespaces/{}/pods", encoded(namespace)),
     };
     let mut path = format!("{dir}?limit={PAGE}");
-    for (key, value) in
-        [("labelSelector", pods.label_selector.as_str()), ("fieldSelector", &pods.field_selector), ("continue", more)]
-    {
+    for (key, value) in [
+        ("labelSelector", pods.label_selector.as_str()),
+        ("fieldSelector", &pods.field_selector),
+        ("continue", more),
+    ] {
         if !value.is_empty() {
             path = format!("{path}&{key}={}", encoded(value));
         }
@@ -111,7 +124,11 @@ fn path(pods: &KubernetesPods, more: &str) -> String {
 
 fn encoded(text: &str) -> String {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(byte);
-    text.bytes().map(|byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    text.bytes()
+        .map(
+            |byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") },
+        )
+        .collect()
 }
 
 /// Returns `ip` or `ip:port` of a pod if it is running and ready.
@@ -121,8 +138,11 @@ fn address(pod: &Json, host_network: bool) -> Option<String> {
     if status["phase"] != "Running" || !status["conditions"].as_array()?.iter().any(is_ready) {
         return None;
     }
-    let ip: IpAddr = status[if host_network { "hostIP" } else { "podIP" }].as_str()?.parse().ok()?;
-    let Some(wanted) = pod["metadata"]["annotations"][PORT_ANNOTATION].as_str() else { return Some(ip.to_string()) };
+    let ip: IpAddr =
+        status[if host_network { "hostIP" } else { "podIP" }].as_str()?.parse().ok()?;
+    let Some(wanted) = pod["metadata"]["annotations"][PORT_ANNOTATION].as_str() else {
+        return Some(ip.to_string());
+    };
     let port = wanted.parse::<u16>().ok().or_else(|| named_port(pod, wanted, host_network))?;
     Some(std::net::SocketAddr::new(ip, port).to_string())
 }
@@ -163,16 +183,24 @@ fn of_file(path: &Path) -> Result<Api, String> {
     let file: Json = serde_json::from_slice(&read(path)?)
         .map_err(|_| wrong("it must be JSON: write it with `kubectl config view --raw -o json`"))?;
     let entry = |list: &str, name: &Json, inner: &str| {
-        let found = file[list].as_array().into_iter().flatten().find(|entry| entry["name"] == *name);
-        found.map(|entry| entry[inner].clone()).ok_or_else(|| wrong(&format!("there is no {inner} {name}")))
+        let found =
+            file[list].as_array().into_iter().flatten().find(|entry| entry["name"] == *name);
+        found
+            .map(|entry| entry[inner].clone())
+            .ok_or_else(|| wrong(&format!("there is no {inner} {name}")))
     };
     let context = entry("contexts", &file["current-context"], "context")?;
-    let (cluster, user) =
-        (entry("clusters", &context["cluster"], "cluster")?, entry("users", &context["user"], "user")?);
+    let (cluster, user) = (
+        entry("clusters", &context["cluster"], "cluster")?,
+        entry("users", &context["user"], "user")?,
+    );
     // The value is either inline (`...-data`) or the path of a file.
     let bytes = |section: &Json, name: &str| -> Result<Option<Vec<u8>>, String> {
         if let Some(data) = section[format!("{name}-data")].as_str() {
-            return STANDARD.decode(data).map(Some).map_err(|_| wrong(&format!("{name}-data is not base64")));
+            return STANDARD
+                .decode(data)
+                .map(Some)
+                .map_err(|_| wrong(&format!("{name}-data is not base64")));
         }
         let dir = path.parent().unwrap_or(Path::new("."));
         section[name].as_str().map(|file| read(&dir.join(file))).transpose()
@@ -196,12 +224,16 @@ fn of_file(path: &Path) -> Result<Api, String> {
 }
 
 fn tls(api: &Api) -> Result<ClientConfig, String> {
-    let refused = |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
+    let refused =
+        |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
     let mut authorities = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&api.authorities) {
-        authorities.add(certificate.map_err(|error| refused(&error))?).map_err(|error| refused(&error))?;
+        authorities
+            .add(certificate.map_err(|error| refused(&error))?)
+            .map_err(|error| refused(&error))?;
     }
-    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| refused(&error))?.with_root_certificates(authorities);
     match &api.identity {
         None => Ok(builder.with_no_client_auth()),
@@ -215,16 +247,21 @@ fn tls(api: &Api) -> Result<ClientConfig, String> {
 }
 
 async fn send_query(api: &Api, path: &str) -> Result<Json, String> {
-    let failed = |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
+    let failed =
+        |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
     let host = api.server.host().ok_or_else(|| failed(&"it has no host name"))?.to_owned();
     if api.server.scheme_str() != Some("https") {
         return Err(failed(&"it must be https"));
     }
     let bare = host.trim_matches(['[', ']']).to_owned();
-    let dialed = dial_http(Proxies::from_env(), &bare, api.server.port_u16().unwrap_or(443), true).await;
+    let dialed =
+        dial_http(Proxies::from_env(), &bare, api.server.port_u16().unwrap_or(443), true).await;
     let (stream, _) = dialed.map_err(|error| failed(&error))?;
     let name = ServerName::try_from(bare).map_err(|error| failed(&error))?;
-    let stream = TlsConnector::from(Arc::new(tls(api)?)).connect(name, stream).await.map_err(|error| failed(&error))?;
+    let stream = TlsConnector::from(Arc::new(tls(api)?))
+        .connect(name, stream)
+        .await
+        .map_err(|error| failed(&error))?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
     // The task ends with the request, which also reports connection errors.
@@ -236,8 +273,10 @@ async fn send_query(api: &Api, path: &str) -> Result<Json, String> {
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
     let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
     let status = response.status();
-    let body =
-        Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|error| failed(&error))?;
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| failed(&error))?;
     connection.abort();
     let json: Json = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
     if status == StatusCode::OK {

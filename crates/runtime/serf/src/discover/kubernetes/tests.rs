@@ -1,4 +1,5 @@
-//! Discovery with a test server that implements the Kubernetes API with TLS, a token and several pages.
+//! Discovery with a test server that implements the Kubernetes API with TLS, a token and several
+//! pages.
 
 use rustls::ServerConfig;
 use serde_json::json;
@@ -17,7 +18,11 @@ fn pod(phase: &str, ready: &str, ip: &str, port: Option<&str>) -> Json {
 }
 
 /// Handles one connection after the other and returns the received requests.
-async fn serve(listener: TcpListener, acceptor: TlsAcceptor, responses: Vec<(u16, Json)>) -> Vec<String> {
+async fn serve(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    responses: Vec<(u16, Json)>,
+) -> Vec<String> {
     let mut asked = Vec::new();
     for (status, body) in responses {
         let (stream, _) = listener.accept().await.unwrap();
@@ -38,13 +43,21 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, responses: Vec<(u16
 }
 
 /// Returns the discovered addresses and the received requests.
-async fn outcome(pods: KubernetesPods, responses: Vec<(u16, Json)>) -> (Result<Vec<String>, String>, Vec<String>) {
+async fn outcome(
+    pods: KubernetesPods,
+    responses: Vec<(u16, Json)>,
+) -> (Result<Vec<String>, String>, Vec<String>) {
     let key = rcgen::KeyPair::generate().unwrap();
     let parameters = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = parameters.self_signed(&key).unwrap();
-    let server = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
+    let server = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .unwrap();
     let private = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    let server = server.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], private).unwrap();
+    let server = server
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], private)
+        .unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("ca.pem"), certificate.pem()).unwrap();
@@ -71,9 +84,13 @@ async fn pods_that_are_ready_are_found_page_by_page() {
         pod("Pending", "True", "10.0.0.3", None),
         pod("Running", "True", "10.0.0.4", Some("8309")),
     ]});
-    let second = json!({"metadata": {}, "items": [pod("Running", "True", "fd00::5", Some("gossip"))]});
-    let pods =
-        KubernetesPods { label_selector: "app=a,b in (c)".to_owned(), namespace: "n".to_owned(), ..Default::default() };
+    let second =
+        json!({"metadata": {}, "items": [pod("Running", "True", "fd00::5", Some("gossip"))]});
+    let pods = KubernetesPods {
+        label_selector: "app=a,b in (c)".to_owned(),
+        namespace: "n".to_owned(),
+        ..Default::default()
+    };
     let (found, asked) = outcome(pods, vec![(200, first), (200, second)]).await;
     assert_eq!(found.unwrap(), ["10.0.0.1", "10.0.0.4:8309", "[fd00::5]:9301"]);
     let line = "GET /api/v1/namespaces/n/pods?limit=500&labelSelector=app%3Da%2Cb%20in%20%28c%29";
@@ -85,7 +102,9 @@ async fn pods_that_are_ready_are_found_page_by_page() {
 #[tokio::test]
 async fn hosts_are_joined_where_pods_use_their_network() {
     let list = json!({"items": [pod("Running", "True", "10.0.0.1", Some("gossip"))]});
-    let (found, asked) = outcome(KubernetesPods { host_network: true, ..Default::default() }, vec![(200, list)]).await;
+    let (found, asked) =
+        outcome(KubernetesPods { host_network: true, ..Default::default() }, vec![(200, list)])
+            .await;
     assert_eq!(found.unwrap(), ["192.168.0.1:9401"]);
     assert!(asked[0].starts_with("GET /api/v1/pods?limit=500 HTTP/1.1"), "{}", asked[0]);
 }
@@ -95,13 +114,17 @@ async fn an_error_names_the_missing_permission() {
     let body = json!({"message": "pods is forbidden"});
     let (found, _) = outcome(KubernetesPods::default(), vec![(403, body)]).await;
     let text = found.unwrap_err();
-    assert!(text.contains("pods is forbidden; the account needs a role that may list pods"), "{text}");
+    assert!(
+        text.contains("pods is forbidden; the account needs a role that may list pods"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
 async fn a_kubeconfig_must_be_json() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "apiVersion: v1").unwrap();
-    let pods = KubernetesPods { kubeconfig: file.path().display().to_string(), ..Default::default() };
+    let pods =
+        KubernetesPods { kubeconfig: file.path().display().to_string(), ..Default::default() };
     assert!(addresses(&pods).await.unwrap_err().contains("kubectl config view --raw -o json"));
 }
