@@ -334,7 +334,7 @@ fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
     let taken = issued.given().and_then(|given| Ok(tls.give(given)?));
     match taken {
         Ok(()) => {
-            tracing::info!(target: "agent::introduction", "updated the certificate of this agent")
+            tracing::info!(target: "agent::introduction", "updated the certificate of this agent");
         }
         Err(error) => {
             tracing::error!(target: "agent::introduction", "the new certificate is invalid: {error:#}");

@@ -19,7 +19,7 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
     let latest = Arc::new(Mutex::new(Vec::new()));
     let shown = latest.clone();
     telemetry::collect(move |gauges| {
-        gauges.extend_from_slice(&shown.lock().unwrap_or_else(PoisonError::into_inner))
+        gauges.extend_from_slice(&shown.lock().unwrap_or_else(PoisonError::into_inner));
     });
     let mut ages = LogAges::default();
     loop {

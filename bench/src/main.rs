@@ -111,7 +111,7 @@ async fn measure(
             Ok(metrics) => report.add(side, metrics),
             // A failed workload does not stop the others.
             Err(error) => {
-                report.add_note(format!("{} failed \"{}\": {error:#}", side.name(), work.name))
+                report.add_note(format!("{} failed \"{}\": {error:#}", side.name(), work.name));
             }
         }
         eprintln!("    {} ({:.1} s)", work.name, started.elapsed().as_secs_f64());

@@ -59,10 +59,10 @@ impl Options {
                 "--unbound" => unbound = path(),
                 "--out" => out = path(),
                 "--rounds" => {
-                    rounds = value.parse().with_context(|| format!("{argument}: not a number"))?
+                    rounds = value.parse().with_context(|| format!("{argument}: not a number"))?;
                 }
                 "--seconds" => {
-                    seconds = value.parse().with_context(|| format!("{argument}: not a number"))?
+                    seconds = value.parse().with_context(|| format!("{argument}: not a number"))?;
                 }
                 "--only" => only = value.to_owned(),
                 "--cores" => cores = value.to_owned(),

@@ -46,10 +46,10 @@ pub(super) fn rpc(bytes: &[u8]) {
                 }
             }
             Some(Method::Vote | Method::PreVote) => {
-                drop(message::decode::<VoteRequest<TypeConfig>>(&payload))
+                drop(message::decode::<VoteRequest<TypeConfig>>(&payload));
             }
             Some(Method::TransferLeader) => {
-                drop(message::decode::<TransferLeaderRequest<TypeConfig>>(&payload))
+                drop(message::decode::<TransferLeaderRequest<TypeConfig>>(&payload));
             }
             Some(Method::SnapshotPiece) => drop(message::decode::<SnapshotPiece>(&payload)),
             Some(Method::Pull) => drop(message::decode::<Pull>(&payload)),

@@ -21,7 +21,7 @@ pub fn eventually<T>(
         match check() {
             Ok(value) => return value,
             Err(reason) => {
-                assert!(start.elapsed() < limit, "{what}: not within {limit:?}: {reason}")
+                assert!(start.elapsed() < limit, "{what}: not within {limit:?}: {reason}");
             }
         }
         std::thread::sleep((start.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX));

@@ -173,7 +173,7 @@ impl Target {
                 println!("  alias kubectl='kubectl --kubeconfig {}'", kubeconfig.display());
             }
             Self::Given { kubeconfig, .. } => {
-                println!("\nInstalled with {}.", kubeconfig.display())
+                println!("\nInstalled with {}.", kubeconfig.display());
             }
         }
         println!("  kubectl get consulcluster consul -o yaml");

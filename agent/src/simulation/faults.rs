@@ -145,7 +145,7 @@ fn one_fault(removes: bool) {
                 restart_later(server, 500);
             }
             world::after(Duration::from_millis(between(500, 5000)), move || {
-                disk::set_full(server - 1, false)
+                disk::set_full(server - 1, false);
             });
         }
         10 => change_conditions(),
@@ -193,7 +193,7 @@ fn block(ways: &[(usize, usize)]) {
     world::with(|world| ways.iter().for_each(|(from, to)| world.set_blocked(*from, *to, true)));
     world::after(Duration::from_millis(between(200, 9000)), move || {
         world::with(|world| {
-            ways.iter().for_each(|(from, to)| world.set_blocked(*from, *to, false))
+            ways.iter().for_each(|(from, to)| world.set_blocked(*from, *to, false));
         });
     });
 }

@@ -105,7 +105,7 @@ fn run(seed: u64, root: &Path) -> Verdict {
     let inject_faults = Duration::from_secs(random.random_range(FAULT_TIME.0..FAULT_TIME.1));
     let heal = inject_faults.as_nanos() as u64;
     world::after(Duration::from_secs(random.random_range(0..4)), move || {
-        faults::inject_faults(heal, seed % 2 == 1)
+        faults::inject_faults(heal, seed % 2 == 1);
     });
     world::run_until(heal);
     faults::heal();

@@ -137,7 +137,7 @@ async fn report_divergence(raft: RaftNode) {
         tokio::time::sleep(COMPARE_INTERVAL / 4).await;
     }
     world::with(|world| {
-        world.record_violation(format!("the states differ: {:?}", raft.comparison()))
+        world.record_violation(format!("the states differ: {:?}", raft.comparison()));
     });
 }
 

@@ -148,7 +148,7 @@ async fn remove_stale(
     };
     match edit(client, target, change).await {
         Ok(true) => {
-            tracing::info!("removed blocks of deleted clusters from CoreDNS's configuration")
+            tracing::info!("removed blocks of deleted clusters from CoreDNS's configuration");
         }
         Ok(false) | Err(DnsError::NoCorefile { .. }) => {}
         Err(error) => return Err(error),

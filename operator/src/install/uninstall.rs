@@ -41,7 +41,7 @@ pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Resu
                 &kind,
             );
             finalizers::edit(&api, object, |all| {
-                all.retain(|finalizer| !finalizer.starts_with(PREFIX))
+                all.retain(|finalizer| !finalizer.starts_with(PREFIX));
             })
             .await?;
             released += 1;

@@ -175,10 +175,10 @@ impl NodeAccess<'_> {
         for change in changes {
             match change {
                 AclChange::Create(object) => {
-                    drop(self.consul.acl_put(&[kind], &object, datacenter).await?)
+                    drop(self.consul.acl_put(&[kind], &object, datacenter).await?);
                 }
                 AclChange::Update(id, object) => {
-                    drop(self.consul.acl_put(&[kind, &id], &object, datacenter).await?)
+                    drop(self.consul.acl_put(&[kind, &id], &object, datacenter).await?);
                 }
                 AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await?,
             }

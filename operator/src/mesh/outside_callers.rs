@@ -39,10 +39,10 @@ pub async fn report(
                 Ok(Ok(metrics)) => traffic.add_metrics(&metrics),
                 // It may be starting or ending.
                 Ok(Err(error)) => {
-                    tracing::debug!("cannot read the metrics of a node proxy: {error}")
+                    tracing::debug!("cannot read the metrics of a node proxy: {error}");
                 }
                 Err(_) => {
-                    tracing::debug!("cannot read the metrics of a node proxy: {url} timed out")
+                    tracing::debug!("cannot read the metrics of a node proxy: {url} timed out");
                 }
             }
         }

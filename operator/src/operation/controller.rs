@@ -123,10 +123,10 @@ async fn reconcile(
             }
         }
         (Next::Done(text), _) => {
-            resources.event(&operation, EventType::Normal, "Succeeded", text).await
+            resources.event(&operation, EventType::Normal, "Succeeded", text).await;
         }
         (Next::Fail(text), _) => {
-            resources.event(&operation, EventType::Warning, "Failed", text).await
+            resources.event(&operation, EventType::Warning, "Failed", text).await;
         }
         _ => {}
     }

@@ -260,7 +260,7 @@ impl<'a> Store<'a> {
         match is_known {
             Some(true) => return Ok(found),
             Some(false) => {
-                self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?
+                self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?;
             }
             None => {}
         }

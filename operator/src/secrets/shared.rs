@@ -44,7 +44,7 @@ pub async fn take_over(
                 return Err(SecretError::NotShared(reason));
             }
             Some(original) if copy.as_ref() != Some(&original) => {
-                own.write(&ours, &original).await?
+                own.write(&ours, &original).await?;
             }
             None if copy.is_none() => return Err(SecretError::NotCopied { name: ours }),
             _ => {}

@@ -232,7 +232,7 @@ pub async fn change_instances(
                 }
             }
             Step::Deregister(id) => {
-                drop(consul.catalog_deregister(&deregistration(node, &id)).await?)
+                consul.catalog_deregister(&deregistration(node, &id)).await?;
             }
         }
     }

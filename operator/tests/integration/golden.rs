@@ -148,7 +148,7 @@ fn assert_same(typed: &Value, built: &Value, path: &str) {
             }
         }
         (Value::String(typed), Value::Number(built)) => {
-            assert_eq!(*typed, built.to_string(), "{path}")
+            assert_eq!(*typed, built.to_string(), "{path}");
         }
         _ => assert_eq!(typed, built, "{path}"),
     }

@@ -209,7 +209,7 @@ impl Script {
                         part = Part::Request;
                     }
                     (Part::Request, Some(case)) => {
-                        case.send.line(line).map_err(|cause| wrong(&cause))?
+                        case.send.line(line).map_err(|cause| wrong(&cause))?;
                     }
                     (Part::Expected, Some(case)) => case.expected.line(line),
                     (Part::Ours, Some(Case { ours: Some((_, ours)), .. })) => ours.line(line),

@@ -142,7 +142,7 @@ fn a_spring_application_is_configured_and_discovered() {
         checks[0]["Status"] == "passing"
     });
     let says = |path: &str, wanted: &str| {
-        shop.wait_for_response(own.port(8080), path, |found| found.text() == wanted)
+        shop.wait_for_response(own.port(8080), path, |found| found.text() == wanted);
     };
     says("/greeting", "hello");
     says("/instances/web", r#"["http://127.9.8.7:80"]"#);

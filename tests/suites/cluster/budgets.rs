@@ -138,7 +138,7 @@ fn waiting_calls_without_a_token_have_a_budget_for_each_address() {
     let mut stream = rpc(ATTACKER, &agent, REQUESTS).expect("a connection");
     let query = blocking_query("", &"a".repeat(60_000));
     (1..=120).for_each(|number| {
-        stream.write_all(&wire::call(number, &query)).expect("the server reads")
+        stream.write_all(&wire::call(number, &query)).expect("the server reads");
     });
     let ask = |token| wire::request(token, &json!({"Cluster": "Leader"}));
     stream.write_all(&wire::call(0, &ask(""))).expect("the server reads");

@@ -186,7 +186,7 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
     match uploading.join().expect("it ends") {
         Ok(response) if response.status == 200 => {}
         Ok(response) => {
-            assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}")
+            assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}");
         }
         Err(error) => assert_eq!(leader, follower, "no answer from a server that runs: {error}"),
     }

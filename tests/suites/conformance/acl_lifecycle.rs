@@ -172,6 +172,7 @@ fn change(agent: &Agent, path: &str, body: &Value) -> Value {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario, in the order of its steps")]
 fn templated_policies_give_what_they_say() {
     let agent = server(&format!(r#"tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" }}"#));
     until("the token", &agent, "acl/token/self", ROOT, 200);

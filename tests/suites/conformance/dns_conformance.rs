@@ -441,7 +441,7 @@ fn a_reload_applies_dns_settings() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let file = dir.path().join("dns.hcl");
     let write = |ttl: &str| {
-        std::fs::write(&file, format!("dns_config {{ node_ttl = \"{ttl}\" }}")).expect("writable")
+        std::fs::write(&file, format!("dns_config {{ node_ttl = \"{ttl}\" }}")).expect("writable");
     };
     write("3s");
     let agent =

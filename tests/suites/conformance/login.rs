@@ -597,6 +597,7 @@ fn output_of(mut command: Command) -> (bool, String) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario, in the order of its steps")]
 fn the_command_line_logs_in_and_out() {
     let signer = Signer::new();
     let (server, provider) = provider();

@@ -361,7 +361,7 @@ fn forget_changing(value: &mut Value) {
         Value::String(text)
             if text.len() >= 20 && text.ends_with('Z') && text.as_bytes()[10] == b'T' =>
         {
-            text.clear()
+            text.clear();
         }
         _ => {}
     }

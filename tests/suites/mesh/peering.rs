@@ -72,7 +72,7 @@ fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exp
     register_web(&west, upstreams);
     let _web = RunningEnvoy::start_as(&west, &["-proxy-id=web-proxy"], 19001, dirs[1].path());
     let until = |port, path: &str, wanted: &str| {
-        until_response(west.address().port(port), path, &[], wanted)
+        until_response(west.address().port(port), path, &[], wanted);
     };
     until(9001, "/x", "200 api /x");
     until(9002, "/x", "200 api /x");
@@ -89,7 +89,7 @@ fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exp
     });
 
     let set_sources = |sources: Value| {
-        set_entry(&east, &entry("service-intentions", "api", json!({"Sources": sources})))
+        set_entry(&east, &entry("service-intentions", "api", json!({"Sources": sources})));
     };
     set_sources(json!([{"Name": "web", "Action": "allow"}, {"Name": "*", "Action": "deny"}]));
     until(9001, "/x", "403");

@@ -52,7 +52,7 @@ pub fn keys(world: &World) {
     );
     world.wait_for(&plain, "Ready", "Synced");
     let says = |wanted: &'static str| {
-        world.wait_for_consul("/v1/kv/app/color?raw", |response| response.text() == wanted)
+        world.wait_for_consul("/v1/kv/app/color?raw", |response| response.text() == wanted);
     };
     says("blue");
     world.consul("PUT", "/v1/kv/app/color", "red");

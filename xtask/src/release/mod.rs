@@ -65,7 +65,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
             }
             ("--repository", name) if !name.is_empty() => name.clone_into(&mut release.repository),
             ("--programs", dir) if !dir.is_empty() => {
-                (release.programs, compiles) = (std::path::absolute(dir)?, false)
+                (release.programs, compiles) = (std::path::absolute(dir)?, false);
             }
             ("--allow-dirty", "") => allows_dirty = true,
             ("--help" | "-h", "") => {

@@ -76,13 +76,13 @@ impl Imports {
                 self.add_use(&part.tree, &path, is_public);
             }
             UseTree::Group(group) => {
-                group.items.iter().for_each(|tree| self.add_use(tree, before, is_public))
+                group.items.iter().for_each(|tree| self.add_use(tree, before, is_public));
             }
             UseTree::Name(name) => {
-                self.add_name(path, &name.ident.to_string(), &name.ident.to_string(), is_public)
+                self.add_name(path, &name.ident.to_string(), &name.ident.to_string(), is_public);
             }
             UseTree::Rename(name) => {
-                self.add_name(path, &name.ident.to_string(), &name.rename.to_string(), is_public)
+                self.add_name(path, &name.ident.to_string(), &name.rename.to_string(), is_public);
             }
             UseTree::Glob(_) => self.used.extend(self.resolve(&path)),
         }

@@ -46,7 +46,8 @@ pub(crate) fn connect(reader: &mut Reader<'_>) -> Connect {
                 reader.refuse("connect.ca_provider", text);
             }
             other => {
-                reader.refuse("connect.ca_provider", &format!("{other} is not a valid CA provider"))
+                reader
+                    .refuse("connect.ca_provider", &format!("{other} is not a valid CA provider"));
             }
         }
         CaProvider::Consul

@@ -65,7 +65,7 @@ fn definition(
                 notes.wrong.push((path.clone(), text));
             }
             (FieldKind::NoEffect(reason), _) => {
-                notes.warnings.push(format!("{path:?} will have no effect: {reason}"))
+                notes.warnings.push(format!("{path:?} will have no effect: {reason}"));
             }
             (FieldKind::Shell, Value::String(line)) => {
                 let shell = object.get("shell").and_then(Value::as_str).unwrap_or("/bin/sh");

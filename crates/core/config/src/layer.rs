@@ -79,7 +79,7 @@ impl Layer {
                 walk.object(&document.root, "", "");
             }
             Err(error) => {
-                layer.refuse(Origin { source: name, line: None }, error.to_string(), true)
+                layer.refuse(Origin { source: name, line: None }, error.to_string(), true);
             }
         }
         layer

@@ -192,10 +192,10 @@ impl<'a> Reader<'a> {
         match parse_nanos(text).map(u64::try_from) {
             Ok(Ok(nanos)) => return Duration::from_nanos(nanos),
             Ok(Err(_)) => {
-                self.refuse(key, &format!("{key_path} cannot be {text:?}. Must not be negative"))
+                self.refuse(key, &format!("{key_path} cannot be {text:?}. Must not be negative"));
             }
             Err(error) => {
-                self.refuse(key, &format!("{key_path}: invalid duration: {text:?}: {error}"))
+                self.refuse(key, &format!("{key_path}: invalid duration: {text:?}: {error}"));
             }
         }
         Duration::ZERO
@@ -292,7 +292,7 @@ impl<'a> Reader<'a> {
             match port.filter(|_| is_name || is_address) {
                 Some(port) => found.push((host.to_owned(), port)),
                 None => {
-                    self.refuse(key, &format!("{key}: invalid ip address or host name: {text}"))
+                    self.refuse(key, &format!("{key}: invalid ip address or host name: {text}"));
                 }
             }
         }

@@ -496,7 +496,7 @@ fn recover_raft(reader: &mut Reader<'_>) -> Option<RaftRecovery> {
         {
             Some(peer) => peers.push(peer),
             None => {
-                reader.refuse(PEERS, &format!("{PEERS}: {text:?} is not of the form id@ip:port"))
+                reader.refuse(PEERS, &format!("{PEERS}: {text:?} is not of the form id@ip:port"));
             }
         }
     }

@@ -114,7 +114,7 @@ impl Visitor for ClassWork {
                 );
             }
             ClassSetItem::Ascii(class) => {
-                self.fold(if class.negated { UNICODE } else { 128 }, self.depth)
+                self.fold(if class.negated { UNICODE } else { 128 }, self.depth);
             }
             ClassSetItem::Unicode(_) => self.named(true, self.depth + 1),
             ClassSetItem::Perl(class) => self.named(class.negated, self.depth),

@@ -115,7 +115,7 @@ impl<'a> Translator<'a> {
                 self.out.extend([r"\x", code]);
             }
             Some(symbol) if symbol.is_ascii() && !symbol.is_ascii_alphanumeric() => {
-                self.literal(symbol)
+                self.literal(symbol);
             }
             other => self.out.extend(std::iter::once('\\').chain(other)),
         }

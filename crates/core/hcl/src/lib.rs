@@ -410,7 +410,7 @@ fn insert(object: &mut Map<String, Value>, key: &str, value: Value) -> bool {
         (Value::Array(items), Value::Array(more)) => items.extend(more),
         (Value::Array(items), more @ Value::Object(_)) => items.push(more),
         (old @ Value::Object(_), more @ Value::Object(_)) => {
-            *old = Value::Array(vec![old.take(), more])
+            *old = Value::Array(vec![old.take(), more]);
         }
         (old, last) => return std::mem::replace(old, last) != *old,
     }

@@ -245,7 +245,7 @@ impl FreeForm {
         fn unwrap_blocks(value: &mut Json, depth: usize) {
             match value {
                 Json::Object(map) if depth > 0 => {
-                    map.values_mut().for_each(|inner| unwrap_blocks(inner, depth - 1))
+                    map.values_mut().for_each(|inner| unwrap_blocks(inner, depth - 1));
                 }
                 Json::Array(items) if depth > 0 && items.len() == 1 && items[0].is_object() => {
                     *value = items.remove(0);

@@ -40,7 +40,7 @@ impl View {
                         allowance += bytes;
                     }
                     Entry::Occupied(_) => {
-                        allowance = allowance.checked_sub(bytes).ok_or_else(|| error(op_index))?
+                        allowance = allowance.checked_sub(bytes).ok_or_else(|| error(op_index))?;
                     }
                 }
             }

@@ -484,7 +484,7 @@ pub(crate) fn read_record(
             draft.insert_service(&node, Arc::new(service));
         }
         CHECK => {
-            draft.insert_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?))
+            draft.insert_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?));
         }
         KV => draft.insert_entry(decode::<KvEntry>(body).map_err(malformed)?),
         TOMBSTONE => {
@@ -519,21 +519,22 @@ pub(crate) fn read_record(
         ACL_AUTH_METHOD => draft.insert_auth_method(decode(body).map_err(malformed)?),
         ACL_BINDING_RULE => draft.insert_binding_rule(decode(body).map_err(malformed)?),
         ACL_SERVER_SECRET => {
-            draft.tables.acl.server_secret = Some(decode(body).map_err(malformed)?)
+            draft.tables.acl.server_secret = Some(decode(body).map_err(malformed)?);
         }
         CONFIG_ENTRY => draft.insert_config_entry(Arc::new(decode(body).map_err(malformed)?)),
         INTENTION => draft.insert_intention(&decode(body).map_err(malformed)?),
         VIRTUAL_IPS => draft.insert_virtual_ips(decode(body).map_err(malformed)?),
         MESH_CA => draft.insert_mesh_ca(Arc::new(decode(body).map_err(malformed)?)),
         COORDINATE => {
-            draft.insert_coordinate(Arc::new(decode::<NodeCoordinate>(body).map_err(malformed)?))
+            draft.insert_coordinate(Arc::new(decode::<NodeCoordinate>(body).map_err(malformed)?));
         }
         PREPARED_QUERY => {
-            draft.insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?))
+            draft
+                .insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?));
         }
         PEERING => draft.insert_peering(Arc::new(decode::<Peering>(body).map_err(malformed)?)),
         IMPORTED_SERVICE => {
-            draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?)
+            draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?);
         }
         DATA_IDS => draft.tables.data_ids = decode(body).map_err(malformed)?,
         LEVEL => {

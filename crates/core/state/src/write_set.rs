@@ -181,7 +181,7 @@ impl WriteSet {
             Command::RegisterAll(registrations) => set.register_all(tables, registrations),
             Command::Deregister(deregistration) => set.deregister(tables, deregistration),
             Command::Txn(operations) => {
-                set.0.extend(Self::of_txn(tables, operations).into_iter().flat_map(|it| it.0))
+                set.0.extend(Self::of_txn(tables, operations).into_iter().flat_map(|it| it.0));
             }
             Command::SessionCreate(session) => {
                 set.insert(Object::Session(session.node.clone()));
@@ -201,13 +201,13 @@ impl WriteSet {
                 set.remove_config_entry(tables, body.entry.kind(), &body.entry.name);
             }
             Command::DeleteConfigEntry(body) => {
-                set.remove_config_entry(tables, body.kind, &body.name)
+                set.remove_config_entry(tables, body.kind, &body.name);
             }
             Command::PutIntention(given) => {
-                set.intention(tables, &given.id, &given.destination_name)
+                set.intention(tables, &given.id, &given.destination_name);
             }
             Command::DeleteIntention(given) => {
-                set.intention(tables, &given.id, &given.destination_name)
+                set.intention(tables, &given.id, &given.destination_name);
             }
             Command::Acl(command) => set.acl_object(tables, command),
             // The request names the keys.
@@ -252,7 +252,7 @@ impl WriteSet {
                     set.change_service(&CatalogNode::new(tables, node), &service.id);
                 }
                 TxnOp::Service { node, service, .. } => {
-                    set.put_service(&CatalogNode::new(tables, node), service)
+                    set.put_service(&CatalogNode::new(tables, node), service);
                 }
                 TxnOp::Check { check, .. } => {
                     // The operation fails without its service, with another message than a
@@ -397,17 +397,17 @@ impl WriteSet {
         let acl = &tables.acl;
         match command {
             AclCommand::PutToken(token) => {
-                self.id(acl.tokens.get(&key([&token.accessor_id])).is_some())
+                self.id(acl.tokens.get(&key([&token.accessor_id])).is_some());
             }
             AclCommand::PutPolicy(policy) => {
-                self.id(acl.policies.get(&key([&policy.id])).is_some())
+                self.id(acl.policies.get(&key([&policy.id])).is_some());
             }
             AclCommand::PutRole(role) => self.id(acl.roles.get(&key([&role.id])).is_some()),
             AclCommand::PutBindingRule(rule) => {
-                self.id(acl.binding_rules.get(&key([&rule.id])).is_some())
+                self.id(acl.binding_rules.get(&key([&rule.id])).is_some());
             }
             AclCommand::PutAuthMethod(method) => {
-                self.id(acl.auth_methods.get(&key([&method.name])).is_some())
+                self.id(acl.auth_methods.get(&key([&method.name])).is_some());
             }
             AclCommand::DeleteTokens(_)
             | AclCommand::DeletePolicy(_)

@@ -30,7 +30,7 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
             Ok(metrics) => traffic.add_metrics(&metrics),
             // A pod that starts or ends must not hide the others.
             Err(error) => {
-                eprintln!("cannot read the calls that {} has counted: {error:#}", pod.name_any())
+                eprintln!("cannot read the calls that {} has counted: {error:#}", pod.name_any());
             }
         }
     }

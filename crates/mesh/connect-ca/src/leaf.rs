@@ -111,10 +111,10 @@ pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
             match name {
                 GeneralName::URI(uri) => uris.push((*uri).to_owned()),
                 GeneralName::DNSName(name) => {
-                    names.push(SanType::DnsName(Ia5String::try_from(*name)?))
+                    names.push(SanType::DnsName(Ia5String::try_from(*name)?));
                 }
                 GeneralName::IPAddress(bytes) => {
-                    names.extend(address(bytes).map(SanType::IpAddress))
+                    names.extend(address(bytes).map(SanType::IpAddress));
                 }
                 _ => {}
             }
@@ -219,7 +219,7 @@ impl SigningRequest {
         let uri = self.identity.uri();
         match &self.identity {
             Identity::Service { name, .. } => {
-                (issued.service, issued.service_uri) = (name.clone(), uri)
+                (issued.service, issued.service_uri) = (name.clone(), uri);
             }
             Identity::Agent { name, .. } => (issued.agent, issued.agent_uri) = (name.clone(), uri),
         }

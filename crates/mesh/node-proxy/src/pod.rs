@@ -123,10 +123,10 @@ impl PodProxy {
         // its port.
         tokio::join!(
             async move {
-                proxy::accept(connections, &{ outgoing }, outgoing_ends, handle_outgoing).await
+                proxy::accept(connections, &{ outgoing }, outgoing_ends, handle_outgoing).await;
             },
             async move {
-                proxy::accept(connections, &{ incoming }, incoming_ends, handle_incoming).await
+                proxy::accept(connections, &{ incoming }, incoming_ends, handle_incoming).await;
             },
         );
     }

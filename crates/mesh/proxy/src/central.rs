@@ -51,7 +51,7 @@ impl CentralConfig {
             let one = async |at: usize, path: &str, name: &str| {
                 let resource = Resource { path, name, parameters: &[], datacenter: "" };
                 follow(&client, resource, |found| {
-                    sender.send_modify(|all| all[at] = Some(Arc::new(found)))
+                    sender.send_modify(|all| all[at] = Some(Arc::new(found)));
                 })
                 .await;
             };

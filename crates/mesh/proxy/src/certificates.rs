@@ -67,7 +67,7 @@ impl Certificates {
                         sender.send_replace(Some(Arc::new(tls)));
                     }
                     Err(cause) => {
-                        tracing::error!(target: "agent::proxy", cause, "cannot use the new certificate")
+                        tracing::error!(target: "agent::proxy", cause, "cannot use the new certificate");
                     }
                 }
             };

@@ -41,7 +41,7 @@ pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
         // Health checks connect without sending data.
         Ok(()) | Err(Refusal::Closed) => {}
         Err(cause) => {
-            tracing::info!(target: "agent::proxy", %address, %cause, "refused a connection")
+            tracing::info!(target: "agent::proxy", %address, %cause, "refused a connection");
         }
     }
 }

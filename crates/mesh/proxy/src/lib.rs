@@ -129,7 +129,7 @@ pub async fn run(
                 Ok(started) => drop(running.insert(listener, started)),
                 Err(error) if is_first => return Err(error),
                 Err(error) => {
-                    tracing::error!(target: "agent::proxy", %error, "a listener was not started")
+                    tracing::error!(target: "agent::proxy", %error, "a listener was not started");
                 }
             }
         }

@@ -63,10 +63,10 @@ impl Login {
         match timeout(LOGOUT_TIMEOUT, client.logout("")).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::info!(target: "agent::proxy", %error, "cannot log out; the token expires later")
+                tracing::info!(target: "agent::proxy", %error, "cannot log out; the token expires later");
             }
             Err(_) => {
-                tracing::info!(target: "agent::proxy", "the logout timed out; the token expires later")
+                tracing::info!(target: "agent::proxy", "the logout timed out; the token expires later");
             }
         }
         Some(ended)

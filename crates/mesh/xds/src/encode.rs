@@ -264,7 +264,7 @@ fn dynamic_value(json: &Json, depth: usize) -> Result<Vec<u8>, EncodeError> {
         Json::String(text) => put_bytes(3, text.as_bytes(), &mut out),
         Json::Bool(value) => put_integer(4, (*value).into(), &mut out),
         Json::Object(_) => {
-            put_bytes(5, &encode_at("google.protobuf.Struct", json, depth + 1)?, &mut out)
+            put_bytes(5, &encode_at("google.protobuf.Struct", json, depth + 1)?, &mut out);
         }
         Json::Array(values) => {
             let mut list = Vec::new();

@@ -146,7 +146,7 @@ fn provider(name: &str, entry: JwtProvider) -> Option<Json> {
             };
         }
         KeySet { local: None, remote } => {
-            provider["remote_jwks"] = remote_keys(remote?, &cluster_name(name))?
+            provider["remote_jwks"] = remote_keys(remote?, &cluster_name(name))?;
         }
     }
     for TokenLocation { header, query_param, cookie } in locations {

@@ -139,13 +139,13 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     let entry = |kind| InputKey::ConfigEntry { kind, name: proxy.identity() };
     match proxy.role() {
         Role::Sidecar => {
-            wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }])
+            wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]);
         }
         Role::IngressGateway => {
-            first.extend([entry(EntryKind::IngressGateway), InputKey::GatewayServices])
+            first.extend([entry(EntryKind::IngressGateway), InputKey::GatewayServices]);
         }
         Role::TerminatingGateway => {
-            first.extend([entry(EntryKind::TerminatingGateway), InputKey::GatewayServices])
+            first.extend([entry(EntryKind::TerminatingGateway), InputKey::GatewayServices]);
         }
         Role::ApiGateway => {
             first.push(entry(EntryKind::ApiGateway));
@@ -167,7 +167,7 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
         Role::Sidecar if !snapshot.config.is_http() => wanted.extend([snapshot.leaf()]),
         Role::IngressGateway => wanted.extend([snapshot.leaf()]),
         Role::Sidecar | Role::ApiGateway | Role::TerminatingGateway => {
-            wanted.extend([snapshot.leaf(), jwt::PROVIDERS])
+            wanted.extend([snapshot.leaf(), jwt::PROVIDERS]);
         }
     }
     wanted.extend(gateway::certificates(&snapshot).into_iter().map(|(_, key)| key));

@@ -76,7 +76,7 @@ impl Backend {
         match &response {
             Err(error) if error.kind == ErrorKind::Busy => EXCEEDED.count(),
             Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => {
-                FAILED.count()
+                FAILED.count();
             }
             _ => {}
         }

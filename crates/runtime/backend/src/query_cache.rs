@@ -97,7 +97,7 @@ impl QueryCache {
         let key = Key::new(datacenter, token, query);
         match self.0.get(&key) {
             Some(entry) if is_outage => {
-                *entry.checked.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now()
+                *entry.checked.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
             }
             _ => self.0.remove_if(&key, |_| true),
         }

@@ -62,7 +62,7 @@ fn join(parsed: &Parsed) -> Outcome {
             match client.join(address, parsed.is_set("wan")).await {
                 Ok(()) => joined += 1,
                 Err(error) => {
-                    err.push_str(&format!("Error joining address '{address}': {error}\n"))
+                    err.push_str(&format!("Error joining address '{address}': {error}\n"));
                 }
             }
         }

@@ -127,7 +127,7 @@ fn plan(parsed: &Parsed) -> Outcome {
         match loaded {
             Some(Ok(loaded)) => plan.warnings.extend(loaded.warnings),
             Some(Err(problems)) => {
-                plan.blockers.push(format!("the configuration is invalid: {problems}"))
+                plan.blockers.push(format!("the configuration is invalid: {problems}"));
             }
             None => {}
         }

@@ -162,7 +162,7 @@ impl LocalAgent {
             }
             match spec.clone() {
                 Some(spec) => {
-                    registry.put_check(BuiltCheck { check, spec }, token.clone(), source, now)
+                    registry.put_check(BuiltCheck { check, spec }, token.clone(), source, now);
                 }
                 None => registry.put_fixed_check(check, token.clone(), now),
             }

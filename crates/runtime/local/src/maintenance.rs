@@ -48,7 +48,7 @@ impl LocalAgent {
         let id = CheckId::from(format!("{SERVICE_MAINTENANCE_PREFIX}{service}"));
         if !enable {
             self.authorize(&author.caller, &[], |written, node| {
-                written.change_service(node, service)
+                written.change_service(node, service);
             })?;
             return self.deregister_check(&id, author).await.map(|_| ());
         }

@@ -289,10 +289,10 @@ fn quarantine(path: &Path, reason: &str) {
     let aside = with_suffix(path, CORRUPT);
     match fs::rename(path, &aside) {
         Ok(()) => {
-            tracing::error!(target: "agent::local", ?path, ?aside, reason, "unreadable registration moved aside")
+            tracing::error!(target: "agent::local", ?path, ?aside, reason, "unreadable registration moved aside");
         }
         Err(error) => {
-            tracing::error!(target: "agent::local", ?path, reason, %error, "unreadable registration ignored")
+            tracing::error!(target: "agent::local", ?path, reason, %error, "unreadable registration ignored");
         }
     }
 }

@@ -139,7 +139,7 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
             match result {
                 Ok(()) => {}
                 Err(error) if is_refusal(&error) => {
-                    failure = refuse(local, push, error).or(failure)
+                    failure = refuse(local, push, error).or(failure);
                 }
                 Err(error) => return Err(error),
             }
@@ -159,7 +159,7 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
             match send(local, call, single).await {
                 Ok(()) => {}
                 Err(error) if is_refusal(&error) => {
-                    failure = refuse(local, single, error).or(failure)
+                    failure = refuse(local, single, error).or(failure);
                 }
                 Err(error) => return Err(error),
             }

@@ -470,7 +470,7 @@ impl RaftNode {
             match timeout_at(give_up, self.raft.change_membership(change.clone(), retain)).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(error)) if is_in_progress(&error) && Instant::now() < give_up => {
-                    pause(tries).await
+                    pause(tries).await;
                 }
                 Ok(Err(error)) => return Err(to_propose_error(error)),
                 Err(_) => {
@@ -668,7 +668,7 @@ impl RaftNode {
             Ok(()) => tracing::info!("transferred leadership"),
             Err(ProposeError::NotLeader) => {}
             Err(ProposeError::Failed(error)) => {
-                tracing::warn!(%error, "failed to transfer leadership")
+                tracing::warn!(%error, "failed to transfer leadership");
             }
         }
     }

@@ -138,7 +138,7 @@ impl RaftNode {
         match self.take_step(id, RestoreStep::Abort).await {
             Ok(()) => tracing::warn!(target: "agent::server", "aborted an incomplete restore"),
             Err(error) => {
-                tracing::warn!(target: "agent::server", %error, "failed to abort an incomplete restore")
+                tracing::warn!(target: "agent::server", %error, "failed to abort an incomplete restore");
             }
         }
     }

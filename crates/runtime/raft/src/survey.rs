@@ -117,7 +117,7 @@ impl Survey {
             match run_blocking(move || digest(&state)).await.and_then(|digest| digest) {
                 Ok(digest) => *lock(&self.digest) = Some(digest),
                 Err(error) => {
-                    tracing::warn!(target: "agent::server", %error, "failed to compute the state digest")
+                    tracing::warn!(target: "agent::server", %error, "failed to compute the state digest");
                 }
             }
         }

@@ -122,7 +122,7 @@ impl Replicator {
     /// Records a replication failure.
     pub fn failed(&self, copy: &(ReplicatedKind, String), error: &str) {
         self.change(copy, |state| {
-            (state.last_error, state.last_error_message) = (now(), error.to_owned())
+            (state.last_error, state.last_error_message) = (now(), error.to_owned());
         });
     }
 
@@ -223,11 +223,11 @@ impl Server {
                 self.guard.insert_remote_token(&secret, found, until);
             }
             Ok(Err(error)) if error.kind == ErrorKind::Denied => {
-                self.guard.insert_remote_token(&secret, None, until)
+                self.guard.insert_remote_token(&secret, None, until);
             }
             // Cached permissions stay valid while the primary datacenter is unreachable.
             _ if self.replicator().denies_when_down => {
-                self.guard.insert_remote_token(&secret, None, until)
+                self.guard.insert_remote_token(&secret, None, until);
             }
             _ => self.guard.extend_remote_token(&secret, until),
         }

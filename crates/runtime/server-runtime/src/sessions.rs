@@ -166,7 +166,7 @@ impl SessionClocks {
         for (id, result) in expired.iter().zip(destroyed) {
             match result {
                 Ok(()) => {
-                    tracing::debug!(target: "agent::leader", session = %id, "session has expired")
+                    tracing::debug!(target: "agent::leader", session = %id, "session has expired");
                 }
                 Err(error) => {
                     tracing::warn!(target: "agent::leader", session = %id, %error, "failed to destroy an expired session, will retry");

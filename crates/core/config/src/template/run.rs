@@ -96,7 +96,7 @@ impl Run<'_> {
             }
             Node::With { variable, value, body, otherwise } => match self.value(value)? {
                 value if value.is_true() => {
-                    self.within(value.clone(), vec![(variable, value)], body)?
+                    self.within(value.clone(), vec![(variable, value)], body)?;
                 }
                 _ => self.nodes(otherwise)?,
             },

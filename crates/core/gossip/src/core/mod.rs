@@ -380,7 +380,7 @@ impl GossipCore {
             match timer {
                 Timer::ProbeEnd(seq) if has_stalled => self.probe_abandoned(seq),
                 Timer::Suspicion(_) if has_stalled => {
-                    self.arm(self.timing.suspicion_min(self.order.len()), timer)
+                    self.arm(self.timing.suspicion_min(self.order.len()), timer);
                 }
                 Timer::Probe => self.probe_next(),
                 Timer::Gossip => self.gossip(),

@@ -46,7 +46,7 @@ impl GossipCore {
                 }
             }
             Some(verb @ ("install-key" | "use-key" | "remove-key" | "list-keys")) => {
-                self.on_key_query(verb, query)
+                self.on_key_query(verb, query);
             }
             Some(_) | None => {}
         }

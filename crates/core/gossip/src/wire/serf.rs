@@ -331,7 +331,7 @@ fn decode_query(r: &mut Reader<'_>) -> Result<Query, WireError> {
             }
             b"Flags" => flags = r.u32()?,
             b"RelayFactor" => {
-                relay_factor = u8::try_from(r.unsigned()?).map_err(|_| WireError::Range)?
+                relay_factor = u8::try_from(r.unsigned()?).map_err(|_| WireError::Range)?;
             }
             b"Timeout" => timeout_ns = r.unsigned()?,
             b"Name" => name = r.text()?,

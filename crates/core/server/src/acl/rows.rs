@@ -86,7 +86,7 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
         Answer::Nodes(rows) => rows.retain(|node| caller.allows(Node, &*node.node, Read)),
         Answer::Services(map) => map.retain(|name, _| caller.allows(Service, name, Read)),
         Answer::ServiceNodes(rows) => {
-            rows.retain(|row| can_read(caller, &row.node.node, &row.service.service))
+            rows.retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
         Answer::NodeServices(node) => {
             node.take_if(|node| !caller.allows(Node, &*node.node.node, Read));
@@ -107,7 +107,7 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
             }
         }
         Answer::Sessions(rows) => {
-            rows.retain(|session| caller.allows(Session, &*session.node, Read))
+            rows.retain(|session| caller.allows(Session, &*session.node, Read));
         }
         Answer::Txn(response) => retain_visible_results(caller, response),
         Answer::Coordinates(rows) => rows.retain(|row| caller.allows(Node, &*row.node, Read)),

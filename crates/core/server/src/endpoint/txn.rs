@@ -113,7 +113,7 @@ fn prepare_operation(
         }
         TxnOp::Service { service, .. } => catalog::prepare_instance(service)?,
         TxnOp::Check { verb: ObjectVerb::Set | ObjectVerb::Cas, check } => {
-            catalog::name_check(check)
+            catalog::name_check(check);
         }
         TxnOp::Check { verb: ObjectVerb::Delete | ObjectVerb::DeleteCas, .. } => {}
     }

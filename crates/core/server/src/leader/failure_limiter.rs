@@ -72,7 +72,7 @@ impl FailureLimiter {
         for write in writes {
             match turning(view, &write) {
                 Some(node) => {
-                    turns.push((positions.get(&node).copied().unwrap_or(usize::MAX), node, write))
+                    turns.push((positions.get(&node).copied().unwrap_or(usize::MAX), node, write));
                 }
                 None => free.push(write),
             }

@@ -104,7 +104,7 @@ fn check(
         EntryKind::ProxyDefaults if name != "global" => return Ok(()),
         EntryKind::JwtProvider if entry.is_none() => return check_provider_is_unused(view, name),
         EntryKind::ProxyDefaults | EntryKind::ServiceDefaults => {
-            check_permissions_keep_requests(&entries)?
+            check_permissions_keep_requests(&entries)?;
         }
         EntryKind::ServiceResolver | EntryKind::ServiceRouter | EntryKind::ServiceSplitter => {}
         // Other kinds do not affect discovery chains.

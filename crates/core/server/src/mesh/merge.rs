@@ -15,7 +15,7 @@ use crate::request::Answer;
 pub(crate) fn merge(view: &View, caller: &Caller, response: &mut Answer) {
     match response {
         Answer::ServiceNodes(rows) => {
-            rows.iter_mut().for_each(|row| merge_service(view, caller, &mut row.service))
+            rows.iter_mut().for_each(|row| merge_service(view, caller, &mut row.service));
         }
         Answer::Health(rows) => {
             Arc::make_mut(rows)

@@ -75,6 +75,7 @@ fn entry(kind: EntryKind, fields: &Value) -> Write {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one row for each request")]
 fn writes_need_exactly_their_permissions() {
     let on_node = |field: &str, value| {
         Write::Register(from(json!({"Node": "n1", "SkipNodeUpdate": true, field: value})))

@@ -40,7 +40,7 @@ fn try_apply(draft: &mut Draft, index: u64, command: AclCommand) -> Result<(), O
         AclCommand::PutAuthMethod(method) => put_auth_method(draft, index, *method)?,
         AclCommand::DeleteAuthMethod(name) => draft.delete_auth_method(index, &name),
         AclCommand::Bootstrap { token, reset_index } => {
-            bootstrap(draft, index, *token, reset_index)?
+            bootstrap(draft, index, *token, reset_index)?;
         }
         AclCommand::ServerSecret(secret) => {
             if draft.tables.acl.server_secret.is_none() {

@@ -46,7 +46,7 @@ impl ConnectCaParts {
                 let key = record.get("PrivateKey").text();
                 match record.get("IntermediateCert").text() {
                     certificate if certificate.is_empty() => {
-                        self.keys.push((record.get("RootCert").text(), key))
+                        self.keys.push((record.get("RootCert").text(), key));
                     }
                     certificate => self.intermediate_keys.push((certificate, key)),
                 }

@@ -411,7 +411,7 @@ fn convert(value: &mut Value) {
                     _ if is_in(OPAQUE) => {}
                     _ if name == b"Hash" => *field = Value::Nil,
                     Value::Bytes(_) if is_in(DURATIONS) => {
-                        *field = Value::Int(parse_nanos(&field.text()).unwrap_or(0))
+                        *field = Value::Int(parse_nanos(&field.text()).unwrap_or(0));
                     }
                     Value::Bytes(_) if is_in(TIMES) => {
                         *field = Timestamp::parse(&field.text()).map_or(Value::Nil, Value::of_time);

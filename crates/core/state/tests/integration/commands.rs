@@ -238,6 +238,7 @@ fn transaction() -> Vec<TxnOp> {
     ]
 }
 
+#[expect(clippy::too_many_lines, reason = "one row for each command")]
 fn samples() -> Vec<(&'static str, Command)> {
     let change = KvChange {
         verb: KvVerb::Cas,

@@ -63,7 +63,7 @@ pub fn convert(
                 (Value::String(_), Value::Array(items)) => resources.extend(items.iter().cloned()),
                 (Value::String(_), _) => resources.push(document),
                 _ if document.is_object() => {
-                    merge(helm_values.get_or_insert(Value::Null), document)
+                    merge(helm_values.get_or_insert(Value::Null), document);
                 }
                 _ => bail!("{name} contains neither Helm values nor Kubernetes resources"),
             }

@@ -115,7 +115,7 @@ async fn profiles(client: &Client, bundle: &mut Bundle, dir: &str) -> io::Result
         match client.fetch(path).await {
             Ok(bytes) => bundle.add(&format!("{dir}/{file}"), &bytes)?,
             Err(error) => {
-                bundle.miss(file, &format!("the agent gives no profile ({error}); see stats.json"))
+                bundle.miss(file, &format!("the agent gives no profile ({error}); see stats.json"));
             }
         }
     }

@@ -255,7 +255,7 @@ async fn leave_and_reload_are_sent_to_the_agent() {
     });
     match agent.control.recv().await {
         Some(ControlRequest::Reload(response)) => {
-            response.send(Err("bad".to_owned())).expect("still waiting")
+            response.send(Err("bad".to_owned())).expect("still waiting");
         }
         other => panic!("not a reload: {other:?}"),
     }

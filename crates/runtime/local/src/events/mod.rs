@@ -112,7 +112,7 @@ impl Events {
                 }
                 Some(_) => {}
                 None => {
-                    tracing::debug!(target: "agent::events", name = event.name, "invalid user event")
+                    tracing::debug!(target: "agent::events", name = event.name, "invalid user event");
                 }
             }
         }
@@ -127,7 +127,7 @@ fn handle_exec_event(exec: Option<Arc<RemoteExec>>, event: UserEvent) {
             tokio::spawn(async move { exec.handle_exec_event(&event.payload).await });
         }
         None => {
-            tracing::info!(target: "agent::exec", id = %event.id, "ignoring remote exec event, disabled.")
+            tracing::info!(target: "agent::exec", id = %event.id, "ignoring remote exec event, disabled.");
         }
     }
 }

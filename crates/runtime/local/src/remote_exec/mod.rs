@@ -104,7 +104,7 @@ impl RemoteExec {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(target: "agent::exec", %error, "cannot read a remote execution")
+                    tracing::warn!(target: "agent::exec", %error, "cannot read a remote execution");
                 }
             }
             tokio::time::sleep(READ_PAUSE).await;

@@ -95,10 +95,10 @@ async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
                 failures = 0;
                 match handler.invoke(&change, &tls).await {
                     Ok(output) => {
-                        tracing::debug!(target: "agent::watch", output, "watch handler output")
+                        tracing::debug!(target: "agent::watch", output, "watch handler output");
                     }
                     Err(error) => {
-                        tracing::error!(target: "agent::watch", error, "Failed to run watch handler")
+                        tracing::error!(target: "agent::watch", error, "Failed to run watch handler");
                     }
                 }
             }

@@ -120,10 +120,10 @@ pub fn put(out: &mut Vec<u8>, nonce: u64, record: &Record) {
     put_sealed(out, nonce, |out| match record {
         Record::Entry(entry) => put_body(out, ENTRY, |out| codec::put_entry(out, entry)),
         Record::LogMetadata(marks) => {
-            put_body(out, MARKS, |out| out.extend_from_slice(&message::encode(marks)))
+            put_body(out, MARKS, |out| out.extend_from_slice(&message::encode(marks)));
         }
         Record::Truncate(index) => {
-            put_body(out, TRUNCATE, |out| out.extend_from_slice(&index.to_le_bytes()))
+            put_body(out, TRUNCATE, |out| out.extend_from_slice(&index.to_le_bytes()));
         }
         Record::Seal => out.push(SEAL),
         Record::Committed(LogId { leader_id, index }) => put_body(out, COMMITTED, |out| {

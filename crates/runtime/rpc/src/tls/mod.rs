@@ -150,7 +150,7 @@ impl AgentTls {
             }
             match self.reload(&settings) {
                 Ok(()) => {
-                    tracing::info!(target: "agent::tls", "reloaded changed certificate files")
+                    tracing::info!(target: "agent::tls", "reloaded changed certificate files");
                 }
                 Err(error) => {
                     tracing::error!(target: "agent::tls", %error, "changed certificate files are of no use; the old ones stay in force");

@@ -62,10 +62,10 @@ async fn two_pools_join_change_tags_send_events_and_leave() {
     while !(tags && deploy) {
         match timeout(TIMEOUT, events.recv()).await.unwrap().unwrap() {
             PoolEvent::Update(member) => {
-                tags |= member.tags.get("role").is_some_and(|role| role == "web")
+                tags |= member.tags.get("role").is_some_and(|role| role == "web");
             }
             PoolEvent::UserEvent(event) => {
-                deploy |= event.name == "deploy" && event.payload == b"now"
+                deploy |= event.name == "deploy" && event.payload == b"now";
             }
             _ => {}
         }

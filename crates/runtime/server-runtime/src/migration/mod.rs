@@ -196,7 +196,7 @@ impl Server {
                 );
             }
             (MigrationRequest::Follow, MigrationPhase::Aborted) => {
-                self.take_step(MigrationStep::Resume).await?
+                self.take_step(MigrationStep::Resume).await?;
             }
             (MigrationRequest::Abort, _) => self.abort().await?,
             (MigrationRequest::Switch { .. }, MigrationPhase::Waiting) => {

@@ -398,10 +398,10 @@ impl World {
                 self.nodes[node].left = true;
             }
             Output::Answered { query, responses } => {
-                self.nodes[node].responses.push((query, responses))
+                self.nodes[node].responses.push((query, responses));
             }
             Output::StoreKeys { change } => {
-                self.with(node, |core, now| core.keys_stored(now, change, Ok(())))
+                self.with(node, |core, now| core.keys_stored(now, change, Ok(())));
             }
             Output::Joined { .. } | Output::ForceLeaveDone { .. } => {}
         }
