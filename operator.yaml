@@ -162,7 +162,9 @@ spec:
                     type: string
                   enabled:
                     default: false
-                    description: Enables ACLs. The operator stores the initial management token in the Secret `<name>-bootstrap-acl-token`.
+                    description: |-
+                      Enables ACLs. The operator stores the initial management token in the Secret
+                      `<name>-bootstrap-acl-token`.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -429,8 +431,8 @@ spec:
                   enabled:
                     default: true
                     description: |-
-                      Limits evictions to `maxUnavailable` servers at a time. Clusters of one or two servers have no limit, because it would
-                      prevent nodes from being drained.
+                      Limits evictions to `maxUnavailable` servers at a time. Clusters of one or two servers have
+                      no limit, because it would prevent nodes from being drained.
                     type: boolean
                   maxUnavailable:
                     default: 1
@@ -465,8 +467,9 @@ spec:
                       mode:
                         default: Manual
                         description: |-
-                          `Patch` adds a marked block to CoreDNS's configuration, so that all pods can resolve the domain.
-                          `Manual` only writes the block to the ConfigMap `<name>-coredns-snippet`. `None` does nothing.
+                          `Patch` adds a marked block to CoreDNS's configuration, so that all pods can resolve the
+                          domain. `Manual` only writes the block to the ConfigMap `<name>-coredns-snippet`. `None`
+                          does nothing.
                         enum:
                         - Manual
                         - Patch
@@ -479,7 +482,9 @@ spec:
                         type: string
                     type: object
                   recursors:
-                    description: DNS servers to which the agents forward requests for other domains. If empty, such requests are refused.
+                    description: |-
+                      DNS servers to which the agents forward requests for other domains. If empty, such requests
+                      are refused.
                     items:
                       type: string
                     type: array
@@ -549,8 +554,9 @@ spec:
                     type: string
                   sharedWith:
                     description: |-
-                      Namespaces whose clusters can join this one as additional datacenters. The operator copies this cluster's gossip key,
-                      certificate authority and tokens there, so anyone who can read Secrets in these namespaces has full access.
+                      Namespaces whose clusters can join this one as additional datacenters. The operator copies
+                      this cluster's gossip key, certificate authority and tokens there, so anyone who can read
+                      Secrets in these namespaces has full access.
                     items:
                       type: string
                     maxItems: 64
@@ -720,8 +726,8 @@ spec:
                   enabled:
                     default: false
                     description: |-
-                      Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
-                      intentions. Runs a privileged pod on each node. Needs a trusted namespace.
+                      Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual
+                      TLS, and enforces intentions. Runs a privileged pod on each node. Needs a trusted namespace.
                     type: boolean
                   envoyImage:
                     default: docker.io/envoyproxy/envoy:distroless-v1.40.2
@@ -769,7 +775,9 @@ spec:
                         type: object
                     type: object
                   services:
-                    description: Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
+                    description: |-
+                      Owners of service names. Any other name belongs to the namespace and ServiceAccount that
+                      uses it first.
                     items:
                       description: Owners of a service name in the mesh.
                       properties:
@@ -780,7 +788,9 @@ spec:
                           type: string
                         serviceAccounts:
                           default: []
-                          description: ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty, no pod can.
+                          description: |-
+                            ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty,
+                            no pod can.
                           items:
                             pattern: ^[a-z0-9-]+/([a-z0-9.-]+|\*)$
                             type: string
@@ -809,8 +819,8 @@ spec:
                 properties:
                   addresses:
                     description: |-
-                      HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses the certificates of
-                      `spec.tls`.
+                      HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses
+                      the certificates of `spec.tls`.
                     items:
                       type: string
                     maxItems: 16
@@ -845,7 +855,9 @@ spec:
                     type: string
                   replaceLostServer:
                     default: Auto
-                    description: Replaces a server that lost its volume, or its node with the volume, while the others have a majority.
+                    description: |-
+                      Replaces a server that lost its volume, or its node with the volume, while the others have a
+                      majority.
                     enum:
                     - Auto
                     - Manual
@@ -1123,7 +1135,9 @@ spec:
                 properties:
                   authorityDuration:
                     default: 43800h
-                    description: Lifetime of the certificate authority. It is replaced after two thirds of this time, with an overlap in which both are trusted.
+                    description: |-
+                      Lifetime of the certificate authority. It is replaced after two thirds of this time, with an
+                      overlap in which both are trusted.
                     maxLength: 32
                     pattern: ^([0-9]{1,7}(ms|s|m|h))+$
                     type: string
@@ -1274,7 +1288,9 @@ spec:
             properties:
               bootstrapped:
                 default: false
-                description: Reports whether the cluster was bootstrapped. After that, servers with empty disks always join it.
+                description: |-
+                  Reports whether the cluster was bootstrapped. After that, servers with empty disks always
+                  join it.
                 type: boolean
               certificatesExpire:
                 description: Time at which the first certificate expires, in RFC 3339 format.
@@ -1287,8 +1303,9 @@ spec:
               conditions:
                 default: []
                 description: |-
-                  Ready, Available, Reconciling, Stalled, Degraded and QuorumLost, and depending on the spec DNSReady,
-                  TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept, PrimaryReachable, Paused and Hibernated.
+                  Ready, Available, Reconciling, Stalled, Degraded and QuorumLost, and depending on the spec
+                  DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
+                  PrimaryReachable, Paused and Hibernated.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -1428,7 +1445,9 @@ spec:
                     type: array
                   outsideCallersCount:
                     default: 0
-                    description: Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
+                    description: |-
+                      Number of callers from outside of the mesh in the last hour. If it is 0,
+                      `spec.mesh.plaintext` can be `Refused`.
                     format: int64
                     type: integer
                 type: object
@@ -1482,8 +1501,8 @@ spec:
               phase:
                 default: ''
                 description: |-
-                  Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering, QuorumLost, Hibernated,
-                  Paused, Failed or Deleting.
+                  Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering,
+                  QuorumLost, Hibernated, Paused, Failed or Deleting.
                 type: string
               recovery:
                 description: Servers that remain after a lost majority.
@@ -1678,8 +1697,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               maxTokenTTL:
@@ -1704,7 +1723,9 @@ spec:
                 - oidc
                 type: string
               valueFrom:
-                description: 'Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`, `OIDCClientSecret` for `oidc`.'
+                description: |-
+                  Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`,
+                  `OIDCClientSecret` for `oidc`.
                 nullable: true
                 properties:
                   configMap:
@@ -1925,12 +1946,14 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               selector:
-                description: Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one selects all.
+                description: |-
+                  Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one
+                  selects all.
                 type: string
             required:
             - authMethod
@@ -2103,8 +2126,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               name:
@@ -2278,8 +2301,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               name:
@@ -2502,8 +2525,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               nodeIdentities:
@@ -2538,7 +2561,9 @@ spec:
                   type: string
                 type: array
               secretName:
-                description: Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name of this object.
+                description: |-
+                  Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name
+                  of this object.
                 minLength: 1
                 nullable: true
                 type: string
@@ -2706,7 +2731,9 @@ spec:
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
               keep:
                 default: 0
-                description: Number of snapshots to keep at the destination. Older ones are deleted after this one is complete. 0 keeps all.
+                description: |-
+                  Number of snapshots to keep at the destination. Older ones are deleted after this one is
+                  complete. 0 keeps all.
                 format: uint32
                 maximum: 10000.0
                 minimum: 0.0
@@ -2749,8 +2776,8 @@ spec:
                         type: string
                       credentials:
                         description: |-
-                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-                          needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+                          account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
                         minLength: 1
                         nullable: true
                         type: string
@@ -2997,12 +3024,14 @@ spec:
                 type: object
               schedule:
                 description: |-
-                  Schedule with five cron fields, such as `0 2 * * *` for 2 a.m. each day, or `@hourly`, `@daily`, `@weekly`, `@monthly`
-                  or `@yearly`.
+                  Schedule with five cron fields, such as `0 2 * * *` for 2 a.m. each day, or `@hourly`,
+                  `@daily`, `@weekly`, `@monthly` or `@yearly`.
                 pattern: ^(@[a-z]+|\S+\s+\S+\s+\S+\s+\S+\s+\S+)$
                 type: string
               store:
-                description: Destination of the snapshots. Each schedule needs its own path or prefix, because it deletes old snapshots there.
+                description: |-
+                  Destination of the snapshots. Each schedule needs its own path or prefix, because it deletes
+                  old snapshots there.
                 properties:
                   s3:
                     description: Bucket of Amazon S3 or a compatible store.
@@ -3014,8 +3043,8 @@ spec:
                         type: string
                       credentials:
                         description: |-
-                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-                          needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+                          account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
                         minLength: 1
                         nullable: true
                         type: string
@@ -3124,7 +3153,9 @@ spec:
                 nullable: true
                 type: string
               skippedTime:
-                description: Last scheduled time without a backup, because the previous one was still running, in RFC 3339 format.
+                description: |-
+                  Last scheduled time without a backup, because the previous one was still running, in RFC
+                  3339 format.
                 nullable: true
                 type: string
             type: object
@@ -3391,8 +3422,8 @@ spec:
                     type: string
                   namespace:
                     description: |-
-                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
-                      the cluster delegates to its namespace.
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+                      concern services that the mesh of the cluster delegates to its namespace.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -3457,8 +3488,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               name:
@@ -3598,8 +3629,8 @@ spec:
                     type: string
                   namespace:
                     description: |-
-                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
-                      the cluster delegates to its namespace.
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+                      concern services that the mesh of the cluster delegates to its namespace.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -3640,7 +3671,9 @@ spec:
                 type: string
               dryRun:
                 default: false
-                description: 'Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.'
+                description: |-
+                  Denies nothing: proxies only count and log what the intention would change. Cannot be set
+                  for an intention that is enforced.
                 type: boolean
               management:
                 default:
@@ -3666,15 +3699,15 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               permissions:
                 default: []
                 description: |-
-                  Rules for HTTP requests, instead of an action. The first one that matches a request decides. They need Envoy in front of
-                  the destination, whose protocol must be HTTP.
+                  Rules for HTTP requests, instead of an action. The first one that matches a request decides.
+                  They need Envoy in front of the destination, whose protocol must be HTTP.
                 items:
                   description: Rule for HTTP requests.
                   properties:
@@ -3923,8 +3956,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               value:
@@ -4129,8 +4162,8 @@ spec:
                 type: string
               target:
                 description: |-
-                  Name of the server or node. Without it, `TransferLeader` selects the most suitable follower, and
-                  `Restart` restarts all servers, one after the other.
+                  Name of the server or node. Without it, `TransferLeader` selects the most suitable follower,
+                  and `Restart` restarts all servers, one after the other.
                 minLength: 1
                 nullable: true
                 type: string
@@ -4356,8 +4389,8 @@ spec:
                         type: string
                       credentials:
                         description: |-
-                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-                          needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+                          account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
                         minLength: 1
                         nullable: true
                         type: string

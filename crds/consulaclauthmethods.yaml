@@ -101,8 +101,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               maxTokenTTL:
@@ -127,7 +127,9 @@ spec:
                 - oidc
                 type: string
               valueFrom:
-                description: 'Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`, `OIDCClientSecret` for `oidc`.'
+                description: |-
+                  Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`,
+                  `OIDCClientSecret` for `oidc`.
                 nullable: true
                 properties:
                   configMap:

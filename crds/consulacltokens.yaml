@@ -101,8 +101,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               nodeIdentities:
@@ -137,7 +137,9 @@ spec:
                   type: string
                 type: array
               secretName:
-                description: Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name of this object.
+                description: |-
+                  Name of the Secret for the token, with the keys `token` and `accessor`. Defaults to the name
+                  of this object.
                 minLength: 1
                 nullable: true
                 type: string

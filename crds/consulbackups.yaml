@@ -75,7 +75,9 @@ spec:
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
               keep:
                 default: 0
-                description: Number of snapshots to keep at the destination. Older ones are deleted after this one is complete. 0 keeps all.
+                description: |-
+                  Number of snapshots to keep at the destination. Older ones are deleted after this one is
+                  complete. 0 keeps all.
                 format: uint32
                 maximum: 10000.0
                 minimum: 0.0
@@ -118,8 +120,8 @@ spec:
                         type: string
                       credentials:
                         description: |-
-                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-                          needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+                          account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
                         minLength: 1
                         nullable: true
                         type: string

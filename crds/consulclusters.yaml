@@ -162,7 +162,9 @@ spec:
                     type: string
                   enabled:
                     default: false
-                    description: Enables ACLs. The operator stores the initial management token in the Secret `<name>-bootstrap-acl-token`.
+                    description: |-
+                      Enables ACLs. The operator stores the initial management token in the Secret
+                      `<name>-bootstrap-acl-token`.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -429,8 +431,8 @@ spec:
                   enabled:
                     default: true
                     description: |-
-                      Limits evictions to `maxUnavailable` servers at a time. Clusters of one or two servers have no limit, because it would
-                      prevent nodes from being drained.
+                      Limits evictions to `maxUnavailable` servers at a time. Clusters of one or two servers have
+                      no limit, because it would prevent nodes from being drained.
                     type: boolean
                   maxUnavailable:
                     default: 1
@@ -465,8 +467,9 @@ spec:
                       mode:
                         default: Manual
                         description: |-
-                          `Patch` adds a marked block to CoreDNS's configuration, so that all pods can resolve the domain.
-                          `Manual` only writes the block to the ConfigMap `<name>-coredns-snippet`. `None` does nothing.
+                          `Patch` adds a marked block to CoreDNS's configuration, so that all pods can resolve the
+                          domain. `Manual` only writes the block to the ConfigMap `<name>-coredns-snippet`. `None`
+                          does nothing.
                         enum:
                         - Manual
                         - Patch
@@ -479,7 +482,9 @@ spec:
                         type: string
                     type: object
                   recursors:
-                    description: DNS servers to which the agents forward requests for other domains. If empty, such requests are refused.
+                    description: |-
+                      DNS servers to which the agents forward requests for other domains. If empty, such requests
+                      are refused.
                     items:
                       type: string
                     type: array
@@ -549,8 +554,9 @@ spec:
                     type: string
                   sharedWith:
                     description: |-
-                      Namespaces whose clusters can join this one as additional datacenters. The operator copies this cluster's gossip key,
-                      certificate authority and tokens there, so anyone who can read Secrets in these namespaces has full access.
+                      Namespaces whose clusters can join this one as additional datacenters. The operator copies
+                      this cluster's gossip key, certificate authority and tokens there, so anyone who can read
+                      Secrets in these namespaces has full access.
                     items:
                       type: string
                     maxItems: 64
@@ -720,8 +726,8 @@ spec:
                   enabled:
                     default: false
                     description: |-
-                      Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
-                      intentions. Runs a privileged pod on each node. Needs a trusted namespace.
+                      Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual
+                      TLS, and enforces intentions. Runs a privileged pod on each node. Needs a trusted namespace.
                     type: boolean
                   envoyImage:
                     default: docker.io/envoyproxy/envoy:distroless-v1.40.2
@@ -769,7 +775,9 @@ spec:
                         type: object
                     type: object
                   services:
-                    description: Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
+                    description: |-
+                      Owners of service names. Any other name belongs to the namespace and ServiceAccount that
+                      uses it first.
                     items:
                       description: Owners of a service name in the mesh.
                       properties:
@@ -780,7 +788,9 @@ spec:
                           type: string
                         serviceAccounts:
                           default: []
-                          description: ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty, no pod can.
+                          description: |-
+                            ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty,
+                            no pod can.
                           items:
                             pattern: ^[a-z0-9-]+/([a-z0-9.-]+|\*)$
                             type: string
@@ -809,8 +819,8 @@ spec:
                 properties:
                   addresses:
                     description: |-
-                      HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses the certificates of
-                      `spec.tls`.
+                      HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses
+                      the certificates of `spec.tls`.
                     items:
                       type: string
                     maxItems: 16
@@ -845,7 +855,9 @@ spec:
                     type: string
                   replaceLostServer:
                     default: Auto
-                    description: Replaces a server that lost its volume, or its node with the volume, while the others have a majority.
+                    description: |-
+                      Replaces a server that lost its volume, or its node with the volume, while the others have a
+                      majority.
                     enum:
                     - Auto
                     - Manual
@@ -1123,7 +1135,9 @@ spec:
                 properties:
                   authorityDuration:
                     default: 43800h
-                    description: Lifetime of the certificate authority. It is replaced after two thirds of this time, with an overlap in which both are trusted.
+                    description: |-
+                      Lifetime of the certificate authority. It is replaced after two thirds of this time, with an
+                      overlap in which both are trusted.
                     maxLength: 32
                     pattern: ^([0-9]{1,7}(ms|s|m|h))+$
                     type: string
@@ -1274,7 +1288,9 @@ spec:
             properties:
               bootstrapped:
                 default: false
-                description: Reports whether the cluster was bootstrapped. After that, servers with empty disks always join it.
+                description: |-
+                  Reports whether the cluster was bootstrapped. After that, servers with empty disks always
+                  join it.
                 type: boolean
               certificatesExpire:
                 description: Time at which the first certificate expires, in RFC 3339 format.
@@ -1287,8 +1303,9 @@ spec:
               conditions:
                 default: []
                 description: |-
-                  Ready, Available, Reconciling, Stalled, Degraded and QuorumLost, and depending on the spec DNSReady,
-                  TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept, PrimaryReachable, Paused and Hibernated.
+                  Ready, Available, Reconciling, Stalled, Degraded and QuorumLost, and depending on the spec
+                  DNSReady, TLSReady, GossipEncrypted, ACLReady, StorageReady, ClientDataKept,
+                  PrimaryReachable, Paused and Hibernated.
                 items:
                   description: Condition in the standard Kubernetes format.
                   properties:
@@ -1428,7 +1445,9 @@ spec:
                     type: array
                   outsideCallersCount:
                     default: 0
-                    description: Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
+                    description: |-
+                      Number of callers from outside of the mesh in the last hour. If it is 0,
+                      `spec.mesh.plaintext` can be `Refused`.
                     format: int64
                     type: integer
                 type: object
@@ -1482,8 +1501,8 @@ spec:
               phase:
                 default: ''
                 description: |-
-                  Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering, QuorumLost, Hibernated,
-                  Paused, Failed or Deleting.
+                  Summary: Pending, Bootstrapping, Running, Degraded, Updating, Scaling, Recovering,
+                  QuorumLost, Hibernated, Paused, Failed or Deleting.
                 type: string
               recovery:
                 description: Servers that remain after a lost majority.

@@ -54,8 +54,8 @@ spec:
                     type: string
                   namespace:
                     description: |-
-                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
-                      the cluster delegates to its namespace.
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+                      concern services that the mesh of the cluster delegates to its namespace.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -120,8 +120,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               name:

@@ -110,12 +110,14 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               selector:
-                description: Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one selects all.
+                description: |-
+                  Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one
+                  selects all.
                 type: string
             required:
             - authMethod

@@ -107,12 +107,14 @@ spec:
                 type: object
               schedule:
                 description: |-
-                  Schedule with five cron fields, such as `0 2 * * *` for 2 a.m. each day, or `@hourly`, `@daily`, `@weekly`, `@monthly`
-                  or `@yearly`.
+                  Schedule with five cron fields, such as `0 2 * * *` for 2 a.m. each day, or `@hourly`,
+                  `@daily`, `@weekly`, `@monthly` or `@yearly`.
                 pattern: ^(@[a-z]+|\S+\s+\S+\s+\S+\s+\S+\s+\S+)$
                 type: string
               store:
-                description: Destination of the snapshots. Each schedule needs its own path or prefix, because it deletes old snapshots there.
+                description: |-
+                  Destination of the snapshots. Each schedule needs its own path or prefix, because it deletes
+                  old snapshots there.
                 properties:
                   s3:
                     description: Bucket of Amazon S3 or a compatible store.
@@ -124,8 +126,8 @@ spec:
                         type: string
                       credentials:
                         description: |-
-                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-                          needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+                          account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
                         minLength: 1
                         nullable: true
                         type: string
@@ -234,7 +236,9 @@ spec:
                 nullable: true
                 type: string
               skippedTime:
-                description: Last scheduled time without a backup, because the previous one was still running, in RFC 3339 format.
+                description: |-
+                  Last scheduled time without a backup, because the previous one was still running, in RFC
+                  3339 format.
                 nullable: true
                 type: string
             type: object

@@ -61,8 +61,8 @@ spec:
                     type: string
                   namespace:
                     description: |-
-                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
-                      the cluster delegates to its namespace.
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only
+                      concern services that the mesh of the cluster delegates to its namespace.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -103,7 +103,9 @@ spec:
                 type: string
               dryRun:
                 default: false
-                description: 'Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.'
+                description: |-
+                  Denies nothing: proxies only count and log what the intention would change. Cannot be set
+                  for an intention that is enforced.
                 type: boolean
               management:
                 default:
@@ -129,15 +131,15 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               permissions:
                 default: []
                 description: |-
-                  Rules for HTTP requests, instead of an action. The first one that matches a request decides. They need Envoy in front of
-                  the destination, whose protocol must be HTTP.
+                  Rules for HTTP requests, instead of an action. The first one that matches a request decides.
+                  They need Envoy in front of the destination, whose protocol must be HTTP.
                 items:
                   description: Rule for HTTP requests.
                   properties:

@@ -105,8 +105,8 @@ spec:
                   takeOver:
                     default: false
                     description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
+                      Takes over what Consul has under this name already, although it is different. Without it,
+                      such an object is left alone and the condition Ready says so.
                     type: boolean
                 type: object
               value:

@@ -87,8 +87,8 @@ spec:
                 type: string
               target:
                 description: |-
-                  Name of the server or node. Without it, `TransferLeader` selects the most suitable follower, and
-                  `Restart` restarts all servers, one after the other.
+                  Name of the server or node. Without it, `TransferLeader` selects the most suitable follower,
+                  and `Restart` restarts all servers, one after the other.
                 minLength: 1
                 nullable: true
                 type: string

@@ -126,8 +126,8 @@ spec:
                         type: string
                       credentials:
                         description: |-
-                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service account
-                          needs an IAM role: see `podTemplate.spec.serviceAccountName`.
+                          Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Without it, the pod's service
+                          account needs an IAM role: see `podTemplate.spec.serviceAccountName`.
                         minLength: 1
                         nullable: true
                         type: string
