@@ -14,8 +14,10 @@ pub const PLUGINS: (&str, &str) = ("cni-bin", "/opt/cni/bin");
 pub const PLUGIN_CONFIG: (&str, &str) = ("cni", "/etc/cni/net.d");
 /// Sockets of the node proxies.
 const SOCKETS: (&str, &str) = ("mesh", "/run/concord-mesh");
+/// Socket of the kubelet for device plugins. `--root-dir` does not move it.
+const DEVICE_PLUGINS: (&str, &str) = ("device-plugins", "/var/lib/kubelet/device-plugins");
 
-const DIRECTORIES: [(&str, &str); 3] = [PLUGINS, PLUGIN_CONFIG, SOCKETS];
+const DIRECTORIES: [(&str, &str); 4] = [PLUGINS, PLUGIN_CONFIG, SOCKETS, DEVICE_PLUGINS];
 
 /// Returns the file that keeps the mount namespace of a node.
 pub fn namespace(node: &Node) -> PathBuf {
