@@ -24,6 +24,8 @@ async function enter(secret) {
   await view.page.getByRole("button", { name: /^Token/ }).click();
   await view.page.getByLabel("Secret ID").fill(secret);
   await view.page.getByRole("button", { name: "Use this token" }).click();
+  // The dialog closes when the token is checked and stored. Leaving the page earlier loses it.
+  await view.page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
 const section = (name) => view.page.getByRole("navigation", { name: "Sections" }).getByRole("link", { name }).click();
