@@ -266,7 +266,8 @@ fn retry_policy(destination: &RouteDestination) -> Option<Json> {
 /// Returns the headers to add or set, and those to remove.
 fn header_changes(HeaderChanges { add, set, remove }: HeaderChanges) -> (Json, Json) {
     let of = |headers: model::TextMap, action: &str| -> Vec<Json> {
-        let headers = headers.into_iter();
+        let headers =
+            headers.into_iter().map(|(key, value)| (key, model::protection::header_format(&value)));
         headers.map(|(key, value)| json!({"header": {"key": key, "value": value}, "append_action": action})).collect()
     };
     let added =

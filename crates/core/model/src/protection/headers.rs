@@ -1,7 +1,52 @@
 //! Changes of headers in config entries. Envoy rejects all routes of a listener if one of them is
 //! invalid.
+//!
+//! The author of a router or splitter writes values that run in the proxies of all callers. So only
+//! variables about the request are allowed: others read the environment, files or secrets of Envoy.
 
 use crate::Json;
+
+/// Variables without an argument.
+const VARIABLES: [&str; 31] = [
+    "BYTES_RECEIVED",
+    "BYTES_SENT",
+    "CONNECTION_ID",
+    "DOWNSTREAM_DIRECT_REMOTE_ADDRESS",
+    "DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT",
+    "DOWNSTREAM_LOCAL_ADDRESS",
+    "DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT",
+    "DOWNSTREAM_LOCAL_PORT",
+    "DOWNSTREAM_PEER_CERT",
+    "DOWNSTREAM_PEER_FINGERPRINT_256",
+    "DOWNSTREAM_PEER_ISSUER",
+    "DOWNSTREAM_PEER_SERIAL",
+    "DOWNSTREAM_PEER_SUBJECT",
+    "DOWNSTREAM_PEER_URI_SAN",
+    "DOWNSTREAM_REMOTE_ADDRESS",
+    "DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT",
+    "DOWNSTREAM_REMOTE_PORT",
+    "DOWNSTREAM_TLS_CIPHER",
+    "DOWNSTREAM_TLS_VERSION",
+    "DURATION",
+    "HOSTNAME",
+    "PROTOCOL",
+    "REQUESTED_SERVER_NAME",
+    "RESPONSE_CODE",
+    "RESPONSE_CODE_DETAILS",
+    "RESPONSE_FLAGS",
+    "START_TIME",
+    "STREAM_ID",
+    "UPSTREAM_CLUSTER",
+    "UPSTREAM_HOST",
+    "UPSTREAM_REMOTE_ADDRESS",
+];
+
+/// Returns the value of a header as a format string of Envoy. A value that could not have been
+/// written, such as one from a snapshot, is sent as plain text.
+#[must_use]
+pub fn header_format(value: &str) -> String {
+    if is_allowed(value) { value.to_owned() } else { value.replace('%', "%%") }
+}
 
 /// Returns the error for the first invalid `Add`, `Set` or `Remove` at any depth.
 pub(super) fn refusal(value: &Json) -> Option<String> {
@@ -29,35 +74,48 @@ fn of_header(name: &str, value: &str) -> Option<String> {
         "Envoy does not change it; remove the change"
     } else if has_control(name) || has_control(value) {
         "it contains a line break or a null character; remove that"
-    } else if has_lone_percent(value) {
-        "% begins a variable of Envoy; write %% for a percent sign"
+    } else if !is_allowed(value) {
+        "% begins a variable of Envoy, and only those about the request are allowed, such as \
+         %REQ(name)% or %DOWNSTREAM_REMOTE_ADDRESS%; write %% for a percent sign"
     } else {
         return None;
     };
     Some(format!("invalid change of the header {name:?}: {cause}"))
 }
 
-/// Returns whether a percent sign is neither doubled nor part of something like
-/// `%NAME(arguments):length%`.
-fn has_lone_percent(mut value: &str) -> bool {
+/// Returns whether each percent sign is doubled or part of an allowed variable.
+fn is_allowed(mut value: &str) -> bool {
     while let Some((_, after)) = value.split_once('%') {
-        let mut rest = after;
-        if rest.starts_with(|c: char| c.is_ascii_uppercase()) {
-            rest = rest.trim_start_matches(|c: char| {
-                c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_'
-            });
-            rest = rest
-                .strip_prefix('(')
-                .and_then(|it| it.split_once(')'))
-                .map_or(rest, |(_, after)| after);
-            rest = rest
-                .strip_prefix(':')
-                .map_or(rest, |it| it.trim_start_matches(|c: char| c.is_ascii_digit()));
-        }
-        let Some(rest) = rest.strip_prefix('%') else { return true };
+        let Some(rest) = after_variable(after).and_then(|rest| rest.strip_prefix('%')) else {
+            return false;
+        };
         value = rest;
     }
-    false
+    true
+}
+
+/// Skips `NAME`, `START_TIME(format)`, `REQ(header?header):length` or nothing.
+fn after_variable(text: &str) -> Option<&str> {
+    let rest = text.trim_start_matches(|c: char| matches!(c, 'A'..='Z' | '0'..='9' | '_'));
+    let name = &text[..text.len() - rest.len()];
+    let Some(rest) = rest.strip_prefix('(') else {
+        return (name.is_empty() || VARIABLES.contains(&name)).then_some(rest);
+    };
+    let (argument, rest) = rest.split_once(')')?;
+    let is_header = |header: &str| {
+        !header.is_empty()
+            && header.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.".contains(c))
+    };
+    match name {
+        // `%n` is a line break, also with modifiers.
+        "START_TIME" => (!argument.contains('n')).then_some(rest),
+        "REQ" | "RESP" if argument.splitn(2, '?').all(is_header) => {
+            let Some(length) = rest.strip_prefix(':') else { return Some(rest) };
+            let rest = length.trim_start_matches(|c: char| c.is_ascii_digit());
+            length[..length.len() - rest.len()].parse::<u32>().ok().map(|_| rest)
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -78,6 +136,23 @@ mod tests {
             (":path", ""),
         ] {
             assert!(of_header(name, value).is_some(), "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn variables_cannot_read_what_belongs_to_the_proxy() {
+        for value in [
+            "%ENVIRONMENT(CONSUL_HTTP_TOKEN)%",
+            "%%%ENVIRONMENT(HOME)%",
+            "%REQ(a)%%CEL(xds.node)%",
+            "%FILE_CONTENT(/etc/passwd)%",
+            "%REQ(%ENVIRONMENT(A)%)%",
+            "%UNKNOWN%",
+            "%REQ(a?b?c)%",
+            "%HOSTNAME:3%",
+        ] {
+            assert!(of_header("x", value).is_some(), "{value}");
+            assert_eq!(header_format(value), value.replace('%', "%%"));
         }
     }
 }

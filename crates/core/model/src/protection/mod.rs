@@ -15,6 +15,7 @@ pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};
 pub use destinations::Destinations;
 pub use entry::{denying_field, entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
+pub use headers::header_format;
 
 use crate::entry::{Mesh, RequestNormalization};
 use crate::opaque::spellings;

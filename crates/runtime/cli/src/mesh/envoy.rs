@@ -193,6 +193,8 @@ fn start(parsed: &Parsed, configuration: &[u8]) -> String {
         return format!("cannot write the configuration for Envoy: {error}");
     }
     let mut command = process::Command::new(binary);
+    // Settings of Envoy can copy its environment into requests and logs.
+    command.env_remove("CONSUL_HTTP_TOKEN").env_remove("CONSUL_HTTP_AUTH");
     command.arg("--config-path").arg(format!("/dev/fd/{}", file.as_raw_fd())).args(&parsed.args);
     if !parsed
         .args
