@@ -90,7 +90,14 @@ impl Directory {
     /// Replaces the servers known from gossip. `servers` contains all servers of this datacenter,
     /// regardless of their status. Connections to outdated addresses are closed, so that no caller
     /// waits for an unreachable server.
-    pub fn update_from_gossip(&self, servers: Vec<KnownServer>) {
+    pub fn update_from_gossip(&self, mut servers: Vec<KnownServer>) {
+        // A renamed server is also listed under its former name. The last one of each ID counts.
+        servers.sort_by_key(|server| match server.status {
+            MemberStatus::Left => 0,
+            MemberStatus::Failed => 1,
+            MemberStatus::Leaving => 2,
+            MemberStatus::Alive => 3,
+        });
         self.pool.set_tls_servers(
             servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect(),
         );
@@ -221,6 +228,17 @@ mod tests {
             is_non_voter: false,
             takes_tls: false,
             since: Instant::now(),
+        }
+    }
+
+    #[tokio::test]
+    async fn the_former_name_of_a_server_does_not_hide_it() {
+        let directory = Directory::new(ConnectionPool::new(), None);
+        let renamed = server("a", "10.0.0.2:8300");
+        for status in [MemberStatus::Failed, MemberStatus::Left] {
+            let former = KnownServer { name: "z".into(), status, ..server("a", "10.0.0.1:8300") };
+            directory.update_from_gossip(vec![renamed.clone(), former]);
+            assert_eq!(directory.servers(), std::slice::from_ref(&renamed));
         }
     }
 
