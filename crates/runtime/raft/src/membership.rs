@@ -231,9 +231,17 @@ fn dead_member(
     // The living voters must be a majority of the remaining ones, and at most a minority is
     // removed.
     let is_safe = dead_voters <= voters.saturating_sub(1) / 2 && voters > rules.voters_min.max(1);
+    // A server cannot return once another one votes under its name.
+    let is_replaced = |member: &Member| {
+        !servers.contains_key(&member.id)
+            && members
+                .iter()
+                .any(|it| it.is_voter && it.name == member.name && servers.contains_key(&it.id))
+    };
     dead.into_iter()
         .filter(|(member, time)| {
-            !member.is_voter || (is_safe && (helps || *time >= rules.forgotten_after))
+            !member.is_voter
+                || (is_safe && (helps || is_replaced(member) || *time >= rules.forgotten_after))
         })
         .map(|(member, _)| member.id.clone())
         .next()
@@ -381,6 +389,14 @@ mod tests {
         assert_eq!(step(&members, &alive(10)), Some(Step::Remove("c".into())));
         let unknown = [voter("a"), voter("b"), voter("c"), voter("d")];
         assert_eq!(step(&unknown, &alive(99)), None, "gossip may not know it yet");
+    }
+
+    #[test]
+    fn the_old_id_of_a_wiped_server_is_removed_even_if_the_tolerance_stays() {
+        let old = || Member { name: "e".to_owned(), ..voter("d") };
+        let alive = ["a", "b", "c", "e"].map(|id| (id, Alive, 99));
+        let members = [voter("a"), voter("b"), voter("c"), old(), voter("e")];
+        assert_eq!(step(&members, &alive), Some(Step::Remove("d".into())));
     }
 
     #[test]
