@@ -1,4 +1,5 @@
-//! Election timer. It replaces that of openraft, whose timeouts are constant.
+//! Timer for elections and heartbeats. It replaces that of openraft, whose timeouts are constant
+//! and which wakes five times per heartbeat.
 //!
 //! On a quiet machine, a follower starts an election after 0.9 to 1.2 s without a leader. A server
 //! that has recently stalled itself, or has seen a slow leader return, waits longer. This only
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Raft, ServerState};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::inbound::LastContact;
 use super::log_store::LogStore;
@@ -124,7 +125,7 @@ impl ElectionTimer {
     }
 }
 
-/// Starts elections until Raft stops.
+/// Starts elections and sends heartbeats until Raft stops.
 pub(super) async fn run(
     raft: Raft<TypeConfig, StateMachine>,
     timeouts: Timeouts,
@@ -135,9 +136,12 @@ pub(super) async fn run(
     let mut wake = Instant::now();
     let mut timer = ElectionTimer::new(timeouts, wake);
     let mut reminded = wake;
+    let mut roles = raft.server_metrics();
     loop {
+        // Changes after this point end the wait of a leader without other servers.
+        drop(roles.borrow_and_update());
         let (now, contact) = (Instant::now(), last_contact.at());
-        let (seen, is_alone) = {
+        let (seen, is_alone, has_others) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             if metrics.running_state.is_err() {
@@ -148,11 +152,16 @@ pub(super) async fn run(
             let late = now.duration_since(wake);
             let seen =
                 Observation { now, late, vote: metrics.vote, contact, is_leader, is_candidate };
-            (seen, metrics.membership_config.voter_ids().eq([metrics.id]))
+            let members = &metrics.membership_config;
+            (seen, members.voter_ids().eq([metrics.id]), members.nodes().count() > 1)
         };
         let is_rejoining = rejoin.is_active();
         // openraft elects the only voter without a delay.
         raft.runtime_config().elect(is_alone && !is_rejoining && !log.is_full());
+        raft.runtime_config().tick(is_alone && !seen.is_leader);
+        if seen.is_leader && has_others && raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
         let is_due = timer.is_due(seen, rand::random());
         super::metrics::set_extra_election_timeout(timer.extra(now));
         if is_due && is_rejoining && now.duration_since(reminded) >= REMINDER_INTERVAL {
@@ -167,8 +176,16 @@ pub(super) async fn run(
         if is_due && may_run && raft.trigger().elect(true).await.is_err() {
             return;
         }
-        wake = timer.deadline.min(now + timeouts.heartbeat);
-        sleep_until(wake).await;
+        if seen.is_leader && !has_others {
+            // The timeout lets the metric of the added time decay.
+            if let Ok(Err(_)) = timeout(HALF_LIFE, roles.changed()).await {
+                return;
+            }
+            wake = Instant::now();
+        } else {
+            wake = timer.deadline.min(now + timeouts.heartbeat);
+            sleep_until(wake).await;
+        }
     }
 }
 

@@ -299,15 +299,13 @@ impl RaftNode {
 
     /// Waits until Raft has stopped, and returns the reason.
     pub async fn stopped(&self) -> String {
-        let mut metrics = self.raft.metrics();
-        loop {
-            let state = metrics.borrow_watched().running_state.clone();
-            if let Err(error) = state {
-                return error.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return "the Raft task has ended".to_owned();
-            }
+        // This channel ends with the Raft task. Unlike the full metrics, it does not wake its
+        // receivers for each write and heartbeat.
+        let mut roles = self.raft.server_metrics();
+        while roles.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Err(error) => error.to_string(),
+            Ok(()) => "the Raft task has ended".to_owned(),
         }
     }
 

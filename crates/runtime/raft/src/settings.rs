@@ -12,8 +12,7 @@ use uuid::Uuid;
 /// Heartbeat interval at multiplier 1, in milliseconds. A follower waits for the lease (the maximum
 /// election timeout) and then for a random election timeout, so a failed leader is replaced after
 /// 0.9 to 1.2 s. With 100/500/1000, this took 1.6 to 1.9 s. Even half of the current values caused
-/// no unnecessary elections under full load on two shared processors. openraft checks for pending
-/// work five times per interval, which is most of the load of an idle server.
+/// no unnecessary elections under full load on two shared processors.
 const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MS_MIN: u64 = 300;
 const ELECTION_MS_MAX: u64 = 600;
@@ -127,7 +126,7 @@ impl RaftSettings {
             heartbeat_interval: HEARTBEAT_MS * scale,
             // Autopilot allows for two intervals between the contacts with a follower.
             heartbeat_min_interval: Some(HEARTBEAT_MS * scale / 2),
-            // `elections` starts the elections. For openraft, the minimum is then only the timeout
+            // `elections` starts the elections and heartbeats. For openraft, the minimum is then only the timeout
             // of requests for votes and transfers, and the maximum is the lease.
             enable_elect: false,
             election_timeout_min: ELECTION_MS_MAX * scale - 1,
