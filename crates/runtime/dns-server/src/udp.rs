@@ -58,13 +58,13 @@ impl Socket {
 /// Handles requests until `stop` is canceled. Requests that can be answered immediately are handled
 /// in place; others continue in a separate task.
 pub(super) async fn serve(server: Arc<Current>, socket: Arc<Socket>, stop: CancellationToken) {
+    stop.run_until_cancelled(respond(&server, &socket, &stop)).await;
+}
+
+async fn respond(server: &Current, socket: &Arc<Socket>, stop: &CancellationToken) {
     let mut buffer = vec![0; UDP_REQUEST_BYTES_MAX];
     loop {
-        let received = tokio::select! {
-            received = socket.receive(&mut buffer) => received,
-            () = stop.cancelled() => return,
-        };
-        let (length, route) = match received {
+        let (length, route) = match socket.receive(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
                 // The error may belong to an earlier response that could not be delivered; the
@@ -74,7 +74,7 @@ pub(super) async fn serve(server: Arc<Current>, socket: Arc<Socket>, stop: Cance
             }
         };
         let packet = buffer[..length].to_vec();
-        let (server, task_socket) = (server.load_full(), Arc::clone(&socket));
+        let (server, task_socket) = (server.load_full(), Arc::clone(socket));
         let mut answering = Box::pin(async move {
             if let Some(answer) = server.handle(&packet, route.client.ip(), Transport::Udp).await {
                 task_socket.send(&answer, route).await;

@@ -107,6 +107,9 @@ pub(super) fn applied(index: u64, took: Duration) {
 
 /// Adds the duration of applying an entry to the current span.
 pub(super) fn trace_applied(index: u64) {
+    if !traces::is_on() {
+        return;
+    }
     let span = Span::part("raft.apply", Kind::Internal);
     let all = APPLIED.lock().unwrap_or_else(PoisonError::into_inner);
     let found = all.iter().rev().find(|(other, ..)| *other == index).copied();

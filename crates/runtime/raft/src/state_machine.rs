@@ -119,9 +119,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     EntryPayload::Normal(Command(bytes)) => {
                         let (started, noun) = (Instant::now(), state::Command::noun(&bytes));
                         let outcome = self.apply_command(index, bytes).await?;
-                        APPLIED.since(started);
-                        metrics::applied(index, started.elapsed());
-                        telemetry::measure(&format!("fsm.{noun}"), &[], started.elapsed());
+                        let took = started.elapsed();
+                        APPLIED.took(took);
+                        metrics::applied(index, took);
+                        telemetry::measure(&["fsm.", noun].concat(), &[], took);
                         Some(outcome)
                     }
                     EntryPayload::Blank => {

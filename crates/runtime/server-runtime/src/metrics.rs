@@ -58,7 +58,7 @@ pub(super) fn received(request: &Request) {
     let Action::Read(_, query) = &request.action else { return };
     QUERIES.count();
     let Some((family, service, tags)) = service_of(query) else { return };
-    telemetry::count(&format!("{family}.service.query"), &[("service", service)]);
+    telemetry::count(&[family, ".service.query"].concat(), &[("service", service)]);
     if !tags.is_empty() {
         let all = tags.join(",");
         telemetry::count(

@@ -1,5 +1,6 @@
 //! Registry of all series by type, name and labels, and of the gauge sources.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -34,14 +35,21 @@ impl Gauge {
 /// Function that adds gauges to a list.
 pub(super) type Source = Box<dyn Fn(&mut Vec<Gauge>) + Send + Sync>;
 
-type Key = (Kind, String, Vec<(&'static str, String)>);
+/// Separator of the parts of a key; it does not occur in UTF-8.
+const SEPARATOR: u8 = 0xFF;
+
+thread_local! {
+    /// Buffer for the key of a lookup, so that finding a series allocates nothing.
+    static KEY: RefCell<Vec<u8>> = RefCell::default();
+}
 
 /// Registry of all metrics.
 pub struct Registry {
     naming: Naming,
     filter: ArcSwap<PrefixFilter>,
     retention: Duration,
-    series: RwLock<HashMap<Key, Arc<Series>>>,
+    /// Series by their type, name and labels.
+    series: RwLock<HashMap<Vec<u8>, Arc<Series>>>,
     sources: Mutex<Vec<Source>>,
     dropped: AtomicU64,
     sinks: Sender,
@@ -105,21 +113,31 @@ impl Registry {
         name: &str,
         labels: &[(&'static str, &str)],
     ) -> Option<Arc<Series>> {
-        let labels = labels.iter().map(|(key, value)| (*key, cut(value))).collect::<Vec<_>>();
-        let key = (kind, name.to_owned(), labels);
-        if let Some(series) = self.series.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
-            return Some(series.clone());
-        }
-        if !self.admits(name) {
-            return None;
-        }
-        let mut all = self.series.write().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= SERIES_MAX && !all.contains_key(&key) {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
-            return None;
-        }
-        let make = || Arc::new(Series::new(kind, name, key.2.clone(), self.sinks.clone()));
-        Some(all.entry(key.clone()).or_insert_with(make).clone())
+        KEY.with_borrow_mut(|key| {
+            key.clear();
+            key.push(kind as u8);
+            key.extend_from_slice(name.as_bytes());
+            for part in labels.iter().flat_map(|(label, value)| [*label, cut(value)]) {
+                key.push(SEPARATOR);
+                key.extend_from_slice(part.as_bytes());
+            }
+            let all = self.series.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(series) = all.get(key) {
+                return Some(series.clone());
+            }
+            drop(all);
+            if !self.admits(name) {
+                return None;
+            }
+            let mut all = self.series.write().unwrap_or_else(PoisonError::into_inner);
+            if all.len() >= SERIES_MAX && !all.contains_key(key) {
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+                return None;
+            }
+            let labels = labels.iter().map(|(label, value)| (*label, cut(value).to_owned()));
+            let make = || Arc::new(Series::new(kind, name, labels.collect(), self.sinks.clone()));
+            Some(all.entry(key.clone()).or_insert_with(make).clone())
+        })
     }
 
     /// Returns all series, sorted by name and labels.
@@ -150,8 +168,8 @@ impl Registry {
     }
 }
 
-fn cut(value: &str) -> String {
-    value.chars().take(LABEL_CHARS_MAX).collect()
+fn cut(value: &str) -> &str {
+    value.char_indices().nth(LABEL_CHARS_MAX).map_or(value, |(end, _)| &value[..end])
 }
 
 #[cfg(test)]
