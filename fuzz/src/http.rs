@@ -6,7 +6,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
 use dns::{DnsSettings, Transport};
 use dns_server::{DnsServer, Freshness, Recursors};
 use hickory_proto::op::Message;
@@ -85,7 +84,7 @@ pub(super) fn request(bytes: &[u8]) {
     let Ok(request) = request.body(Body::from(body.to_vec())) else { return };
     let world = &*WORLD;
     let answered = async {
-        let response = Box::pin(handle(State(world.agent.state.clone()), request)).await;
+        let response = Box::pin(handle(world.agent.state.clone(), request)).await;
         let is_json =
             response.headers().get("content-type").is_some_and(|kind| kind == "application/json");
         (

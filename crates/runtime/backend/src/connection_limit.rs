@@ -6,18 +6,22 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Open connections of a listener, by client address.
+/// Number of parts of a connection. A request that shares a connection with others can take parts.
+pub const PARTS_PER_CONNECTION: usize = 8;
+
+/// Open connections of a listener, in parts, by client address.
 #[derive(Debug)]
 pub struct ConnectionLimiter {
     open: Mutex<HashMap<IpAddr, usize>>,
     max: AtomicUsize,
 }
 
-/// Permit for one connection, released when dropped.
+/// Permit for one connection or its parts, released when dropped.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     address: IpAddr,
+    parts: usize,
 }
 
 impl ConnectionLimiter {
@@ -34,14 +38,19 @@ impl ConnectionLimiter {
 
     /// Returns a permit for one more connection, or `None` if the address has reached the limit.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
-        let max = self.max.load(Ordering::Relaxed);
+        self.take_parts(address, PARTS_PER_CONNECTION)
+    }
+
+    /// Returns a permit for parts of a connection, or `None` if the address would exceed the limit.
+    pub fn take_parts(self: &Arc<Self>, address: IpAddr, parts: usize) -> Option<ConnectionPermit> {
+        let max = self.max.load(Ordering::Relaxed).saturating_mul(PARTS_PER_CONNECTION);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = open.entry(address).or_default();
-        if max > 0 && *count >= max {
+        let taken = open.get(&address).copied().unwrap_or(0) + parts;
+        if max > 0 && taken > max {
             return None;
         }
-        *count += 1;
-        Some(ConnectionPermit { limiter: Arc::clone(self), address })
+        open.insert(address, taken);
+        Some(ConnectionPermit { limiter: Arc::clone(self), address, parts })
     }
 }
 
@@ -49,7 +58,7 @@ impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut open = self.limiter.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Entry::Occupied(mut entry) = open.entry(self.address) {
-            *entry.get_mut() -= 1;
+            *entry.get_mut() -= self.parts;
             if *entry.get() == 0 {
                 entry.remove();
             }

@@ -52,7 +52,8 @@ impl Call<'_> {
         if !self.query.has("cached") || !self.state.use_cache || is_passed_by {
             return self.catalog_read(options, query).await;
         }
-        self.always_cached_read(options, query).await
+        // Boxed, to keep other blocking queries small.
+        Box::pin(self.always_cached_read(options, query)).await
     }
 
     /// Like [`Call::catalog_read`], but always uses the cache.

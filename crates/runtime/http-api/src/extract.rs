@@ -27,6 +27,8 @@ use super::migration::Forwarding;
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
 
+const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
+
 /// Client address, attached to each request of its connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Client(pub IpAddr);
@@ -50,6 +52,19 @@ pub struct Call<'a> {
     pub body: Mutex<Body>,
     /// State for forwarding the request to Consul during a migration.
     pub forwarding: Forwarding,
+}
+
+/// Returns the token of a request; see [`Call::token`].
+pub(crate) fn token_of(state: &HttpState, query: &Query<'_>, headers: &HeaderMap) -> Token {
+    let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    let bearer = || {
+        let value = header(AUTHORIZATION)?;
+        let (scheme, secret) = value.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
+    };
+    let given = query.get("token").filter(|token| !token.is_empty());
+    let secret = given.or_else(|| header(TOKEN).filter(|token| !token.is_empty())).or_else(bearer);
+    secret.map_or_else(|| state.acl_resolver.tokens().default_token(), Token::new)
 }
 
 impl Call<'_> {
@@ -97,17 +112,7 @@ impl Call<'_> {
     /// agent's default token, in this order.
     #[must_use]
     pub fn token(&self) -> Token {
-        let header = |name: &str| self.headers.get(name).and_then(|value| value.to_str().ok());
-        let bearer = || {
-            let value = header(AUTHORIZATION.as_str())?;
-            let (scheme, secret) = value.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
-        };
-        let given = self.query.get("token").filter(|token| !token.is_empty());
-        let secret = given
-            .or_else(|| header("x-consul-token").filter(|token| !token.is_empty()))
-            .or_else(bearer);
-        secret.map_or_else(|| self.state.acl_resolver.tokens().default_token(), Token::new)
+        token_of(self.state, &self.query, self.headers)
     }
 
     /// Returns the permissions of the caller, for requests that this agent answers itself.
@@ -282,7 +287,7 @@ impl Call<'_> {
         match self.send_request(Action::Read(options, self.of_peer(query))).await? {
             Response::Read(mut meta, body) => {
                 // Do not reveal to requests without a token that results were filtered.
-                meta.is_filtered &= !self.token().secret().is_empty();
+                meta.is_filtered = meta.is_filtered && !self.token().secret().is_empty();
                 Ok((meta, body))
             }
             other => Err(unexpected(&other)),
@@ -293,7 +298,7 @@ impl Call<'_> {
     /// and health endpoints.
     pub async fn catalog_read(&self, options: ReadOptions, query: Question) -> HttpResult {
         if self.wants_wan_addresses(&query) {
-            return self.read_with_wan_addresses(options, query).await;
+            return Box::pin(self.read_with_wan_addresses(options, query)).await;
         }
         let (meta, body) = self.read(options, query).await.map_err(Failure::with_read_headers)?;
         let Rows::Json { json, .. } = body else {

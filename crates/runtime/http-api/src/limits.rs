@@ -19,6 +19,13 @@ pub const HEAD_BYTES_MAX: usize = 128 * 1024;
 pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
+/// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another
+/// connection for more.
+pub const HTTP2_STREAMS_MAX: u32 = 1000;
+/// Maximum size of the unread request bodies of one HTTP/2 connection, in bytes.
+pub const HTTP2_CONNECTION_WINDOW: u32 = 256 * 1024;
+/// Memory of an HTTP/2 request without its head and body, in bytes.
+pub const HTTP2_REQUEST_BYTES: usize = 16 * 1024;
 /// Timeout for a request head and for idle connections. It is greater than the 90 seconds after
 /// which Go clients close idle connections, so that the client closes first.
 pub const HEAD_WAIT: Duration = Duration::from_secs(120);

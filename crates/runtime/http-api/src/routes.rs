@@ -3,11 +3,14 @@
 //! A path that ends in `/` matches all paths below it; the rest of the path is
 //! [`Call::path_suffix`]. The longest match applies.
 
+use std::sync::OnceLock;
+
 use futures::future::BoxFuture;
 use http::Method;
 use serf::keyring::KeyOperation;
 use server::request::MeshQuery;
 use server::request::migration::MigrationRequest;
+use telemetry::Timer;
 
 use super::acl::AclObject::{AuthMethod, BindingRule, Policy, Role, Token};
 use super::authorize::Access;
@@ -38,6 +41,8 @@ pub struct Endpoint {
     pub access: Access,
     /// Handler function.
     pub handler: Handler,
+    /// Duration of the requests, created with the first one.
+    pub timer: &'static OnceLock<Timer>,
 }
 
 /// Builds the table from rows `METHOD condition => handler`. Additional arguments of a handler
@@ -54,6 +59,10 @@ macro_rules! routes {
                 method: Method::$method,
                 access: Access::$access $((::acl::Level::$level))?,
                 handler: |call| Box::pin($($handler)::+(call $(, $argument)?)),
+                timer: {
+                    static TIMER: OnceLock<Timer> = OnceLock::new();
+                    &TIMER
+                },
             }),+],
         }),+])),+]
     };

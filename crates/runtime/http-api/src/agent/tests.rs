@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
 use http::{Request, StatusCode};
 
 use crate::HttpState;
@@ -25,7 +24,7 @@ async fn send_request(
         .header("host", "localhost")
         .body(Body::from(body.to_owned()))
         .expect("a test's own request");
-    let response = handle(State(Arc::clone(state)), request).await;
+    let response = handle(Arc::clone(state), request).await;
     let status = response.status().as_u16();
     let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.expect("short");
     (status, String::from_utf8_lossy(&body).into_owned())

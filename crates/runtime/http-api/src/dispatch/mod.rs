@@ -1,14 +1,12 @@
 //! Dispatching of requests: finds the endpoint, checks its conditions and calls its handler. The
 //! responses 404, 405 with `Allow`, `OPTIONS` and redirects are derived from the route table.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::response::Response;
-use http::header::{HOST, HeaderValue};
+use http::header::{HOST, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, Request, StatusCode, Version};
 use telemetry::Timer;
 use telemetry::audit::precedes_secret;
@@ -80,7 +78,7 @@ impl Route {
 }
 
 /// Handles one request.
-pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>) -> Response {
+pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
     let (head, body) = request.into_parts();
     if head.version == Version::HTTP_11 && !head.headers.contains_key(HOST) {
         let failure =
@@ -202,7 +200,10 @@ async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) 
 
 /// Returns the trace context of the caller.
 fn traceparent(headers: &HeaderMap) -> Option<Parent> {
-    headers.get("traceparent").and_then(|value| value.to_str().ok()).and_then(Parent::parse)
+    headers
+        .get(const { HeaderName::from_static("traceparent") })
+        .and_then(|value| value.to_str().ok())
+        .and_then(Parent::parse)
 }
 
 /// Ends the span of a request.
@@ -253,13 +254,10 @@ fn count_catalog(pattern: &str, ok: bool) {
 /// Returns the timer of an endpoint, `api.http` with its method and the path as `v1_kv_`. It is
 /// created once.
 fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Timer {
-    static TIMERS: Mutex<BTreeMap<usize, &'static Timer>> = Mutex::new(BTreeMap::new());
-    let mut timers = TIMERS.lock().unwrap_or_else(PoisonError::into_inner);
-    // The table is static, so the address of a row identifies it.
-    timers.entry(std::ptr::from_ref(endpoint).addr()).or_insert_with(|| {
+    endpoint.timer.get_or_init(|| {
         let path = pattern.trim_start_matches('/').replace('/', "_").leak();
         let labels = Box::leak(Box::new([("method", endpoint.method.as_str()), ("path", &*path)]));
-        Box::leak(Box::new(Timer::with_labels("api.http", labels)))
+        Timer::with_labels("api.http", labels)
     })
 }
 

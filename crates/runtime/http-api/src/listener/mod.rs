@@ -1,5 +1,6 @@
 //! HTTP server: connection limits, handling of slow clients, and graceful shutdown.
 
+mod http2;
 mod raw_target;
 
 use std::future::poll_fn;
@@ -8,12 +9,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
+use axum::response::Response;
 use backend::connection_limit::ConnectionLimiter;
-use futures::TryFutureExt as _;
+use budget::Trust;
+use bytes::{Bytes, BytesMut};
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
-use http::{HeaderValue, Request, Uri};
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -26,16 +30,16 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::Service;
 
 use self::raw_target::Escaping;
-use super::extract::Client;
+use super::extract::{Client, token_of};
 use super::limits::{
     ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX,
     LINGER_WAIT, STOP_WAIT,
 };
+use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
-use super::{HttpState, dispatch};
+use super::{HttpState, budgets, dispatch};
 
 /// Serves the API on all sockets until `stop` is canceled, then waits briefly for requests in
 /// progress. Unix sockets are removed at the end.
@@ -50,12 +54,23 @@ pub fn serve(
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let configured = state.limits.configured;
-        let router = Router::new().fallback(dispatch::handle).with_state(state);
+        let shared = Arc::clone(&state);
+        let handler: Handler =
+            Box::new(move |request| Box::pin(dispatch::handle(Arc::clone(&shared), request)));
+        let trust: TrustOf = Box::new(move |uri, headers| {
+            let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();
+            let (resolver, token) = (state.acl_resolver.clone(), token_of(&state, &query, headers));
+            Box::pin(async move { budgets::trust(&resolver, &token).await })
+        });
         let waits =
             Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT };
-        Server { configured, ..Server::new(router, limiter, waits, stop) }.run(listeners).await
+        let server = Server { configured, ..Server::new(handler, trust, limiter, waits, stop) };
+        Arc::new(server).run(listeners).await
     })
 }
+
+/// Size of the first read, which is enough for most requests.
+const START_BYTES: usize = 512;
 
 /// Timeouts of the HTTP server.
 #[derive(Clone, Copy)]
@@ -66,9 +81,15 @@ struct Timeouts {
     stop: Duration,
 }
 
-#[derive(Clone)]
+/// Function that responds to a request.
+type Handler = Box<dyn Fn(Request<Body>) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// Function that returns the standing of a request's caller.
+type TrustOf = Box<dyn Fn(&Uri, &HeaderMap) -> BoxFuture<'static, Trust> + Send + Sync>;
+
 struct Server {
-    router: Router,
+    handler: Handler,
+    trust: TrustOf,
     connections: Arc<Semaphore>,
     limiter: Arc<ConnectionLimiter>,
     waits: Timeouts,
@@ -82,13 +103,15 @@ struct Server {
 
 impl Server {
     fn new(
-        router: Router,
+        handler: Handler,
+        trust: TrustOf,
         limiter: Arc<ConnectionLimiter>,
         waits: Timeouts,
         stop: CancellationToken,
     ) -> Self {
         Self {
-            router,
+            handler,
+            trust,
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             limiter,
             waits,
@@ -99,7 +122,7 @@ impl Server {
         }
     }
 
-    async fn run(self, listeners: Vec<Listener>) -> io::Result<()> {
+    async fn run(self: Arc<Self>, listeners: Vec<Listener>) -> io::Result<()> {
         for listener in listeners {
             self.tasks.spawn(self.clone().accept_all(listener.open()?));
         }
@@ -112,7 +135,7 @@ impl Server {
         Ok(())
     }
 
-    async fn accept_all(self, listener: OpenListener) {
+    async fn accept_all(self: Arc<Self>, listener: OpenListener) {
         loop {
             let permit = tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -135,7 +158,7 @@ impl Server {
         }
     }
 
-    async fn serve_accepted(self, accepted: Accepted, permit: OwnedSemaphorePermit) {
+    async fn serve_accepted(self: Arc<Self>, accepted: Accepted, permit: OwnedSemaphorePermit) {
         let _permit = permit;
         match accepted {
             // Unix sockets are protected by their permissions and have no client address for the
@@ -161,53 +184,78 @@ impl Server {
         }
     }
 
-    async fn serve_tls(&self, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
+    async fn serve_tls(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
         match tls.accept_https(stream).await {
             Ok(stream) => self.serve_until_shutdown(stream, Some(peer)).await,
             Err(reason) => tracing::debug!(reason, %peer, "TLS handshake failed"),
         }
     }
 
-    async fn serve_until_shutdown<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
+    async fn serve_until_shutdown<S: Wire>(self: &Arc<Self>, stream: S, peer: Option<SocketAddr>) {
+        // Each poll locks the token, so each connection has its own.
+        let cut = self.cut.child_token();
         tokio::select! {
-            () = self.cut.cancelled() => {}
+            biased;
+            () = cut.cancelled() => {}
             () = self.serve_connection(stream, peer) => {}
         }
     }
 
-    async fn serve_connection<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
-        let (router, write_timeout) = (self.router.clone(), self.configured.write_timeout);
+    async fn serve_connection<S: Wire>(self: &Arc<Self>, mut stream: S, peer: Option<SocketAddr>) {
+        let start =
+            self.stop.run_until_cancelled(timeout(self.waits.head, read_start(&mut stream)));
+        let Some(Ok(Ok(received))) = Box::pin(start).await else { return };
+        if received.starts_with(http2::PREFACE) {
+            // Boxed, to keep the memory use of other connections small.
+            Box::pin(self.serve_http2(stream, &received, peer)).await;
+        } else {
+            self.serve_http1(stream, received, peer).await;
+        }
+    }
+
+    /// Returns the maximum size of a request head in bytes.
+    fn head_bytes(&self) -> usize {
         let (least, most) = HEAD_BYTES_BOUNDS;
-        let head_bytes =
-            self.configured.head_bytes.map_or(HEAD_BYTES_MAX, |bytes| bytes.clamp(least, most));
-        let (stream, body_length) = Escaping::new(stream);
-        let service = service_fn(move |mut request: Request<Incoming>| {
+        self.configured.head_bytes.map_or(HEAD_BYTES_MAX, |bytes| bytes.clamp(least, most))
+    }
+
+    /// Handles a request. An error closes its connection, or its stream with HTTP/2.
+    fn handle(
+        &self,
+        mut request: Request<Body>,
+        peer: Option<SocketAddr>,
+    ) -> impl Future<Output = Result<Response, Elapsed>> + use<> {
+        if let Some(peer) = peer {
+            request.extensions_mut().insert(Client(peer.ip()));
+        }
+        if may_wait(&request) {
+            detach(&mut request);
+        }
+        let is_head = request.method() == Method::HEAD;
+        let response = (self.handler)(request)
+            .map(move |response| if is_head { without_body(response) } else { response });
+        match self.configured.write_timeout {
+            None => Either::Left(response.map(Ok)),
+            Some(limit) => Either::Right(Box::pin(timeout(limit, response))),
+        }
+    }
+
+    async fn serve_http1<S: Wire>(&self, stream: S, received: Bytes, peer: Option<SocketAddr>) {
+        let (stream, body_length) = Escaping::new(stream, received);
+        let service = service_fn(move |request: Request<Incoming>| {
             body_length.report(request.body().size_hint().exact());
-            if let Some(peer) = peer {
-                request.extensions_mut().insert(Client(peer.ip()));
-            }
-            if may_wait(&request) {
-                detach(&mut request);
-            }
-            let mut router = router.clone();
-            let response = router.call(request.map(Body::new));
-            // An error closes the connection.
-            match write_timeout {
-                None => Either::Left(response.map_err(|never| -> Elapsed { match never {} })),
-                Some(limit) => Either::Right(
-                    Box::pin(timeout(limit, response)).map_ok(|Ok(response)| response),
-                ),
-            }
+            self.handle(request.map(Body::new), peer)
         });
         let mut connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(self.waits.head)
-            .max_buf_size(head_bytes)
+            .max_buf_size(self.head_bytes())
             .title_case_headers(true)
             .serve_connection(TokioIo::new(stream), service);
+        let stop = self.stop.child_token();
         let result = tokio::select! {
             result = poll_fn(|cx| connection.poll_without_shutdown(cx)) => result,
-            () = self.stop.cancelled() => {
+            () = stop.cancelled() => {
                 Pin::new(&mut connection).graceful_shutdown();
                 poll_fn(|cx| connection.poll_without_shutdown(cx)).await
             }
@@ -217,6 +265,25 @@ impl Server {
         }
         close(connection.into_parts().io.into_inner().into_inner()).await;
     }
+}
+
+/// Returns the response to a `HEAD` request.
+fn without_body(mut response: Response) -> Response {
+    if let Some(length) = std::mem::take(response.body_mut()).size_hint().exact() {
+        response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
+    }
+    response
+}
+
+/// Reads until the protocol is known. Clients of HTTP/2 start with a preface, with TLS and without.
+async fn read_start<S: Wire>(stream: &mut S) -> io::Result<Bytes> {
+    let mut received = BytesMut::with_capacity(START_BYTES);
+    while received.len() < http2::PREFACE.len() && http2::PREFACE.starts_with(&received) {
+        if stream.read_buf(&mut received).await? == 0 {
+            break;
+        }
+    }
+    Ok(received.freeze())
 }
 
 /// Returns whether the request is a blocking query, which can take minutes.

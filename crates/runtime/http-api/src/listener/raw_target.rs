@@ -18,6 +18,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const UNKNOWN: u64 = u64::MAX;
 
+/// Returns whether the library mishandles this byte in a target.
+pub(super) fn is_refused(byte: u8) -> bool {
+    matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..)
+}
+
 /// Length of the body that follows the last request head.
 #[derive(Clone)]
 pub(super) struct BodyLength(Arc<AtomicU64>);
@@ -53,9 +58,8 @@ impl Part {
         let mut at = 0;
         while let Some(byte) = bytes.get(at) {
             let (next, length) = match (*self, byte) {
-                (Self::HeadEnd, _) | (Self::Target, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..) => {
-                    break;
-                }
+                (Self::HeadEnd, _) => break,
+                (Self::Target, _) if is_refused(*byte) => break,
                 (Self::Unknown, _) => return bytes.len(),
                 (Self::Body(0), _) => (Self::Method, 0),
                 (Self::Body(left), _) => {
@@ -68,7 +72,14 @@ impl Part {
                 }
                 (Self::LineStart, b'\n') => (Self::HeadEnd, 1),
                 (Self::Target, b' ') | (Self::LineStart, _) => (Self::Line, 1),
-                (same @ (Self::Method | Self::Target | Self::Line), _) => (same, 1),
+                (Self::Method, _) => (Self::Method, 1),
+                (Self::Target, _) => {
+                    let ends = |byte: &u8| matches!(byte, b' ' | b'\n') || is_refused(*byte);
+                    (Self::Target, bytes[at..].iter().take_while(|byte| !ends(byte)).count())
+                }
+                (Self::Line, _) => {
+                    (Self::Line, bytes[at..].iter().take_while(|byte| **byte != b'\n').count())
+                }
             };
             *self = next;
             at += length;
@@ -89,20 +100,12 @@ pub(super) struct Escaping<S> {
 }
 
 impl<S> Escaping<S> {
-    /// Wraps a new connection. The server must report each request to the [`BodyLength`].
-    pub(super) fn new(stream: S) -> (Self, BodyLength) {
+    /// Wraps a connection from which `received` was already read. The server must report each
+    /// request to the [`BodyLength`].
+    pub(super) fn new(stream: S, received: Bytes) -> (Self, BodyLength) {
         let length = BodyLength(Arc::new(AtomicU64::new(UNKNOWN)));
-        let body_length = length.clone();
-        (
-            Self {
-                stream,
-                part: Part::Method,
-                body_length,
-                escape: Bytes::new(),
-                held: Bytes::new(),
-            },
-            length,
-        )
+        let (body_length, escape) = (length.clone(), Bytes::new());
+        (Self { stream, part: Part::Method, body_length, escape, held: received }, length)
     }
 
     /// Returns the connection.
@@ -144,6 +147,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
             let start = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
             let end = start + this.part.pass(&buffer.filled()[start..]);
+            if end == buffer.filled().len() {
+                return Poll::Ready(Ok(()));
+            }
             this.held = Bytes::copy_from_slice(&buffer.filled()[end..]);
             buffer.set_filled(end);
         }

@@ -4,36 +4,54 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 
+use axum::Router;
 use axum::routing::{get, put};
 use tokio::sync::mpsc;
+use tower::ServiceExt as _;
 
 use super::super::sockets::bind;
 use super::*;
 
-const WAITS: Timeouts =
+pub(super) const WAITS: Timeouts =
     Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400) };
 
-struct Running {
-    address: SocketAddr,
+pub(super) struct Running {
+    pub(super) address: SocketAddr,
     stop: CancellationToken,
     ended: tokio::task::JoinHandle<io::Result<()>>,
 }
 
-fn start(router: Router, per_client_max: usize, waits: Timeouts) -> Running {
+pub(super) fn start(router: Router, per_client_max: usize, waits: Timeouts) -> Running {
     // Each server has its own address, so that no other test takes its port after it stops.
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let address = format!("127.0.80.{}:0", NEXT.fetch_add(1, Ordering::Relaxed));
     let listeners = bind(&[address.parse().expect("an address")], None).expect("a free port");
     let address = listeners[0].local_addr().expect("bound");
     let stop = CancellationToken::new();
-    let ended = tokio::spawn(
-        Server::new(router, ConnectionLimiter::new(per_client_max), waits, stop.clone())
-            .run(listeners),
-    );
+    let ended = tokio::spawn(server(router, per_client_max, waits, stop.clone()).run(listeners));
     Running { address, stop, ended }
 }
 
-async fn connect(address: SocketAddr, bytes: &[u8]) -> TcpStream {
+/// Returns a server that trusts requests with the header `trusted`.
+fn server(
+    router: Router,
+    per_client_max: usize,
+    waits: Timeouts,
+    stop: CancellationToken,
+) -> Arc<Server> {
+    let trust: TrustOf = Box::new(|_, headers| {
+        let is_trusted = headers.contains_key("trusted");
+        Box::pin(
+            async move { if is_trusted { Trust::Authenticated } else { Trust::Unauthenticated } },
+        )
+    });
+    let handler: Handler = Box::new(move |request| {
+        Box::pin(router.clone().oneshot(request).map(|Ok(response)| response))
+    });
+    Arc::new(Server::new(handler, trust, ConnectionLimiter::new(per_client_max), waits, stop))
+}
+
+pub(super) async fn connect(address: SocketAddr, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.expect("listening");
     stream.write_all(bytes).await.expect("connected");
     stream
@@ -56,7 +74,7 @@ async fn read_ok(stream: &mut TcpStream) {
 
 const OK: &[u8] = b"GET /ok HTTP/1.1\r\nHost: x\r\n\r\n";
 
-fn ok_router() -> Router {
+pub(super) fn ok_router() -> Router {
     Router::new().route("/ok", get(|| async { "ok" }))
 }
 
@@ -107,7 +125,7 @@ impl Drop for Dropped {
 }
 
 /// Returns a handler that reports each request and never responds.
-fn hanging(events: mpsc::UnboundedSender<&'static str>) -> Router {
+pub(super) fn hanging(events: mpsc::UnboundedSender<&'static str>) -> Router {
     let handler = move || {
         let events = events.clone();
         async move {
@@ -163,12 +181,7 @@ async fn stopping_waits_for_requests_and_then_aborts_them() {
 #[tokio::test]
 async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
     let echo = |uri: Uri, body: String| async move { format!("[{uri} {body}]") };
-    let server = Server::new(
-        Router::new().fallback(echo),
-        ConnectionLimiter::new(1),
-        WAITS,
-        CancellationToken::new(),
-    );
+    let server = server(Router::new().fallback(echo), 1, WAITS, CancellationToken::new());
     let decoy = "\r\n\r\nGET /\"<> HTTP/1.1\r\n\r\n";
     let requests = [
         "\r\nGET /a<b>`#?f=N==\"é\" HTTP/1.1\r\nX: a \"b\"\r\n\r\n".to_owned(),

@@ -26,16 +26,16 @@ pub(super) fn all(
     given: &RuntimeCertificates,
 ) -> Result<Current, TlsError> {
     let mut current = Current::default();
-    let mut http_config = |settings: &TlsProtocol, version: &[u8]| {
+    let mut http_config = |settings: &TlsProtocol, versions: &[&[u8]]| {
         if !settings.has_identity() && given.identity.is_none() {
             return Ok(None);
         }
         let mut config = server_config(settings, (given, &[], false), &mut current.presented)?;
-        config.alpn_protocols = vec![version.to_vec()];
+        config.alpn_protocols = versions.iter().map(|version| version.to_vec()).collect();
         Ok(Some(Arc::new(config)))
     };
-    current.https = http_config(&settings.https, b"http/1.1")?;
-    current.grpc = http_config(&settings.grpc, b"h2")?;
+    current.https = http_config(&settings.https, &[b"h2", b"http/1.1"])?;
+    current.grpc = http_config(&settings.grpc, &[b"h2"])?;
     if role.is_server && settings.grpc.verify_incoming {
         if !settings.grpc.has_authorities() {
             return Err(refused(

@@ -1,0 +1,212 @@
+//! Escaping of `:path` before the HTTP library parses it; see [`super::super::raw_target`].
+//!
+//! curl selects HTTP/2 on its own for HTTPS, and sends `?filter=Node=="n1"` as it is. Only a path
+//! that the client keeps out of the dynamic table (RFC 7541, section 6.2.2) is replaced, so the
+//! compression state of both sides stays the same. Everything else is passed on unchanged, and the
+//! library decides whether it is valid.
+
+use std::io;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use httlib_huffman::DecoderSpeed;
+use tokio_util::codec::{Decoder, FramedRead};
+use tokio_util::io::StreamReader;
+
+use super::super::raw_target::is_refused;
+use super::PREFACE;
+use crate::sockets::Wire;
+
+const FRAME_HEAD_BYTES: usize = 9;
+/// Maximum size of a frame's payload; the server does not raise the default.
+const PAYLOAD_BYTES_MAX: usize = 16_384;
+const TYPE_HEADERS: u8 = 1;
+const FLAG_PADDED: u8 = 0x08;
+const FLAG_PRIORITY: u8 = 0x20;
+const PRIORITY_BYTES: usize = 5;
+/// Indexes of `:path` in the static table.
+const PATH_INDEXES: [usize; 2] = [4, 5];
+
+/// Returns the connection with escaped paths. `received` was already read from it.
+pub(super) fn escaping<S: Wire>(stream: S, received: &[u8]) -> impl Wire + use<S> {
+    let (reader, writer) = tokio::io::split(stream);
+    let mut frames = FramedRead::new(reader, Frames { unchanged: PREFACE.len() });
+    frames.read_buffer_mut().extend_from_slice(received);
+    tokio::io::join(StreamReader::new(frames), writer)
+}
+
+/// Decoder that finds the `HEADERS` frames.
+struct Frames {
+    /// Number of bytes before the next frame.
+    unchanged: usize,
+}
+
+impl Decoder for Frames {
+    type Item = Bytes;
+    type Error = io::Error;
+
+    fn decode(&mut self, input: &mut BytesMut) -> io::Result<Option<Bytes>> {
+        if self.unchanged == 0 {
+            let Some(&[high, middle, low, kind, ..]) = input.get(..FRAME_HEAD_BYTES) else {
+                return Ok(None);
+            };
+            let payload = u32::from_be_bytes([0, high, middle, low]) as usize;
+            let length = FRAME_HEAD_BYTES + payload;
+            if kind == TYPE_HEADERS && payload <= PAYLOAD_BYTES_MAX {
+                let frame = (input.len() >= length).then(|| input.split_to(length).freeze());
+                return Ok(frame.map(|frame| with_escaped_path(&frame).unwrap_or(frame)));
+            }
+            self.unchanged = length;
+        }
+        let length = self.unchanged.min(input.len());
+        self.unchanged -= length;
+        Ok((length > 0).then(|| input.split_to(length).freeze()))
+    }
+}
+
+/// Returns a `HEADERS` frame with its path escaped, or `None` if it stays as it is.
+fn with_escaped_path(frame: &[u8]) -> Option<Bytes> {
+    let flags = frame[4];
+    if flags & FLAG_PADDED != 0 {
+        return None;
+    }
+    let priority = if flags & FLAG_PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
+    let mut rest = frame.get(FRAME_HEAD_BYTES + priority..)?;
+    skip_to_path(&mut rest)?;
+    let before = &frame[..frame.len() - rest.len()];
+    let mut path = Vec::new();
+    match string(&mut rest)? {
+        (true, coded) => httlib_huffman::decode(coded, &mut path, DecoderSpeed::FourBits).ok()?,
+        (false, plain) => path.extend_from_slice(plain),
+    }
+    if !path.iter().copied().any(is_refused) {
+        return None;
+    }
+    let escape = |byte: u8| match is_refused(byte) {
+        true => format!("%{byte:02X}").into_bytes(),
+        false => vec![byte],
+    };
+    let mut changed = BytesMut::from(before);
+    put_string(&mut changed, &path.into_iter().flat_map(escape).collect::<Vec<u8>>());
+    changed.put_slice(rest);
+    let payload = changed.len() - FRAME_HEAD_BYTES;
+    changed[..3].copy_from_slice(&u32::try_from(payload).ok()?.to_be_bytes()[1..]);
+    (payload <= PAYLOAD_BYTES_MAX).then(|| changed.freeze())
+}
+
+/// Moves to the value of a `:path` that is not indexed (RFC 7541, section 6).
+fn skip_to_path(block: &mut &[u8]) -> Option<()> {
+    loop {
+        let (bits, is_literal) = match block.first()? {
+            0x80.. => (7, false),
+            0x40.. => (6, true),
+            0x20.. => (5, false),
+            _ => (4, true),
+        };
+        let index = integer(block, bits)?;
+        if bits == 4 && PATH_INDEXES.contains(&index) {
+            return Some(());
+        }
+        if is_literal {
+            if index == 0 {
+                string(block)?;
+            }
+            string(block)?;
+        }
+    }
+}
+
+/// Reads an integer with a prefix of this many bits (RFC 7541, section 5.1).
+fn integer(block: &mut &[u8], bits: u32) -> Option<usize> {
+    let full = (1 << bits) - 1;
+    let mut value = usize::from(*block.split_off_first()?) & full;
+    if value < full {
+        return Some(value);
+    }
+    // Larger values do not fit into a frame.
+    for shift in [0, 7, 14] {
+        let byte = *block.split_off_first()?;
+        value += usize::from(byte & 0x7F) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Reads a string (RFC 7541, section 5.2). Returns whether it has Huffman coding, and its bytes.
+fn string<'b>(block: &mut &'b [u8]) -> Option<(bool, &'b [u8])> {
+    let is_coded = *block.first()? >= 0x80;
+    let length = integer(block, 7)?;
+    Some((is_coded, block.split_off(..length)?))
+}
+
+/// Appends a string without Huffman coding.
+fn put_string(block: &mut BytesMut, bytes: &[u8]) {
+    block.put_u8(bytes.len().min(0x7F) as u8);
+    if let Some(mut rest) = bytes.len().checked_sub(0x7F) {
+        while rest >= 0x80 {
+            block.put_u8(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        block.put_u8(rest as u8);
+    }
+    block.put_slice(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(payload.len()).expect("short").to_be_bytes();
+        [&length[1..], &[kind, 0x05, 0, 0, 0, 1], payload].concat()
+    }
+
+    /// Returns a request with a path that starts with this byte, between other fields.
+    fn block(first: u8, path: &[u8], is_coded: bool) -> Vec<u8> {
+        let mut block = BytesMut::from(&b"\x20\x82\x41\x01h\x00\x01\x04\x01\x04"[..]);
+        block.put_u8(first);
+        let (start, mut coded) = (block.len(), Vec::new());
+        httlib_huffman::encode(path, &mut coded).expect("any bytes");
+        put_string(&mut block, if is_coded { &coded } else { path });
+        block[start] |= u8::from(is_coded) << 7;
+        block.put_slice(b"\x87");
+        block.to_vec()
+    }
+
+    fn passed(input: &[u8], piece: usize) -> Vec<u8> {
+        let (mut frames, mut buffer) = (Frames { unchanged: 0 }, BytesMut::new());
+        let mut output = Vec::new();
+        for bytes in input.chunks(piece) {
+            buffer.extend_from_slice(bytes);
+            while let Some(bytes) = frames.decode(&mut buffer).expect("no errors") {
+                output.extend_from_slice(&bytes);
+            }
+        }
+        output
+    }
+
+    #[test]
+    fn only_paths_outside_of_the_dynamic_table_are_escaped() {
+        let path = format!("/{}?filter=N==\"n1\"", "x".repeat(300));
+        let escaped = frame(TYPE_HEADERS, &block(0x04, path.replace('"', "%22").as_bytes(), false));
+        for (is_coded, piece) in [(false, 1), (true, 7), (true, 4096)] {
+            let raw = block(0x04, path.as_bytes(), is_coded);
+            let data = frame(0, &frame(TYPE_HEADERS, &raw));
+            let indexed = frame(TYPE_HEADERS, &block(0x44, path.as_bytes(), is_coded));
+            let input = [&data[..], &frame(TYPE_HEADERS, &raw), &indexed].concat();
+            assert_eq!(passed(&input, piece), [&data[..], &escaped, &indexed].concat());
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_block_gives_one_complete_frame(first in 0..8_u8, rest: Vec<u8>) {
+            let output = passed(&frame(TYPE_HEADERS, &[&[first], &rest[..]].concat()), 5);
+            let length = u32::from_be_bytes([0, output[0], output[1], output[2]]);
+            prop_assert_eq!(length as usize + FRAME_HEAD_BYTES, output.len());
+        }
+    }
+}
