@@ -3,18 +3,25 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use load::Connection;
+use serde_json::json;
 
 use crate::program::{Program, Start, dir_mb, random_address};
 
 /// Timeout for the other servers to follow the leader.
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
+/// Secret of the management token.
+const MANAGEMENT: &str = "0b1d5ad5-0000-4000-8000-000000000001";
+/// Secret of the token of all requests, which the agents use by default.
+const WORKER: &str = "0b1d5ad5-0000-4000-8000-000000000002";
+
 /// Running servers. Workloads may have killed some of them.
 pub struct Cluster {
     path: std::path::PathBuf,
     cores: String,
+    has_acls: bool,
     data: tempfile::TempDir,
     /// The servers.
     pub servers: Vec<Program>,
@@ -27,11 +34,12 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails when a program cannot be started, or when there is no leader within three minutes.
-    pub async fn start(path: &Path, count: usize, cores: &str) -> Result<Self> {
+    pub async fn start(path: &Path, count: usize, has_acls: bool, cores: &str) -> Result<Self> {
         let data = tempfile::tempdir_in(std::env::current_dir()?)?;
         let mut cluster = Self {
             path: path.to_owned(),
             cores: cores.to_owned(),
+            has_acls,
             data,
             servers: Vec::new(),
             leader_ms: f64::NAN,
@@ -45,6 +53,9 @@ impl Cluster {
             arguments.push("-retry-interval=1s".to_owned());
             cluster.servers.push(Program::start(cluster.how(arguments), *address)?);
         }
+        if has_acls {
+            cluster.create_token().await?;
+        }
         let ready = cluster.servers[0].wait_until("PUT", "/v1/kv/bench/ready").await?;
         cluster.leader_ms = ready.duration_since(started).as_secs_f64() * 1000.0;
         for server in &mut cluster.servers {
@@ -53,15 +64,46 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Creates the token of all requests, with an ordinary policy.
+    async fn create_token(&mut self) -> Result<()> {
+        let server = self.only()?;
+        server.wait_until("PUT", &format!("/v1/kv/bench/ready?token={MANAGEMENT}")).await?;
+        let rule = |kind| format!("{kind}_prefix \"\" {{ policy = \"write\" }}\n");
+        let rules = ["key", "node", "service"].map(rule).concat();
+        let policy = json!({"Name": "bench", "Rules": rules});
+        let token = json!({"SecretID": WORKER, "Policies": [{"Name": "bench"}]});
+        let mut connection = Connection::open(server.http()).await?;
+        for (kind, body) in [("policy", policy), ("token", token)] {
+            let path = format!("/v1/acl/{kind}?token={MANAGEMENT}");
+            let response = connection.request("PUT", &path, body.to_string().as_bytes()).await?;
+            ensure!(response.status == 200, "cannot create the {kind}: {}", response.status);
+        }
+        Ok(())
+    }
+
+    /// Returns whether ACLs are enabled.
+    pub fn has_acls(&self) -> bool {
+        self.has_acls
+    }
+
+    /// Starts a client agent with further arguments, without waiting.
+    ///
+    /// # Errors
+    /// Fails when the program cannot be started.
+    pub fn start_client(&self, more: &[String]) -> Result<Program> {
+        let address = random_address();
+        let mut arguments = self.arguments(address);
+        arguments.extend(self.servers.iter().map(|server| format!("-retry-join={}", server.ip)));
+        arguments.extend_from_slice(more);
+        Program::start(self.how(arguments), address)
+    }
+
     /// Starts a client agent and waits until it has joined and responds.
     ///
     /// # Errors
     /// As for [`Cluster::start`].
     pub async fn client(&self) -> Result<Program> {
-        let address = random_address();
-        let mut arguments = self.arguments(address);
-        arguments.extend(self.servers.iter().map(|server| format!("-retry-join={}", server.ip)));
-        let mut client = Program::start(self.how(arguments), address)?;
+        let mut client = self.start_client(&[])?;
         client.wait_until("PUT", "/v1/kv/bench/ready").await?;
         Ok(client)
     }
@@ -79,7 +121,7 @@ impl Cluster {
     }
 
     fn arguments(&self, address: std::net::IpAddr) -> Vec<String> {
-        vec![
+        let mut arguments = vec![
             "agent".to_owned(),
             "-log-level=err".to_owned(),
             format!("-node=node-{}", address.to_string().replace('.', "-")),
@@ -91,7 +133,15 @@ impl Cluster {
             "-hcl=connect { enabled = true }".to_owned(),
             "-hcl=performance { raft_multiplier = 1 }".to_owned(),
             "-hcl=limits { http_max_conns_per_client = 15000 }".to_owned(),
-        ]
+            "-hcl=disable_update_check = true".to_owned(),
+        ];
+        if self.has_acls {
+            arguments.push(format!(
+                "-hcl=acl {{ enabled = true, default_policy = \"deny\", tokens {{ master = \
+                 \"{MANAGEMENT}\", agent = \"{MANAGEMENT}\", default = \"{WORKER}\" }} }}"
+            ));
+        }
+        arguments
     }
 
     /// Returns the index of the leader.

@@ -5,6 +5,7 @@
 //! and fetches the programs.
 
 mod cluster;
+mod floor;
 mod machine;
 mod metric;
 mod options;
@@ -36,6 +37,11 @@ async fn main() -> Result<()> {
     if std::env::args().skip(1).any(|argument| argument == "--help" || argument == "-h") {
         print!("{USAGE}");
         return Ok(());
+    }
+    if let [command, ip, dir] = &std::env::args().skip(1).collect::<Vec<_>>()[..]
+        && command == floor::COMMAND
+    {
+        return floor::serve(ip.parse()?, Path::new(dir)).await;
     }
     let options = Options::read(std::env::args().skip(1))?;
     let mut report = Report::new(setting(&options));
@@ -94,9 +100,10 @@ async fn measure(
         return Ok(());
     }
     eprintln!("  {}: {}", side.name(), group.name);
-    let mut cluster = Cluster::start(path, group.servers, &options.cores).await?;
+    let mut cluster = Cluster::start(path, group.servers, group.has_acls, &options.cores).await?;
     let of =
         if group.servers == 1 { String::new() } else { format!(" of {} servers", group.servers) };
+    let of = if group.has_acls { format!("{of} with ACLs") } else { of };
     tokio::time::sleep(IDLE).await;
     report.add(
         side,
@@ -107,7 +114,7 @@ async fn measure(
     );
     for work in wanted {
         let started = Instant::now();
-        match (work.run)(&mut cluster, WorkloadSettings { time: options.time }).await {
+        match (work.run)(&mut cluster, settings(options, side)).await {
             Ok(metrics) => report.add(side, metrics),
             // A failed workload does not stop the others.
             Err(error) => {
@@ -119,8 +126,16 @@ async fn measure(
     Ok(())
 }
 
+fn settings(options: &Options, side: Side) -> WorkloadSettings {
+    WorkloadSettings {
+        time: options.time,
+        agents: options.agents,
+        has_floor: side == Side::Concord,
+    }
+}
+
 async fn compare_others(options: &Options, report: &mut Report) -> Result<()> {
-    let settings = WorkloadSettings { time: options.time };
+    let settings = settings(options, Side::Etcd);
     let is_wanted = |name: &str| options.only.is_empty() || options.only.contains(name);
     if let Some(path) =
         options.programs.etcd.as_ref().filter(|_| is_wanted("put") || is_wanted("get"))
@@ -133,7 +148,9 @@ async fn compare_others(options: &Options, report: &mut Report) -> Result<()> {
             "etcd is asked by gRPC, its own protocol, with its default durability; Concord by HTTP.".to_owned(),
         );
     }
-    if let Some(path) = options.programs.unbound.as_ref().filter(|_| is_wanted("dns")) {
+    if let Some(path) =
+        options.programs.unbound.as_ref().filter(|_| is_wanted("dns") || is_wanted("cost"))
+    {
         report.add(
             Side::Unbound,
             other_programs::unbound(path, &options.cores, settings).await.context("Unbound")?,

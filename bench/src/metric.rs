@@ -15,6 +15,10 @@ pub enum Unit {
     Mb,
     /// CPU time in seconds.
     CpuSeconds,
+    /// CPU time in milliseconds.
+    CpuMillis,
+    /// Kibibytes of memory.
+    Kb,
     /// CPU time per request, in microseconds.
     CpuMicros,
 }
@@ -28,18 +32,15 @@ impl Unit {
             Self::Seconds => "s",
             Self::Mb => "MB",
             Self::CpuSeconds => "CPU s",
+            Self::CpuMillis => "CPU ms",
+            Self::Kb => "KB",
             Self::CpuMicros => "CPU µs",
         }
     }
 
     /// Returns the factor by which `ours` is better than `theirs`.
     pub fn ratio(self, ours: f64, theirs: f64) -> f64 {
-        match self {
-            Self::PerSecond => ours / theirs,
-            Self::Ms | Self::Seconds | Self::Mb | Self::CpuSeconds | Self::CpuMicros => {
-                theirs / ours
-            }
-        }
+        if self == Self::PerSecond { ours / theirs } else { theirs / ours }
     }
 }
 
@@ -52,12 +53,14 @@ pub struct Metric {
     pub unit: Unit,
     /// Measured value.
     pub value: f64,
+    /// The value is that of the floor, and not of the measured program.
+    pub is_floor: bool,
 }
 
 impl Metric {
     /// Creates a metric.
     pub fn new(name: impl Into<String>, unit: Unit, value: f64) -> Self {
-        Self { name: name.into(), unit, value }
+        Self { name: name.into(), unit, value, is_floor: false }
     }
 }
 

@@ -4,10 +4,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use load::Connection;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use rand::Rng as _;
 
 /// Timeout for the start.
@@ -110,11 +114,32 @@ impl Program {
     /// # Errors
     /// Fails when the signal cannot be sent.
     pub fn terminate(&self) -> Result<()> {
-        let id = self.child.id().to_string();
-        ensure!(
-            Command::new("kill").args(["-TERM", &id]).status()?.success(),
-            "cannot end process {id}"
-        );
+        self.signal(Signal::SIGTERM)
+    }
+
+    /// Sends a signal.
+    ///
+    /// # Errors
+    /// Fails when the process has ended.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(nix::sys::signal::kill(self.id(), signal)?)
+    }
+
+    fn id(&self) -> Pid {
+        Pid::from_raw(self.child.id().cast_signed())
+    }
+
+    /// Returns the cores that the process can use; see [`Start::cores`].
+    pub fn cores(&self) -> String {
+        self.start.cores.clone()
+    }
+
+    /// Starts a killed process again, without waiting.
+    ///
+    /// # Errors
+    /// Fails when the program does not exist.
+    pub fn start_again(&mut self) -> Result<()> {
+        self.child = self.start.spawn()?;
         Ok(())
     }
 
@@ -141,16 +166,17 @@ impl Program {
     pub async fn restart(&mut self, path: &str) -> Result<f64> {
         self.kill()?;
         let started = Instant::now();
-        self.child = self.start.spawn()?;
+        self.start_again()?;
         Ok(self.wait_until("GET", path).await?.duration_since(started).as_secs_f64() * 1000.0)
     }
 
-    /// Returns the resident memory.
+    /// Returns the proportional set size: resident memory, with each shared page divided among
+    /// the processes that use it.
     ///
     /// # Errors
     /// Fails when the process has ended.
     pub fn memory_mb(&self) -> Result<f64> {
-        self.status_mb("VmRSS:")
+        self.megabytes("smaps_rollup", "Pss:")
     }
 
     /// Returns the maximum resident memory.
@@ -158,11 +184,11 @@ impl Program {
     /// # Errors
     /// Fails when the process has ended.
     pub fn peak_memory_mb(&self) -> Result<f64> {
-        self.status_mb("VmHWM:")
+        self.megabytes("status", "VmHWM:")
     }
 
-    fn status_mb(&self, name: &str) -> Result<f64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
+    fn megabytes(&self, file: &str, name: &str) -> Result<f64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/{file}", self.child.id()))?;
         let line = status.lines().find(|line| line.starts_with(name)).context("no such line")?;
         let kilobytes: f64 = line.split_whitespace().nth(1).context("no number")?.parse()?;
         Ok(kilobytes / 1024.0)
@@ -173,15 +199,7 @@ impl Program {
     /// # Errors
     /// Fails when the process has ended.
     pub fn cpu_seconds(&self) -> Result<f64> {
-        let text = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        // After the name in parentheses, user time is the 12th field and system time the 13th, in
-        // hundredths of a second.
-        let words: Vec<&str> =
-            text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks = |at: usize| -> Result<f64> {
-            Ok(words.get(at).context("a short line")?.parse::<f64>()?)
-        };
-        Ok((ticks(11)? + ticks(12)?) / 100.0)
+        Ok(Duration::from(nix::time::clock_getcpuclockid(self.id())?.now()?).as_secs_f64())
     }
 }
 
@@ -193,11 +211,12 @@ impl Drop for Program {
     }
 }
 
-/// Returns a random loopback address, which is unlikely to be in use.
+/// Returns an unused loopback address. The first one is random, so that other runs are unlikely to
+/// use the same ones.
 pub fn random_address() -> IpAddr {
-    let mut random = rand::rng();
-    let mut part = || random.random_range(1..250);
-    IpAddr::V4(Ipv4Addr::new(127, part(), part(), part()))
+    static NEXT: LazyLock<AtomicU32> =
+        LazyLock::new(|| AtomicU32::new(rand::rng().random_range(1 << 16..200 << 16)));
+    IpAddr::V4(Ipv4Addr::from(127 << 24 | NEXT.fetch_add(1, Ordering::Relaxed)))
 }
 
 /// Returns the total size of a directory.

@@ -61,7 +61,8 @@ impl Report {
 
     /// Adds values of one program.
     pub fn add(&mut self, side: Side, metrics: Vec<Metric>) {
-        for Metric { name, unit, value } in metrics {
+        for Metric { name, unit, value, is_floor } in metrics {
+            let side = if is_floor { Side::Floor } else { side };
             let at = self.rows.iter().position(|row| row.name == name).unwrap_or_else(|| {
                 self.rows.push(Row { name, unit, values: BTreeMap::new() });
                 self.rows.len() - 1
@@ -97,11 +98,14 @@ impl Report {
         );
         for row in &self.rows {
             let cell = |side| row.summary(side).map(Summary::text).unwrap_or_default();
-            let others = [Side::Etcd, Side::Unbound].into_iter().filter_map(|side| {
-                let ratio =
-                    row.ratio(side).map_or(String::new(), |ratio| format!(" ({}x)", digits(ratio)));
-                Some(format!("{} {}{ratio}", side.name(), row.summary(side)?.text()))
-            });
+            let others = [Side::Before, Side::Floor, Side::Etcd, Side::Unbound]
+                .into_iter()
+                .filter_map(|side| {
+                    let ratio = row
+                        .ratio(side)
+                        .map_or(String::new(), |ratio| format!(" ({}x)", digits(ratio)));
+                    Some(format!("{} {}{ratio}", side.name(), row.summary(side)?.text()))
+                });
             let _ = writeln!(
                 text,
                 "| {}, {} | {} | {} | {} | {} | {} |",
@@ -148,7 +152,7 @@ impl Report {
 impl Row {
     /// Returns the targets for this metric and whether they were reached.
     fn verdict(&self) -> String {
-        let sides = [Side::Consul, Side::Etcd, Side::Unbound].into_iter();
+        let sides = [Side::Consul, Side::Floor, Side::Etcd, Side::Unbound].into_iter();
         let verdicts = sides.filter_map(|side| {
             let (target, ratio) = (target(&self.name, side)?, self.ratio(side)?);
             let other =

@@ -7,12 +7,16 @@ use std::path::{Path, PathBuf};
 pub enum Side {
     /// Concord.
     Concord,
+    /// An earlier build of Concord.
+    Before,
     /// The real Consul 1.8.7.
     Consul,
     /// etcd, for KV workloads.
     Etcd,
     /// Unbound, for DNS workloads.
     Unbound,
+    /// The least that any server must do; see [`crate::floor`].
+    Floor,
 }
 
 impl Side {
@@ -20,6 +24,8 @@ impl Side {
     pub fn name(self) -> &'static str {
         match self {
             Self::Concord => "Concord",
+            Self::Before => "before",
+            Self::Floor => "floor",
             Self::Consul => "Consul 1.8.7",
             Self::Etcd => "etcd",
             Self::Unbound => "Unbound",
@@ -32,8 +38,10 @@ impl Side {
 pub struct Programs {
     /// Concord.
     pub concord: PathBuf,
-    /// The real Consul.
-    pub consul: PathBuf,
+    /// The real Consul, if it is compared.
+    pub consul: Option<PathBuf>,
+    /// An earlier build of Concord, if it is compared.
+    pub before: Option<PathBuf>,
     /// etcd, if it is compared.
     pub etcd: Option<PathBuf>,
     /// Unbound, if it is compared.
@@ -41,8 +49,13 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Returns the two programs with Consul's API.
-    pub fn consuls(&self) -> [(Side, &Path); 2] {
-        [(Side::Concord, &self.concord), (Side::Consul, &self.consul)]
+    /// Returns the programs with Consul's API.
+    pub fn consuls(&self) -> impl Iterator<Item = (Side, &Path)> {
+        let all = [
+            (Side::Concord, Some(&self.concord)),
+            (Side::Before, self.before.as_ref()),
+            (Side::Consul, self.consul.as_ref()),
+        ];
+        all.into_iter().filter_map(|(side, path)| Some((side, path?.as_path())))
     }
 }

@@ -2,8 +2,10 @@
 
 mod agents;
 mod catalog;
+mod costs;
 mod dns_queries;
 mod failover;
+mod fleet;
 mod keys;
 mod kv;
 mod many_watchers;
@@ -30,6 +32,10 @@ use crate::program::Program;
 pub struct WorkloadSettings {
     /// Duration of each run.
     pub time: Duration,
+    /// Number of client agents of the fleet.
+    pub agents: usize,
+    /// Workloads that have a floor measure it too.
+    pub has_floor: bool,
 }
 
 type Run = for<'a> fn(
@@ -63,6 +69,8 @@ pub struct Group {
     pub name: &'static str,
     /// Number of servers.
     pub servers: usize,
+    /// ACLs are enabled, and deny by default.
+    pub has_acls: bool,
     /// The group runs only when `--only` selects it, because it takes minutes.
     pub on_request: bool,
     /// Workloads in the order in which they run.
@@ -81,11 +89,46 @@ macro_rules! work {
     };
 }
 
+/// Workloads with a floor.
+const COSTS: &[Workload] = &[
+    work!("cost: read", costs::read),
+    work!("cost: health", costs::health),
+    work!("cost: dns", costs::dns),
+    work!("cost: write", costs::write),
+];
+
 /// All groups.
 pub const GROUPS: &[Group] = &[
+    Group { name: "costs", servers: 1, has_acls: false, on_request: false, workloads: COSTS },
+    Group { name: "costs, ACLs", servers: 1, has_acls: true, on_request: false, workloads: COSTS },
+    Group {
+        name: "one idle server",
+        servers: 1,
+        has_acls: false,
+        on_request: false,
+        workloads: &[
+            work!("idle 1", costs::idle),
+            work!("wake 10000", |c, s| watches::wake(c, s, 1, 10_000)),
+        ],
+    },
+    Group {
+        name: "three idle servers",
+        servers: 3,
+        has_acls: false,
+        on_request: false,
+        workloads: &[work!("idle 3", costs::idle)],
+    },
+    Group {
+        name: "many agents",
+        servers: 3,
+        has_acls: false,
+        on_request: true,
+        workloads: &[work!("fleet", fleet::run)],
+    },
     Group {
         name: "one server",
         servers: 1,
+        has_acls: false,
         on_request: false,
         workloads: &[
             work!("put 1", |c, s| kv::put(c, s, 1, 256)),
@@ -113,6 +156,7 @@ pub const GROUPS: &[Group] = &[
     Group {
         name: "three servers",
         servers: 3,
+        has_acls: false,
         on_request: false,
         workloads: &[
             work!("three: put 64", |c, s| kv::put_three(c, s, 64)),
@@ -126,36 +170,42 @@ pub const GROUPS: &[Group] = &[
     Group {
         name: "a crowd of watchers",
         servers: 1,
+        has_acls: false,
         on_request: false,
         workloads: &[work!("crowd", many_watchers::run)],
     },
     Group {
         name: "services through an agent",
         servers: 1,
+        has_acls: false,
         on_request: true,
         workloads: &[work!("agent 10000", agents::run)],
     },
     Group {
         name: "a million keys",
         servers: 1,
+        has_acls: false,
         on_request: true,
         workloads: &[work!("keys 1000000", keys::run)],
     },
     Group {
         name: "a large catalog",
         servers: 1,
+        has_acls: false,
         on_request: true,
         workloads: &[work!("subscribers", subscribers::run)],
     },
     Group {
         name: "the service mesh",
         servers: 1,
+        has_acls: false,
         on_request: true,
         workloads: &[work!("proxy", proxy::run)],
     },
     Group {
         name: "many proxies",
         servers: 3,
+        has_acls: false,
         on_request: true,
         workloads: &[work!("proxies", proxies::run)],
     },

@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result, bail};
 use load::{Channel, Dns, Etcd, EtcdCall, closed_loop};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use super::WorkloadSettings;
 use super::dns_queries::CLIENTS;
+use super::{WorkloadSettings, costs};
 use crate::metric::{self, Metrics};
 use crate::program::{Program, Start, random_address};
 
@@ -122,5 +122,6 @@ pub async fn unbound(path: &Path, cores: &str, settings: WorkloadSettings) -> Re
         };
         metrics.extend(metric::of(&format!("DNS A of {instances} instances"), &outcome));
     }
+    metrics.extend(costs::cost(&program, costs::DNS, costs::Load::Dns, settings.time).await?);
     Ok(metrics)
 }

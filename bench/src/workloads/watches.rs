@@ -13,8 +13,9 @@ use super::catalog::{fill, registration};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 
-/// Time for all blocking queries to reach the server.
+/// Time for [`SETTLE_WATCHERS`] blocking queries to reach the server.
 const SETTLE: Duration = Duration::from_millis(1500);
+const SETTLE_WATCHERS: usize = 2500;
 
 /// Starts blocking queries for one service, changes it once, and measures the time until each
 /// watcher has the new response.
@@ -29,6 +30,7 @@ pub(super) async fn wake(
     let mut control = Connection::open(address).await?;
     let path = format!("/v1/health/service/{service}?passing");
     let index = control.request("GET", &path, b"").await?.index;
+    let memory = cluster.only()?.memory_mb()?;
     let ready = Arc::new(Barrier::new(watchers + 1));
     let mut tasks = JoinSet::new();
     for _ in 0..watchers {
@@ -44,21 +46,28 @@ pub(super) async fn wake(
                     response.index
                 );
             }
-            Ok(Instant::now())
+            // Closing the connection would take time from the other watchers.
+            Ok((Instant::now(), connection))
         });
     }
     ready.wait().await;
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE * u32::try_from(watchers.div_ceil(SETTLE_WATCHERS))?).await;
+    let each = (cluster.only()?.memory_mb()? - memory) * 1024.0 / watchers as f64;
     let changed = Instant::now();
     let output = format!("changed {changed:?}");
     control.request("PUT", "/v1/catalog/register", &registration(&service, 0, &output)).await?;
     let mut outcome = Outcome::new()?;
-    while let Some(woken) = tasks.join_next().await {
-        outcome.record(woken??.duration_since(changed))?;
+    for woken in tasks.join_all().await {
+        outcome.record(woken?.0.duration_since(changed))?;
     }
     let name = format!("wake {watchers} watchers of {instances} instances");
-    Ok(vec![
+    let mut metrics = vec![
         Metric::new(format!("{name}, p50"), Unit::Ms, outcome.percentile_ms(50.0)),
         Metric::new(format!("{name}, p99"), Unit::Ms, outcome.percentile_ms(99.0)),
-    ])
+    ];
+    // Fewer watchers fit into memory that earlier workloads have freed.
+    if watchers > SETTLE_WATCHERS {
+        metrics.push(Metric::new(format!("{name}, memory of one"), Unit::Kb, each));
+    }
+    Ok(metrics)
 }
