@@ -198,22 +198,21 @@ pub(crate) async fn follow_queues(lan: Pool) {
 /// Counts the membership events.
 pub(crate) async fn follow_members(lan: Pool) {
     let mut changes = lan.changes();
-    let mut known: std::collections::BTreeMap<Arc<str>, Status> = std::collections::BTreeMap::new();
+    let (mut known, mut members) = (Arc::default(), lan.members());
     loop {
-        for member in lan.members().iter() {
-            let before = known.insert(member.name.clone(), member.status);
-            if before != Some(member.status) {
-                let name = match member.status {
-                    Status::Alive => "serf.member.join",
-                    Status::Failed => "serf.member.failed",
-                    Status::Left => "serf.member.left",
-                    _ => continue,
-                };
-                telemetry::count(name, &[]);
-                telemetry::count("serf.events", &[]);
-            }
+        let before: Arc<Vec<_>> = std::mem::replace(&mut known, members);
+        for (old, new) in serf::differences(&before, &known) {
+            let name = match new.map(|member| member.status) {
+                status if status == old.map(|member| member.status) => continue,
+                Some(Status::Alive) => "serf.member.join",
+                Some(Status::Failed) => "serf.member.failed",
+                Some(Status::Left) => "serf.member.left",
+                Some(Status::Leaving) | None => continue,
+            };
+            telemetry::count(name, &[]);
+            telemetry::count("serf.events", &[]);
         }
-        changes.next().await;
+        members = changes.next().await;
     }
 }
 

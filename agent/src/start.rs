@@ -355,7 +355,13 @@ fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: 
                 Instant::now(),
             );
             directory.update_from_gossip(known);
-            members = changes.next().await;
+            loop {
+                let before = std::mem::replace(&mut members, changes.next().await);
+                let changed = serf::differences(&before, &members).flat_map(<[_; 2]>::from);
+                if changed.flatten().any(|it| member_tags::kind(it) == Some(member_tags::AgentKind::Server)) {
+                    break;
+                }
+            }
         }
     });
 }

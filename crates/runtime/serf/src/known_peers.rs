@@ -22,6 +22,9 @@ const ADDRESSES_MAX: usize = 256;
 const FILE_BYTES_MAX: usize = 64 * 1024;
 /// Delay after a write, so that several members that join at once cause only one more write.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
+/// Number of members for which that delay is added again. The more addresses the file has, the
+/// less a missing one matters.
+const WRITE_PAUSE_MEMBERS: usize = 8;
 /// Number of peers that are asked at once. Each attempt exchanges the whole list of members.
 const BATCH: usize = 8;
 /// Delay before the next peers are asked, if none has responded.
@@ -50,10 +53,10 @@ pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
 /// Runs in a separate task, so that gossip never waits for the disk.
 pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
     let mut changes = MemberChanges::new(shared.clone());
-    let mut written = Arc::default();
+    let mut written: Arc<Vec<_>> = Arc::default();
     loop {
         let is_last = shared.stop.is_cancelled();
-        let members = shared.members.load_full();
+        let members = shared.members();
         if !Arc::ptr_eq(&members, &written) {
             written = members;
             write(&shared, &path, written.clone(), rejoins).await;
@@ -62,7 +65,8 @@ pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
             return;
         }
         let news = async {
-            tokio::time::sleep(WRITE_PAUSE).await;
+            let pauses = written.len().div_ceil(WRITE_PAUSE_MEMBERS).min(ADDRESSES_MAX);
+            tokio::time::sleep(WRITE_PAUSE * pauses as u32).await;
             changes.next().await;
         };
         tokio::select! {

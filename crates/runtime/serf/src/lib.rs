@@ -22,7 +22,7 @@ pub mod user_event;
 
 pub use ::gossip::{Admission, QueryRequest, QueryResponses};
 pub use ::gossip::{Coordinate, Member, PoolEvent, Status, Timing, UserEvent};
-pub use changes::MemberChanges;
+pub use changes::{MemberChanges, differences};
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -195,7 +195,7 @@ impl Pool {
 
     /// Returns an immutable snapshot of all members, sorted by name.
     pub fn members(&self) -> Arc<Vec<Arc<Member>>> {
-        self.0.shared.members.load_full()
+        self.0.shared.members()
     }
 
     /// Returns this node as a member.

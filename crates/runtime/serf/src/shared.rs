@@ -1,12 +1,11 @@
-//! State shared by the tasks and handles of a pool: the protocol core and the published list of
-//! members. The lock of the core is only held during one call, never across an await point.
+//! State shared by the tasks and handles of a pool: the protocol core and those who wait for it.
+//! The lock of the core is only held during one call, never across an await point.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arc_swap::ArcSwap;
 use gossip::{
     CommandError, GossipCore, KeyChange, Member, Output, PoolEvent, QueryId, QueryRequest,
     QueryResponses, StreamId, Time, WireError,
@@ -24,7 +23,6 @@ const EVENTS_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) struct Shared {
     inner: Mutex<Inner>,
-    pub(super) members: ArcSwap<Vec<Arc<Member>>>,
     pub(super) events: broadcast::Sender<PoolEvent>,
     /// Notifies the driver about new messages or an earlier deadline.
     pub(super) wake: Notify,
@@ -50,11 +48,10 @@ pub(super) struct Inner {
 
 impl Shared {
     pub(super) fn new(
-        mut core: GossipCore,
+        core: GossipCore,
         bind_ip: IpAddr,
         keyring_file: Option<PathBuf>,
     ) -> Shared {
-        let members = ArcSwap::new(core.members());
         let inner = Inner {
             core,
             outbox: Vec::new(),
@@ -66,7 +63,6 @@ impl Shared {
         };
         Shared {
             inner: Mutex::new(inner),
-            members,
             events: broadcast::Sender::new(EVENTS_MAX),
             wake: Notify::new(),
             stop: CancellationToken::new(),
@@ -85,8 +81,12 @@ impl Shared {
         look(&self.lock().core)
     }
 
-    /// Calls the core. Before this returns, the new member list is published, events are sent and
-    /// completed commands are notified.
+    /// Returns the members. The list is made when it is needed, and not for each change.
+    pub(super) fn members(&self) -> Arc<Vec<Arc<Member>>> {
+        self.lock().core.members()
+    }
+
+    /// Calls the core. Before this returns, events are sent and completed commands are notified.
     pub(super) fn write<T>(&self, step: impl FnOnce(&mut Inner, Time) -> T) -> T {
         let mut inner = self.lock();
         let now = Time::from(self.origin.elapsed());
@@ -105,10 +105,6 @@ impl Shared {
     }
 
     fn settle(&self, inner: &mut Inner) {
-        let members = inner.core.members();
-        if !Arc::ptr_eq(&members, &self.members.load()) {
-            self.members.store(members);
-        }
         for output in inner.core.drain() {
             match output {
                 Output::Event(event) => {

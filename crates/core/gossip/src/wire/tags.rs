@@ -38,17 +38,23 @@ impl Tags {
     /// Returns the value of a tag.
     pub fn get(&self, name: &str) -> Option<&str> {
         // If a name occurs twice, the last value counts, as in a map.
-        self.iter().filter(|(known, _)| *known == name).last().map(|(_, value)| value)
+        let (_, value) = self.pairs().filter(|(known, _)| *known == name.as_bytes()).last()?;
+        std::str::from_utf8(value).ok()
     }
 
     /// Returns all names and values, in the order in which the node sent them.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        let text = |bytes| std::str::from_utf8(bytes).ok();
+        self.pairs().filter_map(move |(name, value)| Some((text(name)?, text(value)?)))
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let map = self.0.strip_prefix(&[MAP]);
-        let role = if map.is_none() { std::str::from_utf8(&self.0).ok() } else { None };
+        let role = (map.is_none() && !self.0.is_empty()).then_some((&b"role"[..], &*self.0));
         let mut reader = Reader::new(map.unwrap_or_default());
         let count = reader.map().unwrap_or_default();
-        let pairs = (0..count).map_while(move |_| Some((reader.str().ok()?, reader.str().ok()?)));
-        role.filter(|role| !role.is_empty()).map(|role| ("role", role)).into_iter().chain(pairs)
+        let pairs = (0..count).map_while(move |_| Some((reader.raw().ok()?, reader.raw().ok()?)));
+        role.into_iter().chain(pairs)
     }
 
     /// Returns the encoded tags.
