@@ -12,18 +12,18 @@ use crate::settings::{admins, bearer, provider};
 use crate::{GRPC, TIMEOUT, entry, grpc, set_entry};
 
 /// Name of the gateway's service.
-const EDGE: &str = "edge";
+pub(crate) const EDGE: &str = "edge";
 
 /// A gateway in front of the HTTP service `api`.
-struct Edge {
-    agent: Agent,
+pub(crate) struct Edge {
+    pub(crate) agent: Agent,
     gateway: RunningEnvoy,
     _api: RunningEnvoy,
     dir: tempfile::TempDir,
 }
 
 impl Edge {
-    fn start(kind: &str, entries: &[Value]) -> Self {
+    pub(crate) fn start(kind: &str, entries: &[Value]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
         http_at(agent.address().port(5000), "api");
@@ -38,7 +38,7 @@ impl Edge {
     }
 
     /// Requests a URL from the gateway. Returns the body and the status.
-    fn get(&self, url: &str, flags: &[&str]) -> String {
+    pub(crate) fn get(&self, url: &str, flags: &[&str]) -> String {
         let mut curl = Command::new("curl");
         let gateway = format!("::{}:", self.agent.address());
         curl.args([
@@ -55,7 +55,7 @@ impl Edge {
             + &String::from_utf8_lossy(&output.stderr)
     }
 
-    fn until(&self, url: &str, flags: &[&str], wanted: &str) {
+    pub(crate) fn until(&self, url: &str, flags: &[&str], wanted: &str) {
         eventually(&format!("{url} answers {wanted:?}"), TIMEOUT, || match self.get(url, flags) {
             found if found == wanted => Ok(()),
             found => Err(format!("{found}\n{}", self.gateway.log())),

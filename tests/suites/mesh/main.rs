@@ -13,6 +13,7 @@ mod protections;
 mod random;
 mod settings;
 mod support;
+mod tenants;
 mod traffic;
 mod transparent;
 mod vault;

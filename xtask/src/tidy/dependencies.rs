@@ -205,7 +205,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("mesh-views", &["connect-ca", "model", "state"]),
-    ("xds", &["connect-ca", "model"]),
+    ("xds", &["connect-ca", "filter", "model"]),
     ("archive", &["config", "model", "state"]),
     ("connect-ca", &["model", "state"]),
     (

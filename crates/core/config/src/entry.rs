@@ -15,7 +15,8 @@ const COMMON_FIELDS: [&str; 5] = ["Kind", "Name", "CreateIndex", "ModifyIndex", 
 
 /// Fields that protect a service, in entries that also have others. An unknown key in one of them,
 /// or with a similar name, is an error.
-const PROTECTIVE_FIELDS: [&str; 12] = [
+const PROTECTIVE_FIELDS: [&str; 13] = [
+    "Match",
     "Protocol",
     "Config",
     "UpstreamConfig",
@@ -122,8 +123,19 @@ pub fn parse_entry(text: &str) -> Result<ParsedEntry, EntryError> {
 /// # Errors
 /// Fails when the kind is unknown or a field is invalid.
 pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
-    let node = Node::from(value);
-    let common = Decoder::new(&node, &lenient::ignore);
+    read_node(&Node::from(value))
+}
+
+/// Like [`read_entry`], for the text of a request, in which a field can be repeated.
+///
+/// # Errors
+/// Also fails when the text is not JSON.
+pub fn read_entry_text(text: &[u8]) -> Result<ParsedEntry, EntryError> {
+    read_node(&Node::parse(text)?)
+}
+
+fn read_node(node: &Node<'_>) -> Result<ParsedEntry, EntryError> {
+    let common = Decoder::new(node, &lenient::ignore);
     let common: Vec<_> = common.entries()?.collect();
     let field = |name: &str| common.iter().find(|field| same_name(field.name(), name));
     let Node::Text(kind) = field("Kind").ok_or(EntryError::NoKind)?.node() else {
@@ -137,7 +149,7 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
         unknown_keys.borrow_mut().extend(unknown_key(field)?);
         Ok(())
     };
-    let mut body = EntryBody::decode(kind, Decoder::new(&node, &note))?;
+    let mut body = EntryBody::decode(kind, Decoder::new(node, &note))?;
     body.normalize();
     let name = kind.only_name().filter(|_| name.is_empty()).unwrap_or(&name);
     let mut unknown_keys = unknown_keys.into_inner();
@@ -154,7 +166,7 @@ fn unknown_key(field: &Decoder<'_>) -> Result<Option<String>, lenient::Error> {
         return Ok(None);
     }
     if field.is_repeated() {
-        return Err(field.error("it is also set in another spelling; keep one of them"));
+        return Err(field.error("it is set twice, perhaps in another spelling; keep one of them"));
     }
     if !is_one_of(&["Namespace", "Partition"]) {
         return Ok(Some(field.path()));

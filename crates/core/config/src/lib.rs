@@ -35,7 +35,9 @@ pub use config::{
     KvReplication, Limits, LogLevel, Performance, Ports, RaftRecovery, RequestLimits, Soa, Ui,
     UiMetrics, UnixSockets,
 };
-pub use entry::{EntryError, ParsedEntry, parse_document, parse_entry, read_entry};
+pub use entry::{
+    EntryError, ParsedEntry, parse_document, parse_entry, read_entry, read_entry_text,
+};
 pub use host::{Host, Interface};
 pub use layer::{Format, Source};
 pub use lenient::parse_bool;

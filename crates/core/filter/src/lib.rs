@@ -15,6 +15,7 @@ mod json;
 mod limits;
 mod parse;
 pub mod pattern;
+pub mod re2;
 mod schema;
 mod schemas;
 mod values;

@@ -101,7 +101,7 @@ impl Compiler {
 }
 
 /// Returns why an expression is invalid, in the spelling of its author if that has the same fault.
-fn refusal(pattern: &str, translated: &str, error: &Error) -> String {
+pub(crate) fn refusal(pattern: &str, translated: &str, error: &Error) -> String {
     match (regex_syntax::ast::parse::Parser::new().parse(pattern), error) {
         (Err(own), Error::Parse(found)) if own.kind() == found.kind() => {
             reason(pattern, &Error::Parse(own))

@@ -232,8 +232,11 @@ impl Intention {
             |it: &Self| it.source_name == WILDCARD && it.source_peer.is_empty() && !it.allows();
         let allows_by_default = allows_by_default && !matching.iter().any(restricts_all);
         for intention in matching.iter_mut().filter(|it| it.source_sameness_group.is_empty()) {
-            intention.source_peer =
-                if intention.source_peer == peer { String::new() } else { WILDCARD.to_owned() };
+            intention.source_peer = if intention.source_peer.eq_ignore_ascii_case(peer) {
+                String::new()
+            } else {
+                WILDCARD.to_owned()
+            };
         }
         (matching, allows_by_default)
     }

@@ -2,6 +2,8 @@
 //!
 //! It is read with the rules of [`lenient::Decoder::weak`].
 
+use std::collections::BTreeSet;
+
 use lenient::{Decoder, Error, Node, same_name};
 use serde::de::DeserializeOwned;
 
@@ -23,12 +25,24 @@ pub(crate) fn spellings<'c>(config: &'c Json, name: &str) -> impl Iterator<Item 
 /// or not set.
 #[must_use]
 pub fn limit(config: &Json, name: &str) -> Option<u64> {
-    let number = |value: &Json| value.as_f64().or_else(|| value.as_str()?.trim().parse().ok());
     spellings(config, name)
         .filter_map(number)
         .filter(|number| *number > 0.0)
         .map(|number| number.ceil() as u64)
         .min()
+}
+
+/// Returns a number, which may be written as text.
+pub(crate) fn number(value: &Json) -> Option<f64> {
+    value.as_f64().or_else(|| value.as_str()?.trim().parse().ok()).filter(|it| it.is_finite())
+}
+
+/// Returns the keys with a value that are no spelling of a known name.
+#[must_use]
+pub fn unknown_keys(config: &Json, known: &BTreeSet<&str>) -> Vec<String> {
+    let is_known = |key: &str| known.iter().any(|name| same_name(key, name));
+    let unknown = pairs(config).filter(|(key, value)| is_set(value) && !is_known(key));
+    unknown.map(|(key, _)| key.clone()).collect()
 }
 
 /// Returns whether a value contains anything but null, false, zero and empty values.
@@ -68,7 +82,7 @@ pub fn decode_valid<T: DeserializeOwned + Default>(value: &Json) -> (T, Vec<Stri
 }
 
 /// Returns the keys and values of an object, or of all objects in a list.
-fn pairs(value: &Json) -> impl Iterator<Item = (&String, &Json)> {
+pub(crate) fn pairs(value: &Json) -> impl Iterator<Item = (&String, &Json)> {
     elements(value).iter().filter_map(Json::as_object).flatten()
 }
 

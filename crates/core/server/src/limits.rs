@@ -148,3 +148,6 @@ pub const TEMPLATE_NAME_BYTES_MAX: usize = 512;
 
 /// Maximum number of cached regular expressions of templates.
 pub const TEMPLATE_REGEXES_MAX: usize = 64;
+
+/// Maximum length of a text in a route, in bytes. Envoy accepts no longer header values.
+pub const ROUTE_TEXT_BYTES_MAX: usize = 16 * 1024;

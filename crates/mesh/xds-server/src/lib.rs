@@ -139,6 +139,7 @@ impl Shared {
             dns_domain,
             allows_by_default: self.allows_by_default,
             exposed_checks,
+            agent_address: self.local.node().address.parse().ok(),
         })
     }
 }

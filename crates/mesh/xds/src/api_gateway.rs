@@ -11,14 +11,17 @@ use model::entry::{
     RequestFilters, ResponseFilters, RetryFilter, RouteDestination, RuleMatch, ServiceTls,
     TcpRoute, TimeoutFilter, TlsParameters, TrafficChanges,
 };
-use model::{EntryKind, Json, common_host, is_default};
+use model::{ConfigEntry, EntryKind, Json, common_host, is_default};
 use serde_json::json;
 
-use crate::envoy::{all_of, any, extension, parameters_of, secret, tls_parameters};
+use crate::envoy::{
+    all_of, any, extension, literal_pattern, parameters_of, secret, tls_parameters,
+};
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 
+use crate::inputs::InputKey;
 use crate::intentions::HTTP_FILTER;
-use crate::paths::PathRule;
+use crate::paths::{PathRule, query_spellings};
 use crate::snapshot::Snapshot;
 use crate::{jwt, routes};
 
@@ -93,7 +96,7 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
             default,
             max_request_headers_kb: _,
         } = listener;
-        let tls = server_tls(tls, &gateway);
+        let tls = server_tls(snapshot, tls, &gateway);
         let (blocked_by, tls) = (tls.as_ref().err().copied(), tls.unwrap_or_default());
         let (host_names, traffic, blocked_by) = if !listener.is_http() {
             let routes = tcp_routes(snapshot, Some(name));
@@ -141,10 +144,19 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
 }
 
 /// Returns the TLS settings of a listener, or the setting that it cannot serve.
-fn server_tls(own: &ListenerTls, gateway: &ApiGateway) -> Result<Option<ServerTls>, &'static str> {
+fn server_tls(
+    snapshot: &Snapshot<'_>,
+    own: &ListenerTls,
+    gateway: &ApiGateway,
+) -> Result<Option<ServerTls>, &'static str> {
     let ListenerTls { certificates: references, sds, max_version, min_version, cipher_suites } =
         own.clone();
-    let entries = references.iter().filter_map(certificate);
+    // Envoy would keep using a certificate whose entry was deleted.
+    let exists = |(kind, name): &(EntryKind, String)| {
+        let key = InputKey::ConfigEntry { kind: *kind, name: name.clone() };
+        snapshot.inputs.read::<ConfigEntry>(&key).is_some()
+    };
+    let entries = references.iter().filter_map(certificate).filter(exists);
     let mut certificates: Vec<Json> =
         entries.map(|(kind, name)| secret(&gateway::secret_name(kind, &name))).collect();
     if certificates.is_empty() || sds.is_some() {
@@ -262,24 +274,47 @@ fn envoy_routes(
             }
         }
         if refused.is_some() || claims.is_some() {
-            all.extend(other_spellings(conditions(condition, "").remove(0)));
+            all.extend(other_spellings(&conditions(condition, "")[0]));
         }
     }
     all
 }
 
-/// Returns the route that keeps other spellings of a protected path away from more general routes.
-fn other_spellings(http: HttpMatch) -> Option<Rule> {
-    let (mut rank, pattern) = (rank(&http), PathRule::of(&http).other_spellings()?);
-    // It follows the routes of its rule.
+/// Returns the route that keeps other spellings of a protected request away from more general
+/// routes.
+fn other_spellings(http: &HttpMatch) -> Option<Rule> {
+    let (mut rank, path) = (rank(http), PathRule::of(http));
+    // It follows the routes of its rule, which take the usual spelling.
     rank.5 = true;
-    let http = HttpMatch {
-        path_exact: String::new(),
-        path_prefix: String::new(),
-        path_regex: pattern,
-        ..http
+    let path_regex = match (path, path.other_spellings()) {
+        (PathRule::Pattern(own), Some(others)) => format!("(?:{own})|{others}"),
+        (_, others) => others.unwrap_or_default(),
     };
-    Some(Rule { rank, route: routes::ambiguous(routes::matcher(&http)) })
+    let of_query = http.query_param.iter().map(|parameter| HeaderMatch {
+        name: ":path".to_owned(),
+        regex: query_spellings(parameter),
+        ..HeaderMatch::default()
+    });
+    let header = http.header.iter().map(repeated_header).chain(of_query).collect();
+    let others =
+        HttpMatch { path_regex, header, methods: http.methods.clone(), ..HttpMatch::default() };
+    (!others.path_regex.is_empty() || others.header != http.header)
+        .then(|| Rule { rank, route: routes::ambiguous(routes::matcher(&others)) })
+}
+
+/// Returns the condition that also matches one of several values, which Envoy joins with commas.
+fn repeated_header(header: &HeaderMatch) -> HeaderMatch {
+    let HeaderMatch { name, present: _, exact, prefix, suffix, regex, invert } = header;
+    let value = match [exact, prefix, suffix].map(|text| literal_pattern(text)) {
+        _ if *invert => return header.clone(),
+        [exact, ..] if !exact.is_empty() => exact,
+        [_, prefix, _] if !prefix.is_empty() => format!(r"{prefix}\C*"),
+        [.., suffix] if !suffix.is_empty() => format!(r"\C*{suffix}"),
+        _ if !regex.is_empty() => regex.clone(),
+        _ => return header.clone(),
+    };
+    let regex = format!(r"(?:\C*, *)?(?:{value})(?: *,\C*)?");
+    HeaderMatch { name: name.clone(), regex, ..HeaderMatch::default() }
 }
 
 /// Returns the settings of a route for the filter that checks tokens; `None` if it needs none.

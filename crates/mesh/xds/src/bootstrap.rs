@@ -122,6 +122,19 @@ pub struct BootstrapError {
     pub cause: String,
 }
 
+/// Returns the interval of the metrics in seconds, the only unit of Envoy; null for its default.
+fn flush_interval(given: Option<&str>) -> Result<Json, BootstrapError> {
+    let Some(given) = given.filter(|given| !given.is_empty()) else { return Ok(Json::Null) };
+    let seconds = model::parse_duration(given).ok().map(|interval| interval.as_secs_f64());
+    match seconds.filter(|seconds| (0.001..300.0).contains(seconds)) {
+        Some(seconds) => Ok(format!("{seconds}s").into()),
+        None => Err(BootstrapError::new(
+            "envoy_stats_flush_interval",
+            "it must be a duration from 1ms to less than 5m",
+        )),
+    }
+}
+
 impl BootstrapError {
     fn new(setting: &str, cause: impl Into<String>) -> Self {
         Self { setting: setting.to_owned(), cause: cause.into() }
@@ -180,7 +193,7 @@ impl Bootstrap {
         if !self.node_name.is_empty() {
             document["node"]["metadata"]["node_name"] = self.node_name.as_str().into();
         }
-        let interval: Json = settings.envoy_stats_flush_interval.into();
+        let interval = flush_interval(settings.envoy_stats_flush_interval.as_deref())?;
         let tracing =
             parse("envoy_tracing_json", settings.envoy_tracing_json.as_deref().unwrap_or("null"))?;
         for (name, value) in [

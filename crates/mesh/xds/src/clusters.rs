@@ -159,6 +159,37 @@ fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
     }
 }
 
+/// Gives an upstream its own clusters if it would share one with different settings or instances.
+/// Two upstreams can lead to one service, and the service `v1.api` has the name of the subset `v1`
+/// of `api`. The upstream for a service keeps the usual names, whatever leads there too.
+pub(crate) fn separate(upstreams: &mut [Upstream]) {
+    let (mut owners, mut conflicts) = (BTreeMap::new(), BTreeSet::new());
+    for of_own_service in [true, false] {
+        for (at, upstream) in upstreams.iter().enumerate() {
+            let Some(chain) = &upstream.chain else { continue };
+            let is_own =
+                |it: &ChainTarget| it.service == chain.service_name && !it.service.contains('.');
+            for target in chain.targets.values().filter(|it| is_own(it) == of_own_service) {
+                let place = (&target.service, &target.service_subset, &target.datacenter);
+                let (owner, owned, config) = *owners.entry(target_name(chain, target)).or_insert((
+                    at,
+                    place,
+                    &upstream.config,
+                ));
+                if owner != at && (owned != place || !config.has_same_clusters(&upstream.config)) {
+                    conflicts.insert(at);
+                }
+            }
+        }
+    }
+    for at in conflicts {
+        let Upstream { id, chain, .. } = &mut upstreams[at];
+        if let Some(chain) = chain {
+            chain.customization_hash = id.bytes().map(|byte| format!("{byte:02x}")).collect();
+        }
+    }
+}
+
 /// Returns the name of the cluster for a resolver; `None` for a target that the chain does not
 /// have.
 pub(crate) fn cluster_of(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<String> {

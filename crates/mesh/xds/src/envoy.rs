@@ -122,7 +122,12 @@ pub(crate) fn parameters_of(tls: &GatewayTls) -> TlsParameters {
 /// Returns Envoy's name of a cipher suite: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is
 /// `ECDHE-RSA-AES128-GCM-SHA256`.
 fn cipher(name: &str) -> String {
-    let name = name.trim_start_matches("TLS_").replace("WITH_", "").replace("_CBC", "");
+    // Suites without a key exchange have no prefix.
+    let name = name
+        .trim_start_matches("TLS_RSA_")
+        .trim_start_matches("TLS_")
+        .replace("WITH_", "")
+        .replace("_CBC", "");
     let name = name.replace("AES_", "AES").replace("POLY1305_SHA256", "POLY1305");
     name.replace('_', "-")
 }
@@ -166,7 +171,11 @@ pub(crate) fn secret(name: &str) -> Json {
 /// Returns a pattern that matches only this text.
 pub(crate) fn literal_pattern(text: &str) -> String {
     let escape = |c: char| {
-        if c.is_alphanumeric() || "-_/:%".contains(c) { c.to_string() } else { format!("\\{c}") }
+        if !c.is_ascii_punctuation() || "-_/:%".contains(c) {
+            c.to_string()
+        } else {
+            format!("\\{c}")
+        }
     };
     text.chars().map(escape).collect()
 }

@@ -55,7 +55,7 @@ fn http_filter(snapshot: &Snapshot<'_>, added: &Extension) -> Option<Json> {
 }
 
 fn rate_limit(arguments: &Json) -> Json {
-    let percent = |name: &str| json!({"default_value": {"numerator": decode::<u32>(&setting(arguments, name)).unwrap_or(100)}});
+    let percent = |name: &str| json!({"default_value": {"numerator": decode::<Option<u32>>(&setting(arguments, name)).ok().flatten().unwrap_or(100)}});
     json!({
         "stat_prefix": "rate_limit",
         "token_bucket": {

@@ -1,13 +1,15 @@
 //! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two
 //! ways: listeners for callers outside of the mesh, and the services behind them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::entry::{
-    CertificateService, EntryBody, EntryFields, ServiceResolver, Subset, UpstreamLimits,
+    CertificateService, EntryBody, EntryFields, ServiceDefaults, ServiceResolver, Subset,
+    UpstreamLimits,
 };
-use model::{ConfigEntry, EntryKind, FreeForm, Json};
+use model::protection::{decode, setting};
+use model::{ConfigEntry, EntryKind, FreeForm, Json, upstream_config};
 use serde_json::json;
 
 use crate::clusters::{CONNECT_TIMEOUT, Endpoint, TargetCluster};
@@ -56,7 +58,7 @@ pub(crate) struct ServerTls {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Destination {
     pub service: String,
-    pub config: FreeForm,
+    limits: UpstreamLimits,
 }
 
 impl Destination {
@@ -74,15 +76,33 @@ impl Destination {
             max_connections: given(|it| it.max_connections),
             max_pending_requests: given(|it| it.max_pending_requests),
             max_concurrent_requests: given(|it| it.max_concurrent_requests),
-            passive_health_check: None,
+            passive_health_check: levels().find_map(|it| it.passive_health_check.clone()),
         };
+        Self { service: service.to_owned(), limits }
+    }
+
+    /// Adds other limits for the same service. The lower ones apply.
+    fn restrict(&mut self, other: &UpstreamLimits) {
+        let own = &mut self.limits;
+        for (own, other) in [
+            (&mut own.max_connections, other.max_connections),
+            (&mut own.max_pending_requests, other.max_pending_requests),
+            (&mut own.max_concurrent_requests, other.max_concurrent_requests),
+        ] {
+            *own = own.iter().copied().chain(other).filter(|limit| *limit > 0).min();
+        }
+        if own.passive_health_check.is_none() {
+            own.passive_health_check.clone_from(&other.passive_health_check);
+        }
+    }
+
+    /// Returns the `Config` of an upstream with these settings.
+    pub(crate) fn config(mut self) -> FreeForm {
         let mut config = FreeForm::default();
-        config.set("limits", model::to_value(&limits));
-        config.set(
-            "passive_health_check",
-            model::to_value(&levels().find_map(|it| it.passive_health_check.as_ref())),
-        );
-        Self { service: service.to_owned(), config }
+        let check = self.limits.passive_health_check.take();
+        config.set("limits", model::to_value(&self.limits));
+        config.set("passive_health_check", model::to_value(&check));
+        config
     }
 }
 
@@ -173,13 +193,30 @@ pub(crate) fn bind_addresses(
     all.into_iter().filter(|(host, _)| host.parse::<IpAddr>().is_ok()).map(with_port).collect()
 }
 
-/// Returns the services behind a gateway into the mesh; none for other proxies.
-pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
-    match snapshot.role {
+/// Returns the services behind a gateway into the mesh; none for other proxies. A service has one
+/// cluster, with the lowest limits of its listeners, its routes and the gateway's `defaults`.
+pub(crate) fn destinations(
+    snapshot: &Snapshot<'_>,
+    defaults: &ServiceDefaults,
+) -> Vec<Destination> {
+    let all = match snapshot.role {
         Role::ApiGateway => api_gateway::destinations(snapshot),
         Role::IngressGateway => ingress_gateway::destinations(snapshot),
         Role::Sidecar | Role::TerminatingGateway | Role::MeshGateway => Vec::new(),
+    };
+    let mut merged: BTreeMap<String, Destination> = BTreeMap::new();
+    for destination in all {
+        let name = destination.service.clone();
+        merged.entry(name).and_modify(|it| it.restrict(&destination.limits)).or_insert(destination);
     }
+    for (name, destination) in &mut merged {
+        let central = upstream_config(&snapshot.proxy.service.proxy, defaults, name);
+        let limits = decode(&setting(&central, "limits")).unwrap_or_default();
+        let passive_health_check =
+            decode(&setting(&central, "passive_health_check")).ok().flatten();
+        destination.restrict(&UpstreamLimits { passive_health_check, ..limits });
+    }
+    merged.into_values().collect()
 }
 
 /// Returns the listeners of a gateway into the mesh; none for other proxies.

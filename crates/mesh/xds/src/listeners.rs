@@ -1,7 +1,7 @@
 //! Listeners: of a sidecar one for callers, one for each upstream and one for each exposed path; of
 //! a gateway one for each port and address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{ExposedPath, Json, PeerMeta};
 use serde_json::json;
@@ -60,6 +60,18 @@ fn of_gateway(
     direction: &str,
     chains: &[Json],
 ) -> Vec<Json> {
+    // Envoy rejects the whole listener for a server name with a misplaced `*` or in two chains, and
+    // these come from the names of services.
+    let mut taken = BTreeSet::new();
+    let mut is_usable = |chain: &&Json| {
+        let mut names =
+            list(&chain["filter_chain_match"], "server_names").iter().flat_map(Json::as_str);
+        names.all(|name| {
+            !name.strip_prefix("*.").unwrap_or(name).contains('*')
+                && taken.insert(name.to_lowercase())
+        })
+    };
+    let chains: &[Json] = &chains.iter().filter(|it| is_usable(it)).cloned().collect::<Vec<_>>();
     let at = |(host, port): (String, i64)| {
         let mut found = listener(name, &host, port, direction, chains);
         if chains.iter().any(|chain| chain.get("filter_chain_match").is_some()) {
@@ -115,6 +127,8 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
             if let Some(limit) = listener.headers_kb_max {
                 manager["max_request_headers_kb"] = limit.min(crate::limits::HEADERS_KB_MAX).into();
             }
+            // Otherwise `admin.example.com.` would get the routes for all other hosts.
+            manager["strip_trailing_host_dot"] = true.into();
             filters::normalize_requests(snapshot, &mut manager);
             filters.push(extension("http", HTTP_MANAGER, manager));
         }
@@ -251,7 +265,15 @@ fn exposed_path(snapshot: &Snapshot<'_>, path: &ExposedPath) -> Json {
     let mut manager = filters::http_manager(snapshot, &name, Vec::new());
     manager["route_config"] = routes::to_exposed_path(path);
     let chain = json!({"filters": [extension("http", HTTP_MANAGER, manager)]});
-    listener(&name, &snapshot.bind_host(), path.listener_port, "INBOUND", &[chain])
+    // As in Consul, only the agent and the proxy's own host may use the path of a check.
+    let of_agent = snapshot.proxy.agent_address.map(|agent| {
+        let length = if agent.is_ipv4() { 32 } else { 128 };
+        json!({"source_prefix_ranges": [{"address_prefix": agent, "prefix_len": length}]})
+    });
+    let from = |source: Json| json!({"filters": chain["filters"], "filter_chain_match": source});
+    let sources = [json!({"source_type": "SAME_IP_OR_LOOPBACK"})].into_iter().chain(of_agent);
+    let chains = if path.parsed_from_check { sources.map(from).collect() } else { vec![chain] };
+    listener(&name, &snapshot.bind_host(), path.listener_port, "INBOUND", &chains)
 }
 
 pub(crate) fn listener(

@@ -4,10 +4,8 @@
 //! for another one. So a rule that restricts applies to all spellings of its path, and a rule that
 //! allows applies only to its own.
 
-use std::fmt::Write as _;
-
 use model::Json;
-use model::entry::{HttpMatch, HttpPermission};
+use model::entry::{HttpMatch, HttpPermission, QueryMatch};
 use serde_json::json;
 
 /// Anything that a service may take for a slash.
@@ -23,7 +21,45 @@ const AMBIGUOUS: &str = r"\C*(?://|[;\\]|%(?i:2[d-f]|3[0-9b]|[46][1-9a-f]|[57][0
 /// Returns the pattern of paths with a segment `.` or `..` in any spelling, which can lead
 /// anywhere.
 pub(crate) fn traversal() -> String {
-    format!(r"{REST}{SLASH}(?:\.|%2[eE]){{1,2}}(?:(?:;|%3[bB]|{SLASH}){REST})?")
+    format!("{REST}{SLASH}{}", dot_segment())
+}
+
+/// Returns the pattern of a segment `.` or `..` in any spelling, and of the rest of the path.
+pub(crate) fn dot_segment() -> String {
+    format!(r"(?:\.|%2[eE]){{1,2}}(?:(?:;|%3[bB]|{SLASH}){REST})?")
+}
+
+/// Returns the pattern of targets in which a service may find a query parameter that matches. Envoy
+/// compares only the first parameter of a name, and does not decode it.
+pub(crate) fn query_spellings(
+    QueryMatch { name, present: _, exact, regex }: &QueryMatch,
+) -> String {
+    let spelled = |text: &str| -> String {
+        let spelling = |it| if it == ' ' { r"(?:\+|%20)".to_owned() } else { any_spelling(it) };
+        unescaped(&text.replace('+', " ")).chars().map(spelling).collect()
+    };
+    let (name, end) = (spelled(name), format!("(?:[&;]{REST})?"));
+    let found = match (exact.as_str(), regex.as_str()) {
+        ("", "") => format!("{name}(?:[=&;]{REST})?"),
+        // An escaped value can mean anything.
+        ("", pattern) => format!("{name}=(?:[^&]*[%+][^&]*|{pattern}){end}"),
+        (exact, _) => format!("{name}={}{end}", spelled(exact)),
+    };
+    format!(r"{REST}\?(?:{REST}[&;])?{found}")
+}
+
+/// Returns the pattern of paths that escape a character which a pattern names, such as `:`.
+fn escapes(pattern: &str) -> Option<String> {
+    let Some(named) = filter::re2::named_characters(pattern) else { return Some("%".to_owned()) };
+    // `AMBIGUOUS` has the others.
+    let is_other = |it: &&char| !it.is_ascii_alphanumeric() && !"-._~/".contains(**it);
+    let escape = |character: &char| match character {
+        // The pattern spells an escape, whose letters can have another case.
+        '%' => "%(?:[0-9a-f][a-f]|[a-f][0-9])".to_owned(),
+        _ => escaped(*character),
+    };
+    let all: Vec<String> = named.iter().filter(is_other).map(escape).collect();
+    (!all.is_empty()).then(|| format!("(?i:{})", all.join("|")))
 }
 
 /// A condition on the path of a request.
@@ -83,7 +119,10 @@ impl<'a> PathRule<'a> {
             Self::Any => None,
             Self::Exact(path) => Some(format!("{}{PARAMETERS}", spellings(path))),
             Self::Prefix(prefix) => Some(format!("{}{REST}", spellings(prefix))),
-            Self::Pattern(_) => Some(AMBIGUOUS.to_owned()),
+            Self::Pattern(pattern) => Some(match escapes(pattern) {
+                Some(escapes) => format!("{AMBIGUOUS}|{REST}{escapes}{REST}"),
+                None => AMBIGUOUS.to_owned(),
+            }),
         }
     }
 
@@ -110,16 +149,22 @@ fn spellings(path: &str) -> String {
     let mut previous = None;
     for character in unescaped(path).chars() {
         if character != '/' {
-            let escaped: String =
-                character.to_string().bytes().map(|byte| format!("%{byte:02x}")).collect();
-            // Writing to a string cannot fail.
-            let _ = write!(pattern, r"(?:\x{{{:x}}}|(?i:{escaped}))", u32::from(character));
+            pattern.push_str(&any_spelling(character));
         } else if previous != Some('/') {
-            let _ = write!(pattern, "(?:{PARAMETERS}{SLASH})+");
+            pattern.extend(["(?:", PARAMETERS, SLASH, ")+"]);
         }
         previous = Some(character);
     }
     pattern
+}
+
+/// Returns the pattern of a character, escaped or not.
+fn any_spelling(character: char) -> String {
+    format!(r"(?:\x{{{:x}}}|(?i:{}))", u32::from(character), escaped(character))
+}
+
+fn escaped(character: char) -> String {
+    character.to_string().bytes().map(|byte| format!("%{byte:02x}")).collect()
 }
 
 fn unescaped(path: &str) -> String {

@@ -209,6 +209,7 @@ mod tests {
             dns_domain,
             allows_by_default: true,
             exposed_checks: Vec::new(),
+            agent_address: None,
         };
         let routes = |name: &str| {
             let connect = json!({"PeerMeta": {"SNI": [name], "SpiffeID": ["spiffe://x"]}});

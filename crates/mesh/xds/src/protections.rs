@@ -2,7 +2,9 @@
 //! enforced.
 
 use model::entry::ProxyDefaults;
-use model::protection::{Direction, Enforcer, Extension, ExtensionKind, Program, is_set, setting};
+use model::protection::{
+    Direction, Enforcer, Extension, ExtensionKind, Program, is_set, setting, unknown_keys,
+};
 use model::{DEFAULT_NAMESPACE, Json, MergedProxy, ServiceKind, is_default};
 
 use crate::resource::{Kind, OnRejection};
@@ -82,6 +84,7 @@ impl Snapshot<'_> {
         self.ignored
             .iter()
             .cloned()
+            .chain(unknown_keys(&self.proxy.service.proxy.config, &crate::proxy_keys()))
             .chain(unsupported.map(str::to_owned))
             .chain(of_upstreams)
             .chain(crate::peers::unreachable(self))
@@ -193,6 +196,7 @@ mod tests {
             dns_domain: "consul".to_owned(),
             allows_by_default: true,
             exposed_checks: Vec::new(),
+            agent_address: None,
         };
         let mut link = model::GatewayLink::default();
         link.service.name = "api".to_owned();

@@ -1,5 +1,7 @@
 //! Routes of HTTP requests, from the routers and splitters of a discovery chain.
 
+use std::collections::BTreeSet;
+
 use model::entry::{
     Cookie, HashField, HashPolicy, HeaderChanges, HeaderMatch, HeaderPermission, HttpMatch,
     LoadBalancer, QueryMatch, RouteDestination, TrafficChanges,
@@ -9,9 +11,10 @@ use serde_json::json;
 
 use crate::clusters::{self, cluster_of};
 
+use crate::envoy::literal_pattern;
 use crate::gateway::{self, Traffic};
 use crate::intentions::{header_matcher, method_matcher};
-use crate::paths::{PathRule, traversal};
+use crate::paths::{PathRule, dot_segment, traversal};
 
 use crate::snapshot::{Role, Snapshot, Upstream};
 
@@ -39,6 +42,18 @@ pub(crate) fn routes(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
 
 fn of_gateway(listener: gateway::GatewayListener) -> Option<(String, Json)> {
     let Traffic::Requests { mut hosts, guards: _ } = listener.traffic else { return None };
+    // Envoy rejects all routes for a domain that is repeated or has a line break.
+    let mut taken = BTreeSet::new();
+    hosts.retain_mut(|host| {
+        let Some(domains) = host["domains"].as_array_mut() else { return false };
+        domains.retain(|domain| {
+            let domain = domain.as_str().unwrap_or_default();
+            !domain.is_empty()
+                && !domain.contains(char::is_control)
+                && taken.insert(domain.to_lowercase())
+        });
+        !domains.is_empty()
+    });
     for routes in hosts.iter_mut().filter_map(|host| host["routes"].as_array_mut()) {
         // The paths of the routes decide what callers outside of the mesh can reach.
         if routes.iter().any(|route| route["match"]["prefix"] != "/") {
@@ -76,13 +91,20 @@ pub(crate) fn routes_of(chain: &DiscoveryChain) -> Option<Vec<Json>> {
     };
     let defined = |ChainRoute { definition, next_node }: &ChainRoute| {
         let (http, destination) = (definition.http().cloned(), definition.destination.clone());
-        Some(route(
-            &http.unwrap_or_default(),
-            &destination.unwrap_or_default(),
-            action(chain, chain.nodes.get(next_node)?)?,
-        ))
+        let (http, destination) = (http.unwrap_or_default(), destination.unwrap_or_default());
+        let found = route(&http, &destination, action(chain, chain.nodes.get(next_node)?)?);
+        Some(rewrite_guard(&http, &destination).into_iter().chain([found]))
     };
-    Some(routes.iter().filter_map(defined).collect())
+    Some(routes.iter().filter_map(defined).flatten().collect())
+}
+
+/// Returns the route that rejects `/img../admin` where `/img` becomes `/static/`.
+fn rewrite_guard(http: &HttpMatch, destination: &RouteDestination) -> Option<Json> {
+    let prefix = Some(&http.path_prefix).filter(|it| !it.is_empty() && !it.ends_with('/'))?;
+    let flags = if http.case_insensitive { "(?i)" } else { "" };
+    let path_regex = format!("{flags}{}{}", literal_pattern(prefix), dot_segment());
+    let http = HttpMatch { path_prefix: String::new(), path_regex, ..http.clone() };
+    destination.prefix_rewrite.ends_with('/').then(|| ambiguous(matcher(&http)))
 }
 
 /// Returns the clusters of a service with their shares in percent and their changes of headers. Its

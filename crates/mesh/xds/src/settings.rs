@@ -55,7 +55,7 @@ pub(crate) struct UpstreamConfig {
 }
 
 /// Limits of the traffic to an upstream. Negative ones have no effect.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct Limits {
     pub max_connections: Option<i64>,
@@ -64,7 +64,7 @@ pub(crate) struct Limits {
 }
 
 /// Conditions under which an instance that causes errors is left out.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct PassiveHealthCheck {
     pub interval: GoDuration,
@@ -101,7 +101,7 @@ pub(crate) struct BindAddress {
 }
 
 /// A message of Envoy that a user wrote as JSON in a text.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct EnvoyJson(pub Json);
 
 impl<'de> Deserialize<'de> for EnvoyJson {
@@ -115,7 +115,7 @@ impl<'de> Deserialize<'de> for EnvoyJson {
 }
 
 /// A duration that is written as text or as nanoseconds; zero if it is not set.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct GoDuration(pub Duration);
 
 impl<'de> Deserialize<'de> for GoDuration {
@@ -182,6 +182,12 @@ impl ProxyConfig {
 }
 
 impl UpstreamConfig {
+    /// Returns whether two upstreams have the same settings for their clusters.
+    pub(crate) fn has_same_clusters(&self, other: &Self) -> bool {
+        (&self.limits, &self.passive_health_check, &self.envoy_cluster_json)
+            == (&other.limits, &other.passive_health_check, &other.envoy_cluster_json)
+    }
+
     /// Reads the `Config` of an upstream.
     pub(crate) fn read(config: &Json) -> Decoded<Self> {
         Decoded::new(config, &["limits", "envoy_listener_json", "envoy_cluster_json"])

@@ -41,6 +41,8 @@ pub struct Proxy {
     pub allows_by_default: bool,
     /// Paths that health checks of the service request through the proxy.
     pub exposed_checks: Vec<ExposedPath>,
+    /// Address of the agent, from which these checks come.
+    pub agent_address: Option<IpAddr>,
 }
 
 impl Proxy {
@@ -272,6 +274,7 @@ impl<'a> Snapshot<'a> {
         };
         snapshot.dialed = is_transparent.then(|| transparent::dialed(&snapshot));
         snapshot.upstreams = snapshot.all_upstreams(&defaults);
+        clusters::separate(&mut snapshot.upstreams);
         snapshot
     }
 
@@ -281,9 +284,9 @@ impl<'a> Snapshot<'a> {
         let registered = self.settings.proxy.upstreams.iter();
         let mut all: Vec<Upstream> =
             registered.filter_map(|upstream| self.registered_upstream(upstream)).collect();
-        let behind = gateway::destinations(self)
+        let behind = gateway::destinations(self, defaults)
             .into_iter()
-            .map(|it| (it.service.clone(), it.service, it.config));
+            .map(|it| (it.service.clone(), it.service.clone(), it.config()));
         let dialed = self.dialed.iter().flatten().map(|Dialed { service, .. }| {
             (
                 service.clone(),
@@ -414,14 +417,12 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the address that callers connect to. Envoy cannot listen on a host name.
     pub(crate) fn bind_host(&self) -> String {
-        let hosts = [self.config.bind_address.as_str(), &self.proxy.service.address];
-        // A name must not open the listener on all addresses.
-        let otherwise = if self.config.bind_address.is_empty() { "0.0.0.0" } else { "127.0.0.1" };
-        hosts
-            .into_iter()
-            .find(|host| host.parse::<IpAddr>().is_ok())
-            .unwrap_or(otherwise)
-            .to_owned()
+        // A name in `bind_address` must not open the listener on other addresses.
+        let (host, otherwise) = match self.config.bind_address.as_str() {
+            "" => (self.proxy.service.address.as_str(), "0.0.0.0"),
+            given => (given.trim_matches(['[', ']']), "127.0.0.1"),
+        };
+        if host.parse::<IpAddr>().is_ok() { host } else { otherwise }.to_owned()
     }
 
     /// Returns the port that callers connect to.
@@ -590,6 +591,7 @@ mod tests {
             dns_domain: "consul".to_owned(),
             allows_by_default: true,
             exposed_checks: Vec::new(),
+            agent_address: None,
         }
     }
 

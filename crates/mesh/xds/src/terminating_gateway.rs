@@ -2,6 +2,8 @@
 //! mesh call with mutual TLS. For each of them, the gateway has the certificate of the service and
 //! enforces its intentions.
 
+use std::collections::BTreeSet;
+
 use model::entry::TerminatingGateway;
 use model::protection::{limit, setting};
 use model::{
@@ -30,8 +32,16 @@ fn links(snapshot: &Snapshot<'_>) -> Vec<GatewayLink> {
     snapshot.inputs.read(&InputKey::GatewayServices).unwrap_or_default()
 }
 
+/// Returns the services that callers can choose. A server name is also the name of a cluster, so
+/// the service `v1.api` is left out if `api` has the subset `v1`.
 fn services<'s>(snapshot: &'s Snapshot<'s>) -> impl Iterator<Item = Outside<'s>> {
-    links(snapshot).into_iter().map(|link| Outside::new(snapshot, link))
+    let all: Vec<_> =
+        links(snapshot).into_iter().map(|link| Outside::new(snapshot, link)).collect();
+    let of_subsets: BTreeSet<String> = all
+        .iter()
+        .flat_map(|it| it.resolver.0.subsets.keys().map(|name| it.server_name(name)))
+        .collect();
+    all.into_iter().filter(move |it| !of_subsets.contains(&it.server_name("")))
 }
 
 fn entry_key(kind: EntryKind, service: &str) -> InputKey {

@@ -47,11 +47,7 @@ pub(super) struct Inner {
 }
 
 impl Shared {
-    pub(super) fn new(
-        core: GossipCore,
-        bind_ip: IpAddr,
-        keyring_file: Option<PathBuf>,
-    ) -> Shared {
+    pub(super) fn new(core: GossipCore, bind_ip: IpAddr, keyring_file: Option<PathBuf>) -> Shared {
         let inner = Inner {
             core,
             outbox: Vec::new(),

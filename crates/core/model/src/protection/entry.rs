@@ -1,10 +1,14 @@
 //! Protections in config entries that cannot be enforced.
 
+use std::collections::BTreeSet;
+
 use super::{
     Extension, ExtensionKind, invalid_resource, is_resource, is_set, refusal, unsupported,
 };
-use crate::entry::{EntryBody, LimitMode, Mesh, ServiceDefaults};
-use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json};
+use crate::entry::{
+    EntryBody, GatewayTls, IngressListener, InstanceLimits, LimitMode, Mesh, ServiceDefaults,
+};
+use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, ExposedPath, Json, is_default};
 
 /// TLS 1.2 cipher suites of Envoy.
 const CIPHER_SUITES: [&str; 14] = [
@@ -46,7 +50,8 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         EntryBody::ServiceIntentions(_) => find(&fields, &["SamenessGroup"], is_set),
         EntryBody::ServiceDefaults(defaults) => return defaults_refusal(defaults),
         EntryBody::ProxyDefaults(defaults) => {
-            return unsupported(&defaults.config, &defaults.envoy_extensions);
+            return unsupported(&defaults.config, &defaults.envoy_extensions)
+                .or_else(|| exposed_refusal(&defaults.expose.paths));
         }
         EntryBody::Mesh(mesh) => return mesh_refusal(mesh),
         EntryBody::ControlPlaneRequestLimit(limit) => {
@@ -78,7 +83,65 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         | EntryBody::ServiceRouter(_)
         | EntryBody::ServiceSplitter(_) => None,
     };
-    field.map(|field| refusal(&field)).or_else(|| super::headers::refusal(&fields))
+    let refused = field.map(|field| refusal(&field)).or_else(|| super::headers::refusal(&fields));
+    refused.or_else(|| cipher_refusal(&fields))
+}
+
+/// Returns the error for a cipher suite of a gateway that Envoy rejects.
+fn cipher_refusal(fields: &Json) -> Option<String> {
+    let is_unknown = |suites: &Json| {
+        let mut names = suites.as_array().into_iter().flatten().filter_map(Json::as_str);
+        names.any(|name| !CIPHER_SUITES.contains(&name))
+    };
+    let field = find(fields, &["CipherSuites"], is_unknown)?;
+    Some(format!("{field} has an unsupported name; use {}", CIPHER_SUITES.join(", ")))
+}
+
+/// Returns the error for a protection that has no effect because another field is missing.
+#[must_use]
+pub fn incomplete_protection(entry: &ConfigEntry) -> Option<String> {
+    match &entry.body {
+        EntryBody::ServiceDefaults(defaults) => {
+            rate_refusal(&defaults.rate_limits.as_ref()?.instance_level)
+        }
+        EntryBody::TerminatingGateway(gateway) => {
+            let mut services = gateway.services.iter();
+            let plain = services.find(|it| !it.sni.is_empty() && it.ca_file.is_empty())?;
+            Some(format!("Service {:?} has an SNI but would not use TLS; set CAFile", plain.name))
+        }
+        EntryBody::IngressGateway(gateway) => {
+            let is_on = |tls: &GatewayTls| tls.enabled || tls.sds.is_some();
+            let has_tls = |listener: &IngressListener| {
+                listener.tls.iter().chain([&gateway.tls]).any(is_on)
+                    || listener.services.iter().flat_map(|it| &it.tls).any(|tls| tls.sds.is_some())
+            };
+            let mut plain = gateway.listeners.iter().filter(|listener| !has_tls(listener));
+            let is_unused = plain.any(|listener| listener.tls.iter().any(|tls| !is_default(tls)))
+                || (!is_default(&gateway.tls)
+                    && !is_on(&gateway.tls)
+                    && !gateway.listeners.iter().any(has_tls));
+            let text =
+                "TLS has versions or cipher suites but would not be used; set Enabled or SDS";
+            is_unused.then(|| text.to_owned())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the error for exposed paths that Envoy rejects.
+fn exposed_refusal(paths: &[ExposedPath]) -> Option<String> {
+    let mut ports = BTreeSet::new();
+    let mut all = paths.iter().map(|path| path.listener_port);
+    let port = all.find(|port| !(0..=65_535).contains(port) || !ports.insert(*port))?;
+    Some(format!("Expose.Paths: each needs its own ListenerPort up to 65535, unlike {port}"))
+}
+
+/// Returns the error for a rate limit that would limit nothing.
+fn rate_refusal(limits: &InstanceLimits) -> Option<String> {
+    let is_lost = limits.requests_per_second < 0
+        || (limits.requests_per_second == 0 && limits.requests_max_burst != 0)
+        || limits.routes.iter().any(|it| it.requests_per_second <= 0 && !is_default(it));
+    is_lost.then(|| "RateLimits: RequestsPerSecond must be above 0".to_owned())
 }
 
 /// Returns the warning for an entry that is stored although a part of it is not supported.
@@ -178,5 +241,7 @@ fn defaults_refusal(defaults: &ServiceDefaults) -> Option<String> {
     });
     let invalid = resources.find(|(_, text)| !text.is_empty() && !is_resource(text));
     let invalid = invalid.map(|(field, _)| format!("UpstreamConfig.{}", invalid_resource(field)));
-    unsupported(&Json::Null, &defaults.envoy_extensions).or(invalid)
+    unsupported(&Json::Null, &defaults.envoy_extensions)
+        .or(invalid)
+        .or_else(|| exposed_refusal(&defaults.expose.paths))
 }

@@ -84,11 +84,28 @@ fn of_header(name: &str, value: &str) -> Option<String> {
 }
 
 /// Returns whether each percent sign is doubled or part of an allowed variable.
-fn is_allowed(mut value: &str) -> bool {
+fn is_allowed(value: &str) -> bool {
+    is_format(value, after_variable)
+}
+
+/// Returns whether a percent sign is neither doubled nor part of something like
+/// `%NAME(arguments):length%`.
+#[must_use]
+pub fn has_lone_percent(value: &str) -> bool {
+    !is_format(value, |text| {
+        if !text.starts_with(|c: char| c.is_ascii_uppercase()) {
+            return Some(text);
+        }
+        let rest = text.trim_start_matches(|c: char| matches!(c, 'A'..='Z' | '0'..='9' | '_'));
+        let rest = if rest.starts_with('(') { rest.split_once(')')?.1 } else { rest };
+        Some(rest.trim_start_matches(|c: char| matches!(c, ':' | '0'..='9')))
+    })
+}
+
+/// Returns whether each percent sign is followed by what `skip` accepts, and by another one.
+fn is_format(mut value: &str, skip: fn(&str) -> Option<&str>) -> bool {
     while let Some((_, after)) = value.split_once('%') {
-        let Some(rest) = after_variable(after).and_then(|rest| rest.strip_prefix('%')) else {
-            return false;
-        };
+        let Some(rest) = skip(after).and_then(|rest| rest.strip_prefix('%')) else { return false };
         value = rest;
     }
     true

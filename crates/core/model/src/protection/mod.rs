@@ -11,20 +11,22 @@ mod extension;
 mod headers;
 pub mod support;
 
-pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};
+pub use crate::opaque::{decode, decode_valid, is_set, limit, setting, unknown_keys};
 pub use destinations::Destinations;
-pub use entry::{denying_field, entry_refusal, entry_warning};
+pub use entry::{denying_field, entry_refusal, entry_warning, incomplete_protection};
 pub use extension::{Direction, Extension, ExtensionKind};
-pub use headers::header_format;
+pub use headers::{has_lone_percent, header_format};
 
 use crate::entry::{Mesh, RequestNormalization};
-use crate::opaque::spellings;
+use crate::opaque::{number, pairs, spellings};
 use crate::{EnvoyExtension, Json, MergedProxy, NodeService, ProxySettings, ServiceKind};
 
 /// Keys of a proxy's `Config` that replace the listener for callers or the cluster of the service.
 const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local_cluster_json"];
 /// Keys of an upstream's `Config` that replace its listener or cluster.
 const UPSTREAM_OVERRIDES: [&str; 2] = ["envoy_listener_json", "envoy_cluster_json"];
+/// Keys of a proxy's `Config` with a limit.
+const INBOUND_LIMITS: [&str; 2] = ["max_inbound_connections", "max_request_headers_kb"];
 /// Default limit of Envoy for the headers of a request, in kilobytes.
 const HEADERS_KB_DEFAULT: u64 = 60;
 
@@ -53,10 +55,9 @@ impl NodeService {
 #[must_use]
 pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
     let of_upstreams = || {
-        let error = settings
-            .upstreams
-            .iter()
-            .find_map(|it| invalid_override(&it.config, &UPSTREAM_OVERRIDES))?;
+        let error = settings.upstreams.iter().find_map(|it| {
+            invalid_override(&it.config, &UPSTREAM_OVERRIDES).or_else(|| unknown_limit(&it.config))
+        })?;
         Some(format!("Upstreams.Config.{error}"))
     };
     let error = unsupported(&settings.config, &settings.envoy_extensions).or_else(of_upstreams)?;
@@ -70,6 +71,23 @@ fn invalid_override(config: &Json, names: &[&str]) -> Option<String> {
         .iter()
         .find(|name| !spellings(config, name).all(is_valid))
         .map(|name| invalid_resource(name))
+}
+
+/// Returns the error for a key in the `limits` of an upstream that is not one.
+fn unknown_limit(config: &Json) -> Option<String> {
+    let known = ["max_connections", "max_pending_requests", "max_concurrent_requests"];
+    let is_known = |key: &str| {
+        known.iter().chain(&["passive_health_check"]).any(|name| lenient::same_name(name, key))
+    };
+    let mut given = spellings(config, "limits").flat_map(pairs);
+    let (key, _) = given.find(|(key, value)| is_set(value) && !is_known(key))?;
+    Some(format!("limits.{key} is not a limit; use {}", known.join(", ")))
+}
+
+/// Returns the first limit in a proxy's `Config` whose value is no number.
+fn invalid_limit(config: &Json) -> Option<&'static str> {
+    let is_invalid = |value: &Json| is_set(value) && number(value).is_none();
+    INBOUND_LIMITS.into_iter().find(|name| spellings(config, name).any(is_invalid))
 }
 
 /// Returns whether a text is a JSON object with a name.
@@ -87,6 +105,7 @@ fn invalid_resource(field: &str) -> String {
 fn unsupported(config: &Json, extensions: &[EnvoyExtension]) -> Option<String> {
     let misplaced = first_set(config, &UPSTREAM_OVERRIDES).map(|key| refusal(&key));
     let own = misplaced.or_else(|| invalid_override(config, &INBOUND_OVERRIDES));
+    let own = own.or_else(|| invalid_limit(config).map(|name| format!("{name} must be a number")));
     let extension =
         Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Unsupported);
     own.map(|error| format!("Config.{error}"))
@@ -137,6 +156,7 @@ impl Enforcer<'_> {
         ];
         first_set(config, &INBOUND_OVERRIDES)
             .filter(|_| !self.is_envoy_sidecar())
+            .or_else(|| invalid_limit(config).map(|name| format!("the value of {name}")))
             .or_else(|| self.lost_extension(Direction::Inbound, is_http))
             .or_else(|| {
                 others.into_iter().find(|(applies, _)| *applies).map(|(_, field)| field.to_owned())

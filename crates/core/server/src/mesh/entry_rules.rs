@@ -8,9 +8,10 @@ use model::entry::{
     EntryBody, EntryStatus, Failover, HttpMatch, IngressGateway, IngressService, Redirect,
     ServiceResolver, ServiceRouter, ServiceSplitter, TerminatingGateway,
 };
+use model::protection::{entry_refusal, incomplete_protection};
 use model::{ConfigEntry, WILDCARD, is_default};
 
-use super::newer_rules;
+use super::{envoy_rules, newer_rules};
 use crate::request::{RequestError, failure};
 
 /// Maximum length of a subset name, in bytes.
@@ -54,7 +55,11 @@ pub(super) fn checked(given: &ConfigEntry) -> Result<ConfigEntry, RequestError> 
         EntryBody::TerminatingGateway(gateway) => check_terminating(gateway)?,
         _ => newer_rules::check(&entry)?,
     }
-    model::protection::entry_refusal(&entry).map_or(Ok(entry), |refusal| Err(failure!("{refusal}")))
+    if let Some(refusal) = entry_refusal(&entry).or_else(|| incomplete_protection(&entry)) {
+        return Err(failure!("{refusal}"));
+    }
+    envoy_rules::check(&entry)?;
+    Ok(entry)
 }
 
 fn fill_in(entry: &mut ConfigEntry) {
@@ -333,7 +338,7 @@ fn check_ingress(gateway: &IngressGateway) -> Result<(), RequestError> {
         for service in &listener.services {
             check_ingress_service(service, port, protocol, is_http)?;
             for host in &service.hosts {
-                if !hosts.insert(host) {
+                if !hosts.insert(host.to_ascii_lowercase()) {
                     return Err(failure!(
                         "Hosts must be unique within a specific listener (listener on port {port})"
                     ));

@@ -295,6 +295,11 @@ fn check_permission(permission: &Permission) -> Result<(), RequestError> {
         return Err(failure!("Action must be set to 'allow' or 'deny'"));
     }
     let Some(http) = &permission.http else { return Ok(()) };
+    if model::is_default(http) && permission.jwt.is_none() {
+        return Err(failure!(
+            "HTTP should not be empty; for all requests, set PathPrefix to \"/\""
+        ));
+    }
     let paths = [&http.path_exact, &http.path_prefix, &http.path_regex];
     if count_set(false, &paths) > 1 {
         return Err(failure!(
@@ -303,6 +308,9 @@ fn check_permission(permission: &Permission) -> Result<(), RequestError> {
     }
     if let Some(path) = paths[..2].iter().find(|path| !path.is_empty() && !path.starts_with('/')) {
         return Err(failure!("HTTP path doesn't start with '/': \"{path}\""));
+    }
+    if let Some(path) = paths[..2].iter().find(|path| path.contains(['?', '#'])) {
+        return Err(failure!("HTTP path \"{path}\" would never match: a path ends before ? or #"));
     }
     for (at, header) in http.header.iter().enumerate() {
         if header.name.is_empty() {

@@ -8,6 +8,7 @@
 mod chain;
 mod chain_output;
 mod entry_rules;
+mod envoy_rules;
 pub mod exports;
 mod graph;
 mod intentions;

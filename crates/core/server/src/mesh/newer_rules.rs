@@ -8,7 +8,8 @@ use model::entry::{
     JwtProvider, KeySet, LimitMode, ListenerProtocol, LoadBalancer, Mesh, ServiceDefaults,
     TlsVersion, TokenLocation,
 };
-use model::{AccessLogs, ConfigEntry, Open, WILDCARD};
+use model::protection::has_lone_percent;
+use model::{AccessLogs, ConfigEntry, Json, Open, WILDCARD};
 
 use crate::request::{RequestError, failure};
 
@@ -23,6 +24,9 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
         EntryBody::ExportedServices(exports) => check_exports(exports),
         EntryBody::SamenessGroup(group) => check_members(&group.members),
         EntryBody::ApiGateway(gateway) => check_api_gateway(gateway),
+        EntryBody::HttpRoute(route) if route.hostnames.iter().any(String::is_empty) => {
+            Err(failure!("Hostnames cannot contain an empty name"))
+        }
         EntryBody::TcpRoute(route) if route.services.len() > 1 => {
             Err(failure!("tcp-route currently only supports one service"))
         }
@@ -52,7 +56,23 @@ pub(super) fn check_access_logs(logs: &AccessLogs) -> Result<(), RequestError> {
         Open::Other(kind) => {
             Err(failure!("AccessLogs.Type must be one of 'file', 'stderr', 'stdout', not '{kind}'"))
         }
-        Open::Unset | Open::Known(_) => Ok(()),
+        Open::Unset | Open::Known(_) => check_log_formats(logs),
+    }
+}
+
+fn check_log_formats(logs: &AccessLogs) -> Result<(), RequestError> {
+    let fields = match logs.json_format.as_str() {
+        "" => serde_json::Map::new(),
+        text => serde_json::from_str(text)
+            .map_err(|error| failure!("AccessLogs.JSONFormat must be a JSON object: {error}"))?,
+    };
+    let mut formats = fields.values().filter_map(Json::as_str).chain([logs.text_format.as_str()]);
+    match formats.find(|format| has_lone_percent(format)) {
+        Some(format) => Err(failure!(
+            "AccessLogs: {format:?} is not valid: % begins a variable of Envoy; write %% for a \
+             percent sign"
+        )),
+        None => Ok(()),
     }
 }
 
@@ -68,6 +88,11 @@ fn check_service_defaults(name: &str, defaults: &ServiceDefaults) -> Result<(), 
     }
     if upstreams.overrides.iter().any(|upstream| upstream.name.is_empty()) {
         return Err(failure!("error in upstream override: Name is required"));
+    }
+    if upstreams.overrides.iter().any(|upstream| upstream.name == WILDCARD) {
+        return Err(failure!(
+            "error in upstream override: Name cannot be a wildcard; use Defaults"
+        ));
     }
     let Some(destination) = &defaults.destination else { return Ok(()) };
     let addresses = &destination.addresses;

@@ -6,7 +6,6 @@ use model::EntryKind;
 use server::request::{MeshQuery, MeshWrite};
 
 use super::send_request;
-use crate::decode::read;
 use crate::extract::{Call, parse_u64};
 use crate::reply::{Failure, HttpResult, Reply};
 
@@ -17,8 +16,7 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
         Failure::bad_request(format!("Bad request: Request decoding failed: {error}"))
     };
     let body = call.take_body().await?;
-    let body: model::Json = read(&body).map_err(|error| wrong(error.to_string()))?;
-    let parsed = ::config::read_entry(&body).map_err(|error| wrong(error.to_string()))?;
+    let parsed = ::config::read_entry_text(&body).map_err(|error| wrong(error.to_string()))?;
     if let Some(refusal) = parsed.refusal() {
         return Err(wrong(refusal));
     }

@@ -1,0 +1,164 @@
+//! Regular expressions that Concord does not run itself, but passes on to Envoy, which uses RE2.
+
+use std::collections::BTreeSet;
+
+use regex_syntax::hir::{Class, Hir, HirKind};
+
+use crate::cost::CompileCost;
+use crate::go_syntax::translate;
+use crate::limits::{RE2_INSTRUCTIONS_MAX, RE2_REPETITIONS_MAX, RE2_SPELLED_CLASS_MAX};
+use crate::pattern::refusal;
+
+fn parse(pattern: &str) -> Result<Hir, String> {
+    let translated = translate(pattern);
+    CompileCost::default().add(&translated)?;
+    regex_syntax::parse(&translated).map_err(|error| refusal(pattern, &translated, &error))
+}
+
+/// Checks that RE2 can compile an expression.
+///
+/// # Errors
+/// Returns the cause in Go's format.
+pub fn check(pattern: &str) -> Result<(), String> {
+    if let Some(part) = foreign_syntax(pattern) {
+        return Err(format!("invalid or unsupported syntax: `{part}`"));
+    }
+    match instructions(&parse(pattern)?, 1) {
+        None => Err(format!("repetitions must multiply to at most {RE2_REPETITIONS_MAX}")),
+        Some(count) if count > RE2_INSTRUCTIONS_MAX => Err("expression is too large".to_owned()),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns a part that the parser accepts and RE2 does not: some escapes, flags and classes, and a
+/// repetition of a repetition.
+fn foreign_syntax(pattern: &str) -> Option<&str> {
+    let (mut rest, mut is_in_class, mut is_repeated) = (pattern, false, false);
+    while let Some(next) = rest.chars().next() {
+        let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
+        let count = rest
+            .strip_prefix('{')
+            .map(|it| it.trim_start_matches(|c| matches!(c, '0'..='9' | ',')));
+        let is_count = count.is_some_and(|it| {
+            it.starts_with('}') && !rest.starts_with("{,") && !rest.starts_with("{}")
+        });
+        let repeats = !is_in_class && (is_count || matches!(next, '*' | '+' | '?'));
+        let (length, is_foreign) = match (next, rest[next.len_utf8()..].chars().next()) {
+            ('\\', Some('Q')) => (through(r"\E"), false),
+            ('\\', Some('p' | 'P')) if rest[2..].starts_with('{') => {
+                let name = rest[3..through("}")].trim_start_matches('^').trim_end_matches('}');
+                (through("}"), !is_class_name(name))
+            }
+            ('\\', Some('p' | 'P')) => (2, !rest[2..].starts_with(char::is_uppercase)),
+            ('\\', Some('x')) if rest[2..].starts_with('{') => (through("}"), false),
+            ('\\', Some(escaped)) => (1 + escaped.len_utf8(), matches!(escaped, 'u' | 'U')),
+            ('[', Some(':')) if is_in_class => (through(":]"), false),
+            ('[', _) if !is_in_class => {
+                is_in_class = true;
+                let start = ["[^]", "[]", "["].into_iter().find(|start| rest.starts_with(start));
+                (start.map_or(1, str::len), false)
+            }
+            (']', _) => {
+                is_in_class = false;
+                (1, false)
+            }
+            ('(', Some('?')) if !is_in_class => {
+                let flags = rest[2..].split([':', ')', 'P', '<']).next().unwrap_or_default();
+                (2 + flags.len(), !flags.chars().all(|flag| "imsU-".contains(flag)))
+            }
+            _ if repeats => {
+                let length = if is_count { through("}") } else { 1 };
+                (length + usize::from(rest[length..].starts_with('?')), is_repeated)
+            }
+            _ => (next.len_utf8(), false),
+        };
+        if is_foreign {
+            return Some(&rest[..length]);
+        }
+        (rest, is_repeated) = (&rest[length..], repeats);
+    }
+    None
+}
+
+/// Returns whether a name is that of a general category or of a common script.
+fn is_class_name(name: &str) -> bool {
+    const CATEGORIES: &str = "C Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po \
+                              Ps S Sc Sk Sm So Z Zl Zp Zs Any Arabic Armenian Bengali Cyrillic \
+                              Devanagari Georgian Greek Han Hangul Hebrew Hiragana Katakana Latin \
+                              Tamil Thai";
+    CATEGORIES.split(' ').any(|known| known == name)
+}
+
+/// Returns an upper bound of the instructions for a part that is repeated `times`, or `None` if it
+/// is repeated too often.
+fn instructions(syntax: &Hir, times: u64) -> Option<u64> {
+    match syntax.kind() {
+        HirKind::Empty | HirKind::Look(_) => Some(times),
+        HirKind::Literal(literal) => Some(literal.0.len() as u64 * times),
+        // A range of characters needs a few ranges of bytes.
+        HirKind::Class(Class::Unicode(class)) => Some(8 * class.ranges().len() as u64 * times),
+        HirKind::Class(Class::Bytes(class)) => Some(2 * class.ranges().len() as u64 * times),
+        HirKind::Repetition(repetition) => {
+            let times = times * u64::from(repetition.max.unwrap_or(repetition.min).max(1));
+            (times <= RE2_REPETITIONS_MAX).then(|| instructions(&repetition.sub, times))?
+        }
+        kind => kind.subs().iter().map(|part| Some(instructions(part, times)? + times)).sum(),
+    }
+}
+
+/// Returns the characters that an expression names, alone or in a small class; `None` if it is
+/// invalid.
+#[must_use]
+pub fn named_characters(pattern: &str) -> Option<BTreeSet<char>> {
+    let (syntax, mut found) = (parse(pattern).ok()?, BTreeSet::new());
+    let mut pending = vec![&syntax];
+    while let Some(part) = pending.pop() {
+        match part.kind() {
+            HirKind::Literal(literal) => found.extend(String::from_utf8_lossy(&literal.0).chars()),
+            HirKind::Class(Class::Unicode(class)) => {
+                let members = || class.iter().flat_map(|range| range.start()..=range.end());
+                if members().nth(RE2_SPELLED_CLASS_MAX).is_none() {
+                    found.extend(members());
+                }
+            }
+            kind => pending.extend(kind.subs()),
+        }
+    }
+    Some(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expressions_that_envoy_rejects_are_refused() {
+        for valid in [
+            r"/users/[0-9a-f]{8}(?:-[0-9a-f]{4}){3}/.{1,200}?",
+            r"(?i)a+?[]*+][[:alpha:]+*]\Q**\u\E\\u\p{Greek}+\x{41}{2}(?P<n>x)?a{,}*",
+            r"\pL{1,20}",
+        ] {
+            assert_eq!(check(valid), Ok(()), "{valid}");
+        }
+        for invalid in [
+            "(",
+            "a**",
+            "a{2}{3}",
+            "a{1001}",
+            "(a{40}){40}",
+            r"\pL{1000}",
+            r"\u0041",
+            "(?x)a",
+            r"\p{Alphabetic}",
+            "(?=a)",
+        ] {
+            assert!(check(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn operators_and_large_classes_name_no_characters() {
+        let named = named_characters(r"(?:a|[@:])[^/]+\.{1,2}").map(String::from_iter);
+        assert_eq!(named.as_deref(), Some(".:@a"));
+    }
+}
