@@ -358,7 +358,10 @@ fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: 
             loop {
                 let before = std::mem::replace(&mut members, changes.next().await);
                 let changed = serf::differences(&before, &members).flat_map(<[_; 2]>::from);
-                if changed.flatten().any(|it| member_tags::kind(it) == Some(member_tags::AgentKind::Server)) {
+                if changed
+                    .flatten()
+                    .any(|it| member_tags::kind(it) == Some(member_tags::AgentKind::Server))
+                {
                     break;
                 }
             }
