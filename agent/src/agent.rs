@@ -196,7 +196,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
                 wan.leave(LEAVE_TIMEOUT).await;
             }
             parts.lan.leave(LEAVE_TIMEOUT).await;
-            if parts.server.is_some() && parts.lan.members().len() > 1 {
+            if parts.server.is_some() && parts.lan.member_count() > 1 {
                 // Requests that still arrive are forwarded in the meantime.
                 tokio::time::sleep(config.performance.leave_drain_time).await;
             }

@@ -184,12 +184,8 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
 /// Measures the lengths of the gossip queues.
 pub(crate) async fn follow_queues(lan: Pool) {
     loop {
-        let stats = lan.stats();
-        for (queue, name) in
-            [("intent_queue", "Intent"), ("event_queue", "Event"), ("query_queue", "Query")]
-        {
-            let waiting = stats.get(queue).and_then(|text| text.parse().ok()).unwrap_or_default();
-            telemetry::sample(&format!("serf.queue.{name}"), waiting);
+        for (name, waiting) in ["Intent", "Event", "Query"].into_iter().zip(lan.queue_lengths()) {
+            telemetry::sample(&format!("serf.queue.{name}"), waiting as f64);
         }
         tokio::time::sleep(QUEUE_INTERVAL).await;
     }

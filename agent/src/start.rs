@@ -492,7 +492,7 @@ async fn start_registrations(
     )
     .await?;
     tasks.spawn(local.clone().run());
-    tasks.spawn(local::sync::run(local.clone(), call, Box::new(move || pool.members().len())));
+    tasks.spawn(local::sync::run(local.clone(), call, Box::new(move || pool.member_count())));
     Ok(local)
 }
 

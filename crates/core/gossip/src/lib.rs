@@ -12,6 +12,7 @@ mod core;
 mod event_buffer;
 mod intents;
 mod keyring;
+mod lag;
 mod lamport;
 pub mod limits;
 mod member;

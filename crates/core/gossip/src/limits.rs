@@ -1,6 +1,8 @@
 //! Limits of this crate. Peers control the bytes that this node reads, so each limit bounds memory
 //! or time and is not meant for tuning.
 
+use std::time::Duration;
+
 /// Maximum size of a datagram in bytes: fits into one Ethernet frame, as in all HashiCorp agents.
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
 /// Maximum size of a stream frame in bytes, before and after decompression.
@@ -62,4 +64,20 @@ pub const REJOIN_NOTICES_MAX: usize = 128;
 pub const QUIET_JOIN_MEMBERS: usize = 32;
 /// Delay of a timer from which this node considers itself stalled, and does not blame others for
 /// missing responses.
-pub const STALL_MIN: std::time::Duration = std::time::Duration::from_millis(500);
+pub const STALL_MIN: Duration = Duration::from_millis(500);
+
+/// Average lateness of timers that is usual on a quiet machine.
+pub const LAG_MIN: Duration = Duration::from_millis(10);
+
+/// Maximum lateness that counts, so that an overloaded node still detects failures.
+pub const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// Multiples of the lateness that are added to the interval of gossip, and to the time for a direct
+/// response.
+pub const LAG_STEPS_SHORT: u32 = 8;
+
+/// Multiples of the lateness that are added to the time of a probe with indirect pings.
+pub const LAG_STEPS_PROBE: u32 = 24;
+
+/// Multiples of the lateness that are added to the time for refuting a suspicion.
+pub const LAG_STEPS_SUSPICION: u32 = 64;

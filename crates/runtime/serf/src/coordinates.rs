@@ -37,7 +37,7 @@ pub fn to_model(known: &crate::Coordinate) -> Coordinate {
 /// Sends updates until the task is canceled.
 pub async fn run(backend: Backend, lan: Pool, node: NodeName, tokens: Arc<Tokens>) {
     loop {
-        let wait = interval(lan.members().len());
+        let wait = interval(lan.member_count());
         // Add jitter, so that agents started at the same time do not send at the same time.
         let spread = wait.mul_f64(rand::rng().random());
         tokio::time::sleep(wait + spread).await;

@@ -168,6 +168,10 @@ async fn contact(
                 // This agent's own address counts as contacted, because a first server joins
                 // itself.
                 itself += addresses.len() - others.len();
+                if contacted > 0 && is_in_large_pool(pool, &others) {
+                    contacted += others.len();
+                    continue;
+                }
                 let (joined, errors) = pool.join(&others).await;
                 contacted += joined;
                 failures.extend(
@@ -180,6 +184,16 @@ async fn contact(
         }
     }
     (contacted, itself, failures)
+}
+
+/// Returns whether these addresses are alive in a large pool. Joining them too would exchange all
+/// members again and announce this agent to everybody again.
+fn is_in_large_pool(pool: &Pool, addresses: &[SocketAddr]) -> bool {
+    let members = pool.members();
+    let is_alive = |address: &SocketAddr| {
+        members.iter().any(|it| it.addr == *address && it.status == gossip::Status::Alive)
+    };
+    members.len() > gossip::limits::QUIET_JOIN_MEMBERS && addresses.iter().all(is_alive)
 }
 
 /// Settings of the join loop.
@@ -223,7 +237,7 @@ pub async fn retry_join(
             reached.notify_one();
         }
         let is_alone_there = failures.is_empty() && settings.any_member;
-        if contacted > 0 || (is_alone_there && pool.members().len() > 1) {
+        if contacted > 0 || (is_alone_there && pool.member_count() > 1) {
             tracing::info!(target: "agent::join", tries, "Join completed");
             return Ok(());
         }

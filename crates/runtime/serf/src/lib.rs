@@ -198,6 +198,16 @@ impl Pool {
         self.0.shared.members()
     }
 
+    /// Returns the number of members, without making their list.
+    pub fn member_count(&self) -> usize {
+        self.0.shared.read(GossipCore::member_count)
+    }
+
+    /// Returns the numbers of queued intents, events and queries.
+    pub fn queue_lengths(&self) -> [usize; 3] {
+        self.0.shared.read(GossipCore::queue_lengths)
+    }
+
     /// Returns this node as a member.
     pub fn local(&self) -> Arc<Member> {
         self.0.shared.read(GossipCore::local)

@@ -2,6 +2,7 @@
 
 use super::peer::{Peer, Swim};
 use super::{GossipCore, Timer};
+use crate::limits::LAG_STEPS_SHORT;
 use crate::wire::packet::{COMPOUND_OVERHEAD, PART_OVERHEAD, PARTS_MAX, encode_compound};
 use crate::wire::serf::SerfMessage;
 use crate::wire::swim::Message;
@@ -53,7 +54,7 @@ impl GossipCore {
         }
         if !self.queues_empty() {
             self.gossip_armed = true;
-            self.arm(self.timing.gossip_interval, Timer::Gossip);
+            self.arm(self.timing.gossip_interval + self.lag.of(LAG_STEPS_SHORT), Timer::Gossip);
         }
     }
 

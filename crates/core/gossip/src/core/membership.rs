@@ -2,7 +2,7 @@
 
 use super::peer::{Peer, Swim, same_id};
 use super::{GossipCore, Lifecycle, Timer};
-use crate::limits::{INCARNATION_JUMP_MAX, MEMBERS_MAX, REJOIN_NOTICES_MAX};
+use crate::limits::{INCARNATION_JUMP_MAX, LAG_STEPS_SUSPICION, MEMBERS_MAX, REJOIN_NOTICES_MAX};
 use crate::member::PoolEvent;
 use crate::suspicion::Suspicion;
 use crate::wire::packet::encode_compound;
@@ -228,7 +228,9 @@ impl GossipCore {
             let wanted = (self.timing.suspicion_mult as usize).saturating_sub(2);
             let wanted = if members.saturating_sub(2) < wanted { 0 } else { wanted };
             let min = self.timing.suspicion_min(members);
-            let max = min * self.timing.suspicion_max_mult;
+            let (max, lag) =
+                (min * self.timing.suspicion_max_mult, self.lag.of(LAG_STEPS_SUSPICION));
+            let (min, max) = (min + lag, max + lag);
             peer.incarnation = suspect.incarnation;
             peer.suspicion = Some(Box::new(Suspicion::new(now, &suspect.from, wanted, min, max)));
             peer.set_swim(Swim::Suspect, now);

@@ -36,6 +36,7 @@ use crate::broadcast::{BroadcastId, BroadcastQueue};
 use crate::coordinate::{Coordinate, Position};
 use crate::event_buffer::{EventBuffer, QueryBuffer};
 use crate::intents::RecentIntents;
+use crate::lag::Lag;
 use crate::lamport::LamportClock;
 use crate::limits::{
     META_BYTES_MAX, QUERIES_MAX, QUERY_BYTES_MAX, STALL_MIN, USER_EVENT_BYTES_MAX,
@@ -221,6 +222,7 @@ pub struct GossipCore {
     probe_at: usize,
     sequence: u32,
     awareness: Awareness,
+    lag: Lag,
     position: Position,
     clocks: Clocks,
     queues: Queues,
@@ -280,6 +282,7 @@ impl GossipCore {
             probe_at: 0,
             sequence: 0,
             awareness: Awareness::new(config.timing.awareness_max),
+            lag: Lag::default(),
             position: Position::default(),
             clocks: Clocks {
                 member: LamportClock::new(),
@@ -370,6 +373,9 @@ impl GossipCore {
     /// Handles all deadlines up to `now`.
     pub fn on_timer(&mut self, now: Time) {
         self.now = self.now.max(now);
+        if let Some(at) = self.next_deadline().filter(|at| *at <= now) {
+            self.lag.observe(now - at);
+        }
         while let Some((at, timer)) = self.timers.first().cloned() {
             if at > now {
                 break;
@@ -416,6 +422,16 @@ impl GossipCore {
             self.snapshot = Arc::new(self.peers.values().map(Peer::member).collect());
         }
         self.snapshot.clone()
+    }
+
+    /// Returns the number of members, without making their list.
+    pub fn member_count(&self) -> usize {
+        self.peers.len()
+    }
+
+    /// Returns the numbers of queued intents, events and queries.
+    pub fn queue_lengths(&self) -> [usize; 3] {
+        [&self.queues.intents, &self.queues.events, &self.queues.queries].map(|queue| queue.len())
     }
 
     /// Returns the member with this name.

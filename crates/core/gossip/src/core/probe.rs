@@ -6,7 +6,7 @@ use super::peer::Swim;
 use super::streams::StreamPurpose;
 use super::{GossipCore, Timer};
 use crate::coordinate::Coordinate;
-use crate::limits::RELAYS_MAX;
+use crate::limits::{LAG_STEPS_PROBE, LAG_STEPS_SHORT, RELAYS_MAX};
 use crate::time::Time;
 use crate::wire::swim::{Ack, FailureReport, IndirectPing, Message, Ping};
 use rand::seq::SliceRandom;
@@ -64,7 +64,9 @@ impl GossipCore {
         let Some(peer) = self.peers.get(&name) else { return };
         let (to, swim, incarnation) = (peer.addr, peer.swim, peer.incarnation);
         let seq = self.next_sequence();
-        let end = self.now + self.awareness.scale(self.timing.probe_interval);
+        let end = self.now
+            + self.awareness.scale(self.timing.probe_interval)
+            + self.lag.of(LAG_STEPS_PROBE);
         let mut messages = vec![Message::Ping(Ping { seq, node: name.to_string() })];
         if swim == Swim::Suspect {
             // Send the suspicion to the suspect first, so that it can refute it with its ack.
@@ -86,7 +88,8 @@ impl GossipCore {
             stream_answered: false,
         });
         self.send(to, &messages);
-        let timeout = self.timing.probe_timeout.min(end - self.now);
+        let timeout =
+            (self.timing.probe_timeout + self.lag.of(LAG_STEPS_SHORT)).min(end - self.now);
         self.arm(timeout, Timer::ProbeTimeout(seq));
         self.timers.insert((end, Timer::ProbeEnd(seq)));
     }
@@ -202,7 +205,7 @@ impl GossipCore {
         self.relays
             .insert(seq, Relay { requester: from, requester_seq: ping.seq, nack: ping.nack });
         self.send(ping.target, &[Message::Ping(Ping { seq, node: ping.node.clone() })]);
-        self.arm(self.timing.probe_timeout, Timer::Relay(seq));
+        self.arm(self.timing.probe_timeout + self.lag.of(LAG_STEPS_SHORT), Timer::Relay(seq));
     }
 
     pub(super) fn relay_silent(&mut self, seq: u32) {

@@ -67,3 +67,23 @@ fn a_node_that_stalls_again_and_again_declares_nobody_failed() {
     }
     assert_eq!(node.members().iter().filter(|member| member.status == Status::Failed).count(), 3);
 }
+
+#[test]
+fn a_node_whose_timers_are_late_sends_less_and_waits_longer() {
+    // Returns the datagrams in the first 20 s, and the time of the first failure.
+    let run = |late_ms: u64| {
+        let (mut node, mut sent) = (joined(30), 0);
+        loop {
+            let now = node.next_deadline().unwrap() + std::time::Duration::from_millis(late_ms);
+            node.on_timer(now);
+            let datagrams =
+                node.drain().iter().filter(|it| matches!(it, Output::Datagram { .. })).count();
+            sent += if now < Time::ZERO + seconds(20) { datagrams } else { 0 };
+            if node.members().iter().any(|member| member.status == Status::Failed) {
+                return (sent, now - Time::ZERO);
+            }
+        }
+    };
+    let (quiet, busy) = (run(1), run(300));
+    assert!(busy.0 < quiet.0 * 2 / 3 && busy.1 > quiet.1 + seconds(5), "{quiet:?} {busy:?}");
+}
