@@ -86,16 +86,22 @@ impl Cluster {
         self.has_acls
     }
 
-    /// Starts a client agent with further arguments, without waiting.
+    /// Starts one of many client agents, with further arguments and without waiting. It has the
+    /// lowest priority, because each server would otherwise get only a thousandth of the machine.
     ///
     /// # Errors
     /// Fails when the program cannot be started.
-    pub fn start_client(&self, more: &[String]) -> Result<Program> {
+    pub fn start_background_client(&self, more: &[String]) -> Result<Program> {
         let address = random_address();
+        let priority = ["-n".to_owned(), "19".to_owned(), self.path.display().to_string()];
+        let arguments = [&priority[..], &self.client_arguments(address), more].concat();
+        Program::start(Start { path: "nice".into(), ..self.how(arguments) }, address)
+    }
+
+    fn client_arguments(&self, address: std::net::IpAddr) -> Vec<String> {
         let mut arguments = self.arguments(address);
         arguments.extend(self.servers.iter().map(|server| format!("-retry-join={}", server.ip)));
-        arguments.extend_from_slice(more);
-        Program::start(self.how(arguments), address)
+        arguments
     }
 
     /// Starts a client agent and waits until it has joined and responds.
@@ -103,7 +109,8 @@ impl Cluster {
     /// # Errors
     /// As for [`Cluster::start`].
     pub async fn client(&self) -> Result<Program> {
-        let mut client = self.start_client(&[])?;
+        let address = random_address();
+        let mut client = Program::start(self.how(self.client_arguments(address)), address)?;
         client.wait_until("PUT", "/v1/kv/bench/ready").await?;
         Ok(client)
     }

@@ -26,6 +26,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 const KILLED_PART: usize = 20;
 /// Interval at which the catalog is read.
 const POLL: Duration = Duration::from_secs(1);
+/// Approximate interval of the progress messages.
+const PROGRESS_SECONDS: u64 = 10;
 
 pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let mut metrics = Vec::new();
@@ -38,7 +40,7 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
         .collect();
     let (started, mut agents) = (Instant::now(), Vec::new());
     for _ in 0..settings.agents {
-        agents.push(cluster.start_client(&services)?);
+        agents.push(cluster.start_background_client(&services)?);
         tokio::time::sleep(START_INTERVAL).await;
     }
     note("all healthy after", Unit::Seconds, settle(cluster, agents.len(), started).await?);
@@ -91,6 +93,9 @@ async fn settle(cluster: &Cluster, wanted: usize, started: Instant) -> Result<f6
         let found = healthy(cluster).await;
         if found == Some(wanted) {
             return Ok(started.elapsed().as_secs_f64());
+        }
+        if started.elapsed().as_secs().is_multiple_of(PROGRESS_SECONDS) {
+            eprintln!("      {} of {wanted} agents are healthy", found.unwrap_or(0));
         }
         if started.elapsed() > SETTLE_MAX {
             bail!("{} of {wanted} agents are healthy after {SETTLE_MAX:?}", found.unwrap_or(0));
