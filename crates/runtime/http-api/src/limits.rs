@@ -24,6 +24,10 @@ pub const CONNECTIONS_MAX: usize = 20_000;
 pub const HTTP2_STREAMS_MAX: u32 = 1000;
 /// Maximum size of the unread request bodies of one HTTP/2 connection, in bytes.
 pub const HTTP2_CONNECTION_WINDOW: u32 = 256 * 1024;
+/// Maximum number of refusals that wait to be sent on one HTTP/2 connection; with more, it is closed.
+pub const HTTP2_REFUSALS_MAX: usize = 16;
+/// Time for checking the token of an HTTP/2 request whose address has reached its limit.
+pub const HTTP2_TRUST_WAIT: Duration = Duration::from_secs(2);
 /// Memory of an HTTP/2 request without its head and body, in bytes.
 pub const HTTP2_REQUEST_BYTES: usize = 16 * 1024;
 /// Timeout for a request head and for idle connections. It is greater than the 90 seconds after

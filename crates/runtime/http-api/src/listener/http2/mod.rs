@@ -1,12 +1,12 @@
 //! HTTP/2 (RFC 9113), with which one connection carries all watches of a client.
 //!
 //! Each request of an unauthenticated caller takes a part of the connection limit of its address,
-//! according to the memory that it can hold. So HTTP/2 gives such a caller no more memory than
-//! HTTP/1.1 does.
+//! according to the memory that it and its response can hold. Beyond the limit, it is refused, and
+//! a connection that keeps sending such requests is closed.
 
 mod raw_path;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,18 +17,22 @@ use backend::connection_limit::{ConnectionPermit, PARTS_PER_CONNECTION};
 use budget::Trust;
 use budget::limits::REQUEST_BYTES_MAX;
 use bytes::Bytes;
+use futures::FutureExt as _;
 use http::{Request, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::Server;
 use crate::limits::{
-    HEAD_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_REQUEST_BYTES, HTTP2_STREAMS_MAX,
+    HEAD_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_REFUSALS_MAX, HTTP2_REQUEST_BYTES,
+    HTTP2_STREAMS_MAX, HTTP2_TRUST_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
 };
 use crate::sockets::Wire;
 
@@ -49,16 +53,23 @@ impl Server {
         // Each request holds a receiver, and changes the value when it starts.
         let activity = watch::Sender::new(());
         let (server, requests) = (Arc::clone(self), activity.clone());
+        let refusals = Arc::new(Semaphore::new(HTTP2_REFUSALS_MAX));
+        let flooded = CancellationToken::new();
+        let shared = Arc::new(Connection { peer, refusals, flooded: flooded.clone() });
         let service = service_fn(move |request| {
             let (server, active) = (Arc::clone(&server), requests.subscribe());
             requests.send_replace(());
-            async move { server.handle_stream(request, peer, active).await }
+            let shared = Arc::clone(&shared);
+            async move { server.handle_stream(request, &shared, active).await }
         });
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
             .keep_alive_interval(self.waits.head)
             .max_concurrent_streams(HTTP2_STREAMS_MAX)
+            // A client may cancel all of its requests at once.
+            .max_pending_accept_reset_streams(HTTP2_STREAMS_MAX as usize)
+            .max_send_buf_size(PART_BYTES)
             .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
             .max_header_list_size(u32::try_from(self.head_bytes()).unwrap_or(u32::MAX));
         let stream = TokioIo::new(raw_path::escaping(stream, received));
@@ -71,10 +82,12 @@ impl Server {
         };
         let result = tokio::select! {
             result = &mut connection => result,
+            () = flooded.cancelled() => Ok(()),
             () = closing => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     result = connection => result,
+                    () = flooded.cancelled() => Ok(()),
                     // The client does not confirm the shutdown, or does not read its responses.
                     () = self.idle(&activity) => Ok(()),
                 }
@@ -100,48 +113,102 @@ impl Server {
     async fn handle_stream(
         &self,
         request: Request<Incoming>,
-        peer: Option<SocketAddr>,
+        connection: &Connection,
         active: watch::Receiver<()>,
     ) -> Result<Response<Holding>, Elapsed> {
-        let mut held = Held { _active: active, permit: None };
-        if let Some(address) = peer.as_ref().map(SocketAddr::ip) {
-            held.permit = self.permit(&request, address);
-            if held.permit.is_none() {
-                let text = "Your IP is issuing too many concurrent requests without a valid token, \
-                            please rate limit your calls\n";
-                return Ok(held.until_sent((StatusCode::TOO_MANY_REQUESTS, text).into_response()));
-            }
-        }
+        let mut held = Held { _active: active, permits: Vec::new(), _refusal: None };
+        let peer = connection.peer;
         let trust = (self.trust)(request.uri(), request.headers());
-        let mut response = pin!(self.handle(request.map(|body| Body::new(Complete(body))), peer));
+        // Unix sockets have no limit.
+        let trust = async { peer.is_none() || trust.await == Trust::Authenticated }.shared();
+        let is_trusted = || timeout(HTTP2_TRUST_WAIT, trust.clone()).map(|it| it == Ok(true));
+        let take = |parts| self.limiter.take_parts(peer?.ip(), parts);
+        match take(request_parts(&request)) {
+            Some(permit) => held.permits.push(permit),
+            None if is_trusted().await => {}
+            None => return Ok(connection.refuse(held)),
+        }
+        let request = request.map(|body| Body::new(Complete(Body::new(body))));
+        let mut response = pin!(self.handle(request, peer));
         let response = tokio::select! {
             biased;
-            response = &mut response => response,
-            Trust::Authenticated = trust => {
-                held.permit = None;
-                response.await
+            response = &mut response => response?,
+            true = trust.clone() => {
+                held.permits.clear();
+                response.await?
             }
         };
-        Ok(held.until_sent(response?))
+        let parts = response_parts(&response);
+        if parts > 0 && !held.permits.is_empty() {
+            match take(parts) {
+                Some(permit) => held.permits.push(permit),
+                None if is_trusted().await => {}
+                // Such a caller can only read and log in, so the response can be dropped.
+                None => return Ok(connection.refuse(held)),
+            }
+        }
+        Ok(held.until_sent(response))
     }
+}
 
-    /// Takes the part of the limit that a request needs.
-    fn permit(&self, request: &Request<Incoming>, address: IpAddr) -> Option<ConnectionPermit> {
-        let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
-        let authority = request.uri().authority().map_or(0, |authority| authority.as_str().len());
-        // A field costs 32 bytes more than its text (RFC 9113, section 6.5.2).
-        let fields = request.headers().iter();
-        let fields: usize =
-            fields.map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
-        let body = if request.body().is_end_stream() { 0 } else { REQUEST_BYTES_MAX };
-        let bytes = HTTP2_REQUEST_BYTES + target + authority + fields + body;
-        self.limiter.take_parts(address, bytes.div_ceil(PART_BYTES))
+/// Returns the parts of the limit that a request needs.
+fn request_parts(request: &Request<Incoming>) -> usize {
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let authority = request.uri().authority().map_or(0, |authority| authority.as_str().len());
+    // A field costs 32 bytes more than its text (RFC 9113, section 6.5.2).
+    let fields = request.headers().iter();
+    let fields: usize = fields.map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
+    let body = if request.body().is_end_stream() { 0 } else { REQUEST_BYTES_MAX };
+    (HTTP2_REQUEST_BYTES + target + authority + fields + body).div_ceil(PART_BYTES)
+}
+
+/// Returns the further parts that a response needs. With HTTP/1.1, a connection holds one response
+/// of any size.
+fn response_parts(response: &Response) -> usize {
+    let bytes = response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
+    bytes.map_or(PARTS_PER_CONNECTION, |bytes| (bytes / PART_BYTES).min(4 * PARTS_PER_CONNECTION))
+}
+
+/// State that the requests of a connection share.
+struct Connection {
+    peer: Option<SocketAddr>,
+    /// Refusals that are not sent yet.
+    refusals: Arc<Semaphore>,
+    /// Closes the connection.
+    flooded: CancellationToken,
+}
+
+impl Connection {
+    fn refuse(&self, held: Held) -> Response<Holding> {
+        let refusal = Arc::clone(&self.refusals).try_acquire_owned().ok();
+        if refusal.is_none() {
+            self.flooded.cancel();
+        }
+        let text = "Your IP is issuing too many concurrent requests without a valid token, \
+                    please rate limit your calls\n";
+        Held { _refusal: refusal, ..held }
+            .until_sent((StatusCode::TOO_MANY_REQUESTS, text).into_response())
     }
 }
 
 /// Request body that fails unless the client has sent all of it. The HTTP library ends a body
 /// without an error after a reset with `NO_ERROR`, and the first part of a value would be stored.
-struct Complete(Incoming);
+struct Complete(Body);
+
+impl Drop for Complete {
+    /// Discards the rest of a refused upload. Otherwise the stream is reset, and curl 7.88 loses
+    /// the response with the reason.
+    fn drop(&mut self) {
+        if self.0.is_end_stream() {
+            return;
+        }
+        let mut rest = Limited::new(std::mem::take(&mut self.0), LINGER_BYTES_MAX);
+        let discard = async move { while let Some(Ok(_)) = rest.frame().await {} };
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(timeout(LINGER_WAIT, discard));
+        }
+    }
+}
 
 impl hyper::body::Body for Complete {
     type Data = Bytes;
@@ -170,7 +237,8 @@ impl hyper::body::Body for Complete {
 struct Held {
     /// Keeps the connection from being idle.
     _active: watch::Receiver<()>,
-    permit: Option<ConnectionPermit>,
+    permits: Vec<ConnectionPermit>,
+    _refusal: Option<OwnedSemaphorePermit>,
 }
 
 impl Held {

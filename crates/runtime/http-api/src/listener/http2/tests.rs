@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::routing::get;
 use h2::client::{ResponseFuture, SendRequest};
-use http_body_util::BodyExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -64,6 +63,7 @@ async fn requests_of_unauthenticated_callers_count_toward_the_connection_limit()
         assert_eq!(events.recv().await, Some("reached"));
     }
     assert_eq!(status(&client, "/ok", ANONYMOUS).await, 429);
+    assert_eq!(status(&client, "/ok", TRUSTED).await, 200);
     watches.pop();
     assert_eq!(events.recv().await, Some("dropped"));
     let large = "x".repeat(PART_BYTES);
@@ -120,4 +120,20 @@ async fn the_body_of_a_canceled_request_is_not_taken_as_complete() {
         }
         assert_eq!(events.recv().await, Some(expected));
     }
+}
+
+#[tokio::test]
+async fn large_responses_count_by_their_size_and_unread_refusals_close_the_connection() {
+    let large = || async { vec![0; 4 * PART_BYTES] };
+    let running = start(ok_router().route("/large", get(large)), 2, WAITS);
+    let (client, connection) = open(running.address, 0).await;
+    let (mut unread, mut statuses) = (Vec::new(), Vec::new());
+    for _ in 0..=HTTP2_REFUSALS_MAX {
+        let response = send(&client, "/large", ANONYMOUS).await.await.expect("a response");
+        statuses.push(response.status().as_u16());
+        unread.push(response);
+    }
+    assert_eq!(statuses[..3], [200, 429, 429]);
+    let _last = send(&client, "/large", ANONYMOUS).await;
+    connection.await.expect("closed");
 }
