@@ -142,6 +142,7 @@ fn escapes_do_not_get_around_a_denied_pattern_or_a_replaced_prefix() {
     for (path, wanted) in [
         ("/users/1%3Adelete", "403"),
         ("/users/1%40delete", "403"),
+        ("/time/12%3A00", "200 api /time/12%3A00"),
         ("/img../admin", "400"),
         ("/a%20b%2Bc", "200 api /a%20b%2Bc"),
     ] {
@@ -248,4 +249,28 @@ fn the_path_of_a_check_is_only_exposed_to_the_agent_and_the_own_host() {
     let rendered = configuration(&agent, "api-sidecar-proxy");
     assert_eq!(rendered.matches("\"filter_chain_match\"").count(), 2, "{rendered}");
     assert!(rendered.contains(&format!("\"address_prefix\":\"{address}\"")), "{rendered}");
+}
+
+#[test]
+fn routes_and_logs_that_envoy_rejects_leave_the_other_services_of_a_gateway() {
+    // Only Envoy knows these two limits.
+    let logs = json!({"Enabled": true, "TextFormat": "%UNKNOWN%"});
+    let route =
+        json!({"Match": {"HTTP": {"QueryParam": [{"Name": "n".repeat(1025), "Present": true}]}}});
+    let services = json!([{"Name": "api"}, {"Name": "evil"}]);
+    let listeners = json!([{"Port": 8080, "Protocol": "http", "Services": services}]);
+    let edge = Edge::start(
+        "ingress",
+        &[
+            entry(
+                "proxy-defaults",
+                "global",
+                json!({"Config": {"protocol": "http"}, "AccessLogs": logs}),
+            ),
+            entry("service-router", "evil", json!({"Routes": [route]})),
+            entry("ingress-gateway", EDGE, json!({"Listeners": listeners})),
+        ],
+    );
+    edge.until("http://evil.ingress.consul:8080/", &[], "the routes of this host are invalid 503");
+    edge.until("http://api.ingress.consul:8080/", &[], "api / 200");
 }

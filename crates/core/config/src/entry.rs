@@ -15,8 +15,12 @@ const COMMON_FIELDS: [&str; 5] = ["Kind", "Name", "CreateIndex", "ModifyIndex", 
 
 /// Fields that protect a service, in entries that also have others. An unknown key in one of them,
 /// or with a similar name, is an error.
-const PROTECTIVE_FIELDS: [&str; 13] = [
+const PROTECTIVE_FIELDS: [&str; 17] = [
     "Match",
+    "HTTP",
+    "PathExact",
+    "PathPrefix",
+    "PathRegex",
     "Protocol",
     "Config",
     "UpstreamConfig",

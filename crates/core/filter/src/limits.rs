@@ -36,8 +36,8 @@ pub const REGEX_ALPHABET_WORK_MAX: usize = 64 * 1024;
 /// Maximum product of nested repetition counts in RE2.
 pub const RE2_REPETITIONS_MAX: u64 = 1000;
 
-/// Maximum estimated size of an expression for Envoy. RE2 has memory for several times as much.
-pub const RE2_INSTRUCTIONS_MAX: u64 = 150_000;
+/// Maximum estimated size of an expression for Envoy. RE2 has memory for about 700,000.
+pub const RE2_INSTRUCTIONS_MAX: u64 = 500_000;
 
 /// Maximum number of characters in a class whose members count as named.
 pub const RE2_SPELLED_CLASS_MAX: usize = 80;

@@ -38,3 +38,23 @@ pub(crate) fn access_logs(settings: &AccessLogs) -> Json {
     };
     json!([logger])
 }
+
+/// Returns a listener without its access logs; `None` unless Envoy could reject these, for a
+/// variable that it does not know or a file that it cannot open.
+pub(crate) fn without_logs(settings: &AccessLogs, listener: &Json) -> Option<Json> {
+    fn remove(value: &mut Json) {
+        match value {
+            Json::Array(items) => items.iter_mut().for_each(remove),
+            Json::Object(fields) => {
+                fields.shift_remove("access_log");
+                fields.values_mut().for_each(remove);
+            }
+            _ => {}
+        }
+    }
+    let texts = [&settings.path, &settings.json_format, &settings.text_format];
+    let is_custom = settings.enabled && texts.iter().any(|text| !text.is_empty());
+    let mut listener = is_custom.then(|| listener.clone())?;
+    remove(&mut listener);
+    Some(listener)
+}

@@ -20,7 +20,7 @@ use crate::envoy::{
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 
 use crate::inputs::InputKey;
-use crate::intentions::HTTP_FILTER;
+use crate::intentions::{HTTP_FILTER, is_host};
 use crate::paths::{PathRule, query_spellings};
 use crate::snapshot::Snapshot;
 use crate::{jwt, routes};
@@ -302,7 +302,8 @@ fn other_spellings(http: &HttpMatch) -> Option<Rule> {
         .then(|| Rule { rank, route: routes::ambiguous(routes::matcher(&others)) })
 }
 
-/// Returns the condition that also matches one of several values, which Envoy joins with commas.
+/// Returns the condition that also matches one of several values, which Envoy joins with commas,
+/// and a host in any case and with a port.
 fn repeated_header(header: &HeaderMatch) -> HeaderMatch {
     let HeaderMatch { name, present: _, exact, prefix, suffix, regex, invert } = header;
     let value = match [exact, prefix, suffix].map(|text| literal_pattern(text)) {
@@ -313,7 +314,10 @@ fn repeated_header(header: &HeaderMatch) -> HeaderMatch {
         _ if !regex.is_empty() => regex.clone(),
         _ => return header.clone(),
     };
-    let regex = format!(r"(?:\C*, *)?(?:{value})(?: *,\C*)?");
+    let regex = match is_host(name) {
+        true => format!(r"(?i:{value})\.*(?::\C*)?"),
+        false => format!(r"(?:\C*, *)?(?:{value})(?: *,\C*)?"),
+    };
     HeaderMatch { name: name.clone(), regex, ..HeaderMatch::default() }
 }
 

@@ -295,7 +295,8 @@ fn header_rule(header: &HeaderPermission, allows: bool) -> Json {
     if header.invert && !allows { json!({"not_rule": rule(&plain)}) } else { rule(header) }
 }
 
-fn is_host(header: &str) -> bool {
+/// Returns whether a name is that of the header `Host`.
+pub(crate) fn is_host(header: &str) -> bool {
     header.eq_ignore_ascii_case("host") || header.eq_ignore_ascii_case(AUTHORITY)
 }
 

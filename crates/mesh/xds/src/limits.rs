@@ -59,3 +59,5 @@ pub(crate) const RING_SIZE_MAX: u64 = 8 << 20;
 pub(crate) const SERVER_NAME_MAX: usize = 255;
 /// Largest sum of the weights of a route. Envoy accepts 32 bits.
 pub(crate) const WEIGHTS_MAX: f64 = 1e9;
+/// Number of groups into which the hosts of a gateway are divided to find those that Envoy rejects.
+pub(crate) const HOST_GROUPS_MAX: usize = 16;

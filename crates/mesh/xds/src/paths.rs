@@ -48,6 +48,15 @@ pub(crate) fn query_spellings(
     format!(r"{REST}\?(?:{REST}[&;])?{found}")
 }
 
+/// Returns the directories with which all matches of a pattern start.
+fn start(pattern: &str) -> &str {
+    let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
+    let rest = pattern.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "/-_".contains(c));
+    let literal = &pattern[..pattern.len() - rest.len()];
+    // An operator may apply to the last character, and an alternative can start with anything.
+    literal.rsplit_once('/').filter(|_| !rest.contains('|')).map_or("", |(start, _)| start)
+}
+
 /// Returns the pattern of paths that escape a character which a pattern names, such as `:`.
 fn escapes(pattern: &str) -> Option<String> {
     let Some(named) = filter::re2::named_characters(pattern) else { return Some("%".to_owned()) };
@@ -120,7 +129,7 @@ impl<'a> PathRule<'a> {
             Self::Exact(path) => Some(format!("{}{PARAMETERS}", spellings(path))),
             Self::Prefix(prefix) => Some(format!("{}{REST}", spellings(prefix))),
             Self::Pattern(pattern) => Some(match escapes(pattern) {
-                Some(escapes) => format!("{AMBIGUOUS}|{REST}{escapes}{REST}"),
+                Some(escapes) => format!("{AMBIGUOUS}|{}{REST}{escapes}{REST}", start(pattern)),
                 None => AMBIGUOUS.to_owned(),
             }),
         }

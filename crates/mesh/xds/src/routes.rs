@@ -11,9 +11,10 @@ use serde_json::json;
 
 use crate::clusters::{self, cluster_of};
 
-use crate::envoy::literal_pattern;
+use crate::envoy::{list, literal_pattern};
 use crate::gateway::{self, Traffic};
 use crate::intentions::{header_matcher, method_matcher};
+use crate::limits::HOST_GROUPS_MAX;
 use crate::paths::{PathRule, dot_segment, traversal};
 
 use crate::snapshot::{Role, Snapshot, Upstream};
@@ -63,6 +64,23 @@ fn of_gateway(listener: gateway::GatewayListener) -> Option<(String, Json)> {
     // A `Host` header has the port, unless it is that of the protocol.
     let routes = json!({"name": listener.name, "virtual_hosts": hosts, "ignore_port_in_host_matching": true});
     Some((listener.name, routes))
+}
+
+/// Returns what a gateway tries, in order, if Envoy rejects its routes: the routes with one group
+/// of hosts closed, and finally none. So the routes of one service cannot close all others. A closed
+/// host keeps its names, because its requests must not get the routes for other hosts.
+pub(crate) fn replacements(name: &str, routes: &Json) -> Vec<Json> {
+    let groups = list(routes, "virtual_hosts").len().min(HOST_GROUPS_MAX);
+    let closed = response(&HttpMatch::default(), 503, "the routes of this host are invalid");
+    let without = |group: usize| {
+        let mut routes = routes.clone();
+        let hosts = routes["virtual_hosts"].as_array_mut().into_iter().flatten();
+        for host in hosts.skip(group).step_by(groups) {
+            *host = json!({"name": host["name"], "domains": host["domains"], "routes": [closed]});
+        }
+        routes
+    };
+    (0..groups).map(without).chain([json!({"name": name})]).collect()
 }
 
 /// Returns routes that apply to all hosts.

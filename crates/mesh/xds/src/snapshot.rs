@@ -544,29 +544,44 @@ impl<'a> Snapshot<'a> {
     }
 
     fn encode(&self, kind: Kind, name: &str, document: &Json) -> Result<Resource, EncodeError> {
-        let on_rejection = match self.on_rejection(kind, document) {
+        let last = self.on_rejection(kind, document);
+        let replacements = match (kind, &last) {
             // Envoy keeps routes that are removed.
-            OnRejection::Remove if kind == Kind::Routes => OnRejection::Replace(Box::new(
-                Resource::new(kind, name, &serde_json::json!({"name": name}))?,
-            )),
-            other => other,
+            (Kind::Routes, OnRejection::Remove) => routes::replacements(name, document),
+            (Kind::Listener, _) => {
+                Vec::from_iter(access_log::without_logs(&self.settings.proxy.access_logs, document))
+            }
+            _ => Vec::new(),
         };
-        Ok(Resource { on_rejection, ..Resource::new(kind, name, document)? })
+        with_replacements(kind, name, document, (&replacements, last))
     }
 
     /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy
     /// refuses all callers.
     fn encode_filter(&self, filter: &IntentionFilter) -> Result<Resource, EncodeError> {
-        let encode = |document: &Json, on_rejection| {
-            Resource::new(Kind::Filter, &filter.name, document)
-                .map(|resource| Resource { on_rejection, ..resource })
-        };
-        let mut on_rejection = OnRejection::Remove;
-        for replacement in filter.replacements(&self.trust_domain).iter().rev() {
-            on_rejection = OnRejection::Replace(Box::new(encode(replacement, on_rejection)?));
-        }
-        encode(&filter.document(&self.trust_domain), on_rejection)
+        let document = filter.document(&self.trust_domain);
+        let replacements = filter.replacements(&self.trust_domain);
+        with_replacements(
+            Kind::Filter,
+            &filter.name,
+            &document,
+            (&replacements, OnRejection::Remove),
+        )
     }
+}
+
+/// Encodes a resource with what Envoy gets, in order, if it rejects the previous one.
+fn with_replacements(
+    kind: Kind,
+    name: &str,
+    document: &Json,
+    (replacements, mut on_rejection): (&[Json], OnRejection),
+) -> Result<Resource, EncodeError> {
+    for replacement in replacements.iter().rev() {
+        let resource = Resource { on_rejection, ..Resource::new(kind, name, replacement)? };
+        on_rejection = OnRejection::Replace(Box::new(resource));
+    }
+    Ok(Resource { on_rejection, ..Resource::new(kind, name, document)? })
 }
 
 fn is_query(upstream: &model::Upstream) -> bool {

@@ -7,7 +7,7 @@
 use crate::Json;
 
 /// Variables without an argument.
-const VARIABLES: [&str; 31] = [
+const VARIABLES: [&str; 32] = [
     "BYTES_RECEIVED",
     "BYTES_SENT",
     "CONNECTION_ID",
@@ -36,6 +36,7 @@ const VARIABLES: [&str; 31] = [
     "RESPONSE_FLAGS",
     "START_TIME",
     "STREAM_ID",
+    "TRACE_ID",
     "UPSTREAM_CLUSTER",
     "UPSTREAM_HOST",
     "UPSTREAM_REMOTE_ADDRESS",

@@ -17,7 +17,9 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
         | EntryKind::ApiGateway
         | EntryKind::HttpRoute
         | EntryKind::TcpRoute => fields.retain(|name, _| !matches!(&**name, "Meta" | "Subsets")),
-        EntryKind::ServiceDefaults => fields.retain(|name, _| name == "RateLimits"),
+        EntryKind::ServiceDefaults => {
+            fields.retain(|name, _| matches!(&**name, "RateLimits" | "ExternalSNI"))
+        }
         _ => return Ok(()),
     }
     fields.iter().try_for_each(|(name, value)| check_value(name, value))
