@@ -118,8 +118,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("node-proxy", &["client", "model", "proxy"]),
-    ("xds-server", &["acl", "backend", "budget", "local", "model", "rpc", "server", "xds"]),
-    ("local", &["backend", "client", "model", "serf", "server", "stored-file"]),
+    ("xds-server", &["acl", "backend", "budget", "grpc", "local", "model", "rpc", "server", "xds"]),
+    ("local", &["backend", "client", "grpc", "model", "serf", "server", "stored-file"]),
     (
         "server-runtime",
         &[
@@ -188,7 +188,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "telemetry",
         ],
     ),
-    ("load", &["xds"]),
+    ("load", &["grpc", "xds"]),
     ("proxy", &["budget", "client", "connect-ca", "model"]),
     (
         "server",
@@ -242,6 +242,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("fault-injection", &[]),
     ("filter", &[]),
     ("gossip", &[]),
+    ("grpc", &[]),
     ("hcl", &[]),
     ("jwt", &[]),
     ("lenient", &[]),

@@ -82,7 +82,7 @@ impl Shared {
             });
             let paths = exposed
                 .filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
-            Ok((service, paths.collect()))
+            Ok::<_, Status>((service, paths.collect()))
         })?;
         self.proxy(located(service, &self.local.node()), exposed_checks)
     }

@@ -1,15 +1,14 @@
 //! gRPC client for etcd with the two measured requests: `Put` and a linearizable `Range`.
 //!
-//! The messages have two fields each and are encoded here. An etcd client library would add a code
+//! The messages have at most two fields and are defined here. An etcd client library would add a code
 //! generator and as many dependencies as the rest of this crate. Clients share connections, as in
 //! etcd's own benchmark.
 
 use std::net::SocketAddr;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
 use h2::client::SendRequest;
-use http::Request;
 use tokio::net::TcpStream;
 
 use crate::Client;
@@ -62,34 +61,21 @@ impl EtcdCall {
         }
     }
 
-    /// Encodes the message with its gRPC header: a byte for "not compressed" and the length.
-    fn encode(&self) -> Bytes {
-        let mut message = BytesMut::new();
-        match self {
-            Self::Put { key, value } => {
-                put_bytes(&mut message, 1, key.as_bytes());
-                put_bytes(&mut message, 2, value);
-            }
-            Self::Get { key } => put_bytes(&mut message, 1, key.as_bytes()),
-        }
-        let mut framed = BytesMut::with_capacity(message.len() + 5);
-        framed.put_u8(0);
-        framed.put_u32(message.len() as u32);
-        framed.put(message);
-        framed.freeze()
+    fn encode(self) -> Bytes {
+        grpc::encode(&match self {
+            Self::Put { key, value } => KeyValue { key, value },
+            Self::Get { key } => KeyValue { key, value: Vec::new() },
+        })
     }
 }
 
-/// Encodes a protobuf field of wire type 2: number, length, bytes.
-fn put_bytes(out: &mut BytesMut, field: u8, bytes: &[u8]) {
-    out.put_u8(field << 3 | 2);
-    let mut length = bytes.len();
-    while length > 0x7f {
-        out.put_u8(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.put_u8(length as u8);
-    out.put_slice(bytes);
+/// A `PutRequest`. Without a value, it is also a `RangeRequest` for one key.
+#[derive(prost::Message)]
+struct KeyValue {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
 }
 
 /// Client that creates each request with a function.
@@ -108,10 +94,8 @@ impl<F: FnMut() -> EtcdCall + Send + 'static> Etcd<F> {
 impl<F: FnMut() -> EtcdCall + Send + 'static> Client for Etcd<F> {
     async fn call(&mut self) -> Result<()> {
         let call = (self.make)();
-        let request = Request::post(format!("http://{}{}", self.channel.authority, call.path()))
-            .header("content-type", "application/grpc")
-            .header("te", "trailers")
-            .body(())?;
+        let path = call.path();
+        let request = grpc::request(&format!("http://{}{path}", self.channel.authority)).body(())?;
         let mut sender = self.channel.sender.clone().ready().await?;
         let (response, mut body) = sender.send_request(request, false)?;
         body.send_data(call.encode(), true)?;
@@ -122,11 +106,10 @@ impl<F: FnMut() -> EtcdCall + Send + 'static> Client for Etcd<F> {
             length += data.len();
             response.flow_control().release_capacity(data.len())?;
         }
-        let trailers = response.trailers().await?.context("an answer without its outcome")?;
-        if trailers.get("grpc-status").is_none_or(|status| status != "0") {
-            bail!("etcd refused {}: {trailers:?}", call.path());
-        }
-        ensure!(length > 5, "an empty answer");
+        let trailers = response.trailers().await?.filter(|it| it.contains_key(grpc::STATUS));
+        grpc::check_status(&trailers.context("the response has no status")?)
+            .with_context(|| format!("etcd refused {path}"))?;
+        ensure!(length > grpc::PREFIX_BYTES, "the response is empty");
         Ok(())
     }
 }

@@ -6,14 +6,10 @@ use std::net::SocketAddr;
 use ::xds::Kind;
 use ::xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
 use anyhow::{Context as _, Result, bail};
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use h2::{RecvStream, SendStream};
-use http::Request;
 use prost::Message as _;
 use tokio::net::TcpStream;
-
-/// Flag and length before each message.
-const PREFIX_BYTES: usize = 5;
 
 /// Discovery stream with its own connection.
 pub struct ProxyStream {
@@ -39,15 +35,13 @@ impl ProxyStream {
         });
         let path =
             "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
-        let request = Request::post(format!("http://{agent}{path}"))
-            .header("content-type", "application/grpc")
-            .header("te", "trailers")
+        let request = grpc::request(&format!("http://{agent}{path}"))
             .header("x-consul-token", token)
             .body(())?;
         let (response, requests) = client.ready().await?.send_request(request, false)?;
         let node = Node { id: proxy.to_owned(), ..Node::default() };
         let response = response.await?;
-        refuse_status(response.headers())?;
+        grpc::check_status(response.headers())?;
         let (responses, buffer, subscribed) =
             (response.into_body(), BytesMut::new(), BTreeSet::new());
         Ok(Self { node: Some(node), requests, responses, buffer, subscribed })
@@ -59,11 +53,7 @@ impl ProxyStream {
     /// Fails when the connection is gone.
     pub fn send(&mut self, request: DeltaDiscoveryRequest) -> Result<()> {
         let request = DeltaDiscoveryRequest { node: self.node.take(), ..request };
-        let mut frame = BytesMut::with_capacity(PREFIX_BYTES + request.encoded_len());
-        frame.put_u8(0);
-        frame.put_u32(request.encoded_len() as u32);
-        request.encode(&mut frame)?;
-        Ok(self.requests.send_data(frame.freeze(), false)?)
+        Ok(self.requests.send_data(grpc::encode(&request), false)?)
     }
 
     /// Subscribes to resources; to all of a kind without names.
@@ -86,7 +76,7 @@ impl ProxyStream {
     /// Fails when the agent ends the stream; the text has its reason.
     pub async fn next(&mut self) -> Result<DeltaDiscoveryResponse> {
         loop {
-            if let Some(message) = self.take_message() {
+            if let Some(message) = grpc::take_message(&mut self.buffer, usize::MAX)? {
                 let response = DeltaDiscoveryResponse::decode(message)?;
                 self.send(DeltaDiscoveryRequest {
                     type_url: response.type_url.clone(),
@@ -101,32 +91,12 @@ impl ProxyStream {
                     .trailers()
                     .await?
                     .context("the stream ended without a status")?;
-                refuse_status(&trailers)?;
+                grpc::check_status(&trailers)?;
                 bail!("the agent ended the stream");
             };
             let data = data?;
             self.buffer.extend_from_slice(&data);
             self.responses.flow_control().release_capacity(data.len())?;
         }
-    }
-
-    fn take_message(&mut self) -> Option<Bytes> {
-        let [_, a, b, c, d] = *self.buffer.first_chunk::<PREFIX_BYTES>()?;
-        let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        if self.buffer.len() < PREFIX_BYTES + length {
-            return None;
-        }
-        self.buffer.advance(PREFIX_BYTES);
-        Some(self.buffer.split_to(length).freeze())
-    }
-}
-
-/// Fails with the reason if the headers have a status other than success.
-fn refuse_status(headers: &http::HeaderMap) -> Result<()> {
-    let text =
-        |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    match text("grpc-status") {
-        "" | "0" => Ok(()),
-        status => bail!("status {status}: {}", text("grpc-message")),
     }
 }

@@ -1,14 +1,11 @@
 //! gRPC checks: call `grpc.health.v1.Health/Check`; only SERVING passes.
-//!
-//! The request and the response are small protobuf messages and are encoded here, which avoids a
-//! dependency on a gRPC library.
 
 use bytes::{Bytes, BytesMut};
 use client::dial::{CheckTls, split};
 use h2::client::SendRequest;
-use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Request};
 use model::Status;
+use prost::Message;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Outcome;
@@ -41,6 +38,22 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+/// `grpc.health.v1.HealthCheckRequest`.
+#[derive(Message)]
+struct HealthCheckRequest {
+    /// Name of the service; empty for the whole server.
+    #[prost(string, tag = "1")]
+    service: String,
+}
+
+/// `grpc.health.v1.HealthCheckResponse`.
+#[derive(Message)]
+struct HealthCheckResponse {
+    /// Index in [`STATES`].
+    #[prost(uint64, tag = "1")]
+    status: u64,
+}
+
 /// Runs the check once.
 pub async fn run(probe: &GrpcProbe, tls: &CheckTls) -> Outcome {
     let target = &probe.target;
@@ -63,44 +76,45 @@ fn unavailable(reason: &str) -> String {
     format!("rpc error: code = Unavailable desc = {reason}")
 }
 
+fn closed(error: impl std::fmt::Display) -> String {
+    unavailable(&format!("connection closed: {error}"))
+}
+
+/// Connects and returns the serving state. Errors use the wording of Go's gRPC client.
 async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, String> {
     let (address, service) = probe.target.split_once('/').unwrap_or((&probe.target, ""));
-    let dialled = |reason: String| {
+    let dial_error = |reason: String| {
         let reason =
             if reason.starts_with("address ") { format!("dial tcp: {reason}") } else { reason };
         unavailable(&format!(
             "connection error: desc = \"transport: Error while dialing {reason}\""
         ))
     };
-    let (host, port) = split(address).map_err(dialled)?;
-    let stream = tls.connect(host, port, probe.tls.as_ref(), true).await.map_err(dialled)?;
+    let (host, port) = split(address).map_err(dial_error)?;
+    let stream = tls.connect(host, port, probe.tls.as_ref(), true).await.map_err(dial_error)?;
     let mut builder = h2::client::Builder::new();
     builder.max_header_list_size(HEADER_BYTES_MAX).enable_push(false);
-    let closed = |error: h2::Error| unavailable(&format!("connection closed: {error}"));
     let (sender, connection) = builder.handshake(stream).await.map_err(closed)?;
     let _driver = AbortOnDropHandle::new(tokio::spawn(async move {
         // The request reports the error.
         let _ = connection.await;
     }));
     let scheme = if probe.tls.is_some() { "https" } else { "http" };
-    let request = Request::post(format!("{scheme}://{address}/grpc.health.v1.Health/Check"))
-        .header(CONTENT_TYPE, "application/grpc")
-        .header("te", "trailers")
+    let request = grpc::request(&format!("{scheme}://{address}/grpc.health.v1.Health/Check"))
         .header("user-agent", "Consul Health Check")
         .body(())
         .map_err(|error| unavailable(&error.to_string()))?;
-    exchange(sender, request, question(service)).await
+    exchange(sender, request, &HealthCheckRequest { service: service.to_owned() }).await
 }
 
 async fn exchange(
     sender: SendRequest<Bytes>,
     request: Request<()>,
-    question: Bytes,
+    message: &HealthCheckRequest,
 ) -> Result<u64, String> {
-    let closed = |error: h2::Error| unavailable(&format!("connection closed: {error}"));
     let mut sender = sender.ready().await.map_err(closed)?;
     let (response, mut body) = sender.send_request(request, false).map_err(closed)?;
-    body.send_data(question, true).map_err(closed)?;
+    body.send_data(grpc::encode(message), true).map_err(closed)?;
     let response = response.await.map_err(closed)?;
     if response.status() != 200 {
         let code = response.status().as_u16();
@@ -108,8 +122,7 @@ async fn exchange(
             "rpc error: code = Unknown desc = the server answered with HTTP status {code}"
         ));
     }
-    // A response without a message has its status in the headers.
-    refusal(response.headers())?;
+    check_status(response.headers())?;
     let mut body = response.into_body();
     let mut reply = BytesMut::new();
     while let Some(data) = body.data().await {
@@ -123,111 +136,24 @@ async fn exchange(
         reply.extend_from_slice(&data);
     }
     if let Some(trailers) = body.trailers().await.map_err(closed)? {
-        refusal(&trailers)?;
+        check_status(&trailers)?;
     }
     let malformed = "rpc error: code = Internal desc = the answer is not a HealthCheckResponse";
-    answer_state(&reply).ok_or_else(|| malformed.to_owned())
+    serving_state(reply).ok_or_else(|| malformed.to_owned())
 }
 
 /// Returns the error in headers or trailers.
-fn refusal(headers: &HeaderMap) -> Result<(), String> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    match text("grpc-status") {
-        None | Some("0") => Ok(()),
-        Some(code) => {
-            let code = code
-                .parse::<usize>()
-                .ok()
-                .and_then(|code| CODES.get(code))
-                .copied()
-                .unwrap_or("Unknown");
-            let message = text("grpc-message").unwrap_or_default();
-            Err(format!("rpc error: code = {code} desc = {}", unescape(message)))
-        }
-    }
+fn check_status(headers: &HeaderMap) -> Result<(), String> {
+    grpc::check_status(headers).map_err(|grpc::CallError { code, message }| {
+        format!("rpc error: code = {} desc = {message}", CODES.get(code).unwrap_or(&"Unknown"))
+    })
 }
 
-/// Decodes a percent-encoded message. Malformed sequences are kept.
-fn unescape(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut plain = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let escaped = (bytes[at] == b'%').then(|| text.get(at + 1..at + 3)).flatten();
-        match escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                plain.push(byte);
-                at += 3;
-            }
-            None => {
-                plain.push(bytes[at]);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&plain).into_owned()
-}
-
-/// Encodes a `HealthCheckRequest`: the service name as field 1, with the gRPC header (not
-/// compressed, length).
-fn question(service: &str) -> Bytes {
-    let mut message = Vec::new();
-    if !service.is_empty() {
-        message.push(0x0a);
-        let mut length = service.len();
-        while length >= 0x80 {
-            message.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        message.push(length as u8);
-        message.extend_from_slice(service.as_bytes());
-    }
-    let mut framed = vec![0];
-    framed.extend_from_slice(&(message.len() as u32).to_be_bytes());
-    framed.extend_from_slice(&message);
-    Bytes::from(framed)
-}
-
-/// Decodes the state in a `HealthCheckResponse` with its gRPC header: field 1, or 0 if absent.
-/// Returns `None` if the message is malformed.
-fn answer_state(framed: &[u8]) -> Option<u64> {
-    let (head, mut message) = framed.split_at_checked(5)?;
-    if head[0] != 0 || u32::from_be_bytes(head[1..].try_into().ok()?) as usize != message.len() {
-        return None;
-    }
-    let mut state = 0;
-    while !message.is_empty() {
-        let tag = varint(&mut message)?;
-        match tag & 7 {
-            0 => {
-                let value = varint(&mut message)?;
-                if tag >> 3 == 1 {
-                    state = value;
-                }
-            }
-            1 => message = message.get(8..)?,
-            2 => {
-                let length = usize::try_from(varint(&mut message)?).ok()?;
-                message = message.get(length..)?;
-            }
-            5 => message = message.get(4..)?,
-            _ => return None,
-        }
-    }
-    Some(state)
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (first, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u64::from(first & 0x7f) << shift;
-        if first & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
+/// Decodes the state in a response body. Returns `None` unless the body is exactly one valid message.
+fn serving_state(mut body: BytesMut) -> Option<u64> {
+    let message = grpc::take_message(&mut body, RESPONSE_BYTES_MAX).ok()??;
+    let response = HealthCheckResponse::decode(message).ok()?;
+    body.is_empty().then_some(response.status)
 }
 
 #[cfg(test)]
@@ -235,39 +161,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_are_framed_protobuf() {
-        assert_eq!(&question("")[..], [0, 0, 0, 0, 0]);
-        assert_eq!(&question("ab")[..], [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
-        assert_eq!(&question(&"x".repeat(200))[..9], [0, 0, 0, 0, 203, 0x0a, 0xc8, 1, b'x']);
-    }
-
-    #[test]
-    fn answers_are_read_and_anything_else_is_not() {
-        assert_eq!(answer_state(&[0, 0, 0, 0, 2, 8, 1]), Some(1));
-        assert_eq!(answer_state(&[0, 0, 0, 0, 0]), Some(0));
-        assert_eq!(
-            answer_state(&[0, 0, 0, 0, 7, 0x12, 1, b'x', 8, 2, 0x18, 0]),
-            Some(2),
-            "unknown fields are skipped"
-        );
-        for wrong in
-            [&[][..], &[0, 0], &[1, 0, 0, 0, 2, 8, 1], &[0, 0, 0, 0, 9, 8, 1], &[0, 0, 0, 0, 1, 8]]
-        {
-            assert_eq!(answer_state(wrong), None, "{wrong:?}");
+    fn only_a_single_valid_message_has_a_state() {
+        let state = |bytes: &[u8]| serving_state(bytes.into());
+        assert_eq!(state(&[0, 0, 0, 0, 2, 8, 1]), Some(1));
+        assert_eq!(state(&[0, 0, 0, 0, 0]), Some(0));
+        let unknown_fields = [0, 0, 0, 0, 7, 0x12, 1, b'x', 8, 2, 0x18, 0];
+        assert_eq!(state(&unknown_fields), Some(2));
+        for wrong in [
+            &[][..],
+            &[0, 0],
+            &[1, 0, 0, 0, 2, 8, 1],
+            &[0, 0, 0, 0, 9, 8, 1],
+            &[0, 0, 0, 0, 1, 8],
+            &[0, 0, 0, 0, 2, 8, 1, 0],
+        ] {
+            assert_eq!(state(wrong), None, "{wrong:?}");
         }
-    }
-
-    #[test]
-    fn messages_are_unescaped() {
-        assert_eq!(unescape("a%20b%"), "a b%");
-        assert_eq!(unescape("%zz%41"), "%zzA");
     }
 
     proptest::proptest! {
         #[test]
-        fn no_response_causes_a_panic(bytes in proptest::collection::vec(0u8.., 0..40), text in "\\PC*") {
-            let _ = answer_state(&bytes);
-            let _ = unescape(&text);
+        fn no_response_causes_a_panic(bytes in proptest::collection::vec(0u8.., 0..40)) {
+            let _ = serving_state(bytes[..].into());
         }
     }
 }
