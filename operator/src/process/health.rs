@@ -22,7 +22,7 @@ pub async fn serve(address: &str, metrics: Arc<Metrics>) -> Result<()> {
         })?;
     let series = move || {
         let text = metrics.text();
-        async move { ([("content-type", "text/plain; version=0.0.4")], text) }
+        async move { ([("content-type", model::prometheus::CONTENT_TYPE)], text) }
     };
     let router =
         Router::new().route("/healthz", get(|| async { "ok\n" })).route("/metrics", get(series));

@@ -1,9 +1,10 @@
 //! Metrics of the operator, in the Prometheus text format.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use model::prometheus::MetricsText;
 
 /// Maximum number of time series; further labels are counted as `other`.
 const LABELS_MAX: usize = 64;
@@ -64,17 +65,15 @@ impl Metrics {
     /// Returns all metrics in the text format.
     pub fn text(&self) -> String {
         let series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut text = String::new();
+        let mut text = MetricsText::default();
         for (name, kind, help) in METRICS {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+            text.family(name, kind, Some(help));
             for ((_, label), value) in series.iter().filter(|((of, _), _)| of == name) {
-                let label =
-                    if label.is_empty() { String::new() } else { format!("{{kind=\"{label}\"}}") };
-                let _ = writeln!(text, "{name}{label} {value}");
+                let label = (!label.is_empty()).then_some(("kind", label.as_str()));
+                text.sample(name, label.as_slice(), value);
             }
         }
-        text
+        text.finish()
     }
 }
 

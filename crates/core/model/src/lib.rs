@@ -39,6 +39,7 @@ mod operator;
 mod peering;
 mod port;
 mod prepared_query;
+pub mod prometheus;
 pub mod protection;
 mod proxy;
 mod quote;

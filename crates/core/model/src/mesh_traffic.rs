@@ -2,7 +2,8 @@
 //! their metrics.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+
+use crate::prometheus::MetricsText;
 
 /// Connections of a caller.
 const CALLS: &str = "concord_mesh_connections_total";
@@ -32,24 +33,20 @@ impl MeshTraffic {
     /// Returns the metrics in the text format of Prometheus.
     #[must_use]
     pub fn to_metrics(&self) -> String {
-        let mut text = format!("# TYPE {CALLS} counter\n");
-        // Writing to a string does not fail.
+        let mut text = MetricsText::default();
+        text.family(CALLS, "counter", None);
         for ((source, destination), calls) in &self.calls {
             for (result, count) in [("allowed", calls.allowed), ("denied", calls.denied)] {
-                let _ = writeln!(
-                    text,
-                    "{CALLS}{{source={source:?},destination={destination:?},result=\"{result}\"}} {count}"
-                );
+                let labels =
+                    [("source", &**source), ("destination", destination), ("result", result)];
+                text.sample(CALLS, &labels, count);
             }
         }
-        let _ = writeln!(text, "# TYPE {OUTSIDE} gauge");
+        text.family(OUTSIDE, "gauge", None);
         for ((address, destination), count) in &self.outside {
-            let _ = writeln!(
-                text,
-                "{OUTSIDE}{{source={address:?},destination={destination:?}}} {count}"
-            );
+            text.sample(OUTSIDE, &[("source", address), ("destination", destination)], count);
         }
-        text
+        text.finish()
     }
 
     /// Adds the metrics of a node proxy to those of others.

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::fmt::Write as _;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -18,6 +17,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use model::MeshTraffic;
+use model::prometheus::{self, MetricsText};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -25,9 +25,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::accept::accept;
 use crate::limits::HANDSHAKE_TIMEOUT;
-
-/// Format of the response: <https://prometheus.io/docs/instrumenting/exposition_formats/>.
-const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Counters of one listener.
 #[derive(Debug, Default)]
@@ -139,17 +136,18 @@ impl Metrics {
     #[must_use]
     pub fn text(&self) -> String {
         let all = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut text = String::new();
-        let mut write = |families: &[Family], labels: fn(&Purpose) -> Option<String>| {
+        let mut text = MetricsText::default();
+        let mut write = |families: &[Family], labels: fn(&Purpose) -> Option<Labels<'_>>| {
             for (name, kind, value) in families {
-                // Writing to a string does not fail.
-                let _ = writeln!(text, "# TYPE {name} {kind}");
+                text.family(name, kind, None);
                 for ((service, purpose), counters) in all.iter() {
                     let Some(labels) = labels(purpose) else { continue };
-                    let value = value(counters).load(Relaxed);
-                    let _ = writeln!(
-                        text,
-                        "{name}{{local_cluster={service:?},consul_source_service={service:?},{labels}}} {value}"
+                    let source =
+                        [("local_cluster", &**service), ("consul_source_service", service)];
+                    text.sample(
+                        name,
+                        &[&source, &labels[..]].concat(),
+                        value(counters).load(Relaxed),
                     );
                 }
             }
@@ -157,28 +155,34 @@ impl Metrics {
         write(&LISTENER_FAMILIES, |purpose| Some(listener_labels(purpose)));
         write(&CLUSTER_FAMILIES, |purpose| Some(cluster_labels(purpose)));
         write(&INTENTION_FAMILIES, |purpose| {
-            (*purpose == Purpose::Public).then(|| "envoy_rbac_prefix=\"connect_authz\"".to_owned())
+            (*purpose == Purpose::Public).then(|| vec![("envoy_rbac_prefix", "connect_authz")])
         });
-        text + &self.traffic.lock().unwrap_or_else(PoisonError::into_inner).to_metrics()
+        text.finish() + &self.traffic.lock().unwrap_or_else(PoisonError::into_inner).to_metrics()
     }
 }
 
-fn listener_labels(purpose: &Purpose) -> String {
+/// Names and values of labels.
+type Labels<'a> = Vec<(&'static str, &'a str)>;
+
+fn listener_labels(purpose: &Purpose) -> Labels<'_> {
     match purpose {
-        Purpose::Public => "envoy_tcp_prefix=\"public_listener\"".to_owned(),
-        Purpose::Upstream { service, datacenter } => format!(
-            "consul_upstream_service={service:?},consul_upstream_datacenter={datacenter:?},envoy_tcp_prefix=\"upstream\""
-        ),
+        Purpose::Public => vec![("envoy_tcp_prefix", "public_listener")],
+        Purpose::Upstream { service, datacenter } => vec![
+            ("consul_upstream_service", service),
+            ("consul_upstream_datacenter", datacenter),
+            ("envoy_tcp_prefix", "upstream"),
+        ],
     }
 }
 
-fn cluster_labels(purpose: &Purpose) -> String {
+fn cluster_labels(purpose: &Purpose) -> Labels<'_> {
     match purpose {
-        Purpose::Public => "envoy_cluster_name=\"local_app\"".to_owned(),
-        Purpose::Upstream { service, datacenter } => format!(
-            "consul_destination_service={service:?},consul_destination_datacenter={datacenter:?},\
-             envoy_cluster_name={service:?}"
-        ),
+        Purpose::Public => vec![("envoy_cluster_name", "local_app")],
+        Purpose::Upstream { service, datacenter } => vec![
+            ("consul_destination_service", service),
+            ("consul_destination_datacenter", datacenter),
+            ("envoy_cluster_name", service),
+        ],
     }
 }
 
@@ -188,7 +192,7 @@ pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: Cancellatio
         let (metrics, stop) = (Arc::clone(&metrics), stop.clone());
         async move {
             let reply = service_fn(|_: Request<Incoming>| {
-                let response = Response::builder().header(CONTENT_TYPE, TEXT_FORMAT);
+                let response = Response::builder().header(CONTENT_TYPE, prometheus::CONTENT_TYPE);
                 let body = Full::new(Bytes::from(metrics.text()));
                 async { Ok::<_, Infallible>(response.body(body).unwrap_or_default()) }
             });

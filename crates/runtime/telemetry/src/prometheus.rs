@@ -3,22 +3,21 @@
 //! Samples are exported as summaries: the quantiles cover the last seconds, sum and count
 //! everything since the start.
 
-use std::fmt::Write as _;
 use std::time::SystemTime;
+
+pub use model::prometheus::CONTENT_TYPE;
+use model::prometheus::MetricsText;
 
 use super::limits::INTERVAL;
 use super::registry::Registry;
 use super::series::{Kind, interval_of};
-
-/// Value of the `Content-Type` header.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 const QUANTILES: [(f64, &str); 3] = [(0.5, "0.5"), (0.9, "0.9"), (0.99, "0.99")];
 
 /// Returns the metrics as text. Series without new values during the retention time are omitted.
 #[must_use]
 pub fn text(registry: &Registry, now: SystemTime) -> String {
-    let mut out = String::new();
+    let mut out = MetricsText::default();
     let mut last = String::new();
     let oldest =
         interval_of(now).saturating_sub(registry.retention().as_secs() / INTERVAL.as_secs() + 1);
@@ -52,42 +51,34 @@ pub fn text(registry: &Registry, now: SystemTime) -> String {
         head(&mut out, &mut last, &name, kind);
         line(&mut out, &name, &gauge.labels, None, gauge.value);
     }
-    out
+    out.finish()
 }
 
-fn head(out: &mut String, last: &mut String, name: &str, kind: &str) {
+/// Begins a metric, unless the `last` series had the same name.
+fn head(out: &mut MetricsText, last: &mut String, name: &str, kind: &str) {
     if last != name {
-        // Writing to a string cannot fail.
-        let _ = writeln!(out, "# HELP {name} {name}\n# TYPE {name} {kind}");
+        out.family(name, kind, Some(name));
         name.clone_into(last);
     }
 }
 
 fn line(
-    out: &mut String,
+    out: &mut MetricsText,
     name: &str,
     labels: &[(&'static str, String)],
     quantile: Option<&str>,
     value: f64,
 ) {
-    let mut pairs: Vec<String> = labels
-        .iter()
-        .map(|(key, value)| format!("{}=\"{}\"", metric_name(key), escaped(value)))
-        .collect();
-    pairs.extend(quantile.map(|quantile| format!("quantile=\"{quantile}\"")));
-    let braces = if pairs.is_empty() { String::new() } else { format!("{{{}}}", pairs.join(",")) };
-    // Writing to a string cannot fail.
-    let _ = writeln!(out, "{name}{braces} {value}");
+    let keys: Vec<_> = labels.iter().map(|(key, _)| metric_name(key)).collect();
+    let labels = keys.iter().zip(labels).map(|(key, (_, value))| (key.as_str(), value.as_str()));
+    let labels: Vec<_> = labels.chain(quantile.map(|quantile| ("quantile", quantile))).collect();
+    out.sample(name, &labels, value);
 }
 
 /// Replaces all characters except letters, digits, `_` and `:` with `_`.
 fn metric_name(name: &str) -> String {
     let good = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
     name.chars().map(|c| if good(c) { c } else { '_' }).collect()
-}
-
-fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]
