@@ -6,18 +6,22 @@ use ring::signature::{
     self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
 use serde_json::Value;
+use x509_parser::der_parser::Oid;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
+use x509_parser::public_key::RSAPublicKey;
+use yasna::models::ObjectIdentifier;
 
 use crate::algorithm::Algorithm;
-use crate::der::{self, Reader, without_zeros};
 use crate::error::JwtError;
 use crate::limits::{KEYS_MAX, RSA_BITS_MIN};
 use crate::token::Unverified;
 
-const RSA_ID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
-const EC_ID: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
-const P256_ID: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
-const P384_ID: &[u8] = &[0x2b, 0x81, 4, 0, 0x22];
-const ED25519_ID: &[u8] = &[0x2b, 0x65, 0x70];
+// Object identifiers of algorithms and curves (RFC 3279, RFC 5480, RFC 8410).
+const RSA_ID: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
+const EC_ID: &[u64] = &[1, 2, 840, 10_045, 2, 1];
+const P256_ID: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
+const P384_ID: &[u64] = &[1, 3, 132, 0, 34];
+const ED25519_ID: &[u64] = &[1, 3, 101, 112];
 
 /// Public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,33 +71,42 @@ impl PublicKey {
         let none = || JwtError::Key(NONE.to_owned());
         let (label, bytes) = pem(text).ok_or_else(none)?;
         let info = match label {
-            "PUBLIC KEY" => Some(bytes.as_slice()),
-            "CERTIFICATE" => info_of_certificate(&bytes),
+            "PUBLIC KEY" => SubjectPublicKeyInfo::from_der(&bytes).ok().map(|(_, info)| info),
+            "CERTIFICATE" => {
+                X509Certificate::from_der(&bytes).ok().map(|(_, it)| it.tbs_certificate.subject_pki)
+            }
             _ => None,
         };
-        let key = info.and_then(key_of_info).ok_or_else(none)?;
+        let key = info.as_ref().and_then(key_of_info).ok_or_else(none)?;
         key.if_strong()
     }
 
     /// Returns the key as a PEM file, which [`Self::from_pem`] reads.
     #[must_use]
     pub fn to_pem(&self) -> String {
-        let object = |id: &[u8]| der::element(der::OBJECT_ID, id);
-        let (algorithm, key) = match self {
+        let (algorithm, curve, key) = match self {
             Self::Rsa(n, e) => {
-                let numbers = [der::integer(n), der::integer(e)].concat();
-                (
-                    [object(RSA_ID), der::element(der::NULL, &[])].concat(),
-                    der::element(der::SEQUENCE, &numbers),
-                )
+                let numbers = der_sequence(|numbers| {
+                    numbers.next().write_bigint_bytes(n, true);
+                    numbers.next().write_bigint_bytes(e, true);
+                });
+                (RSA_ID, None, numbers)
             }
-            Self::P256(point) => ([object(EC_ID), object(P256_ID)].concat(), point.clone()),
-            Self::P384(point) => ([object(EC_ID), object(P384_ID)].concat(), point.clone()),
-            Self::Ed25519(key) => (object(ED25519_ID), key.clone()),
+            Self::P256(point) => (EC_ID, Some(P256_ID), point.clone()),
+            Self::P384(point) => (EC_ID, Some(P384_ID), point.clone()),
+            Self::Ed25519(key) => (ED25519_ID, None, key.clone()),
         };
-        let key = der::element(der::BIT_STRING, &[&[0], &key[..]].concat());
-        let info =
-            der::element(der::SEQUENCE, &[der::element(der::SEQUENCE, &algorithm), key].concat());
+        let info = der_sequence(|info| {
+            info.next().write_sequence(|identifier| {
+                for id in std::iter::once(algorithm).chain(curve) {
+                    identifier.next().write_oid(&ObjectIdentifier::from_slice(id));
+                }
+                if algorithm == RSA_ID {
+                    identifier.next().write_null();
+                }
+            });
+            info.next().write_bitvec_bytes(&key, key.len() * 8);
+        });
         let text = STANDARD.encode(info);
         let lines: Vec<&str> =
             (0..text.len()).step_by(64).map(|at| &text[at..text.len().min(at + 64)]).collect();
@@ -123,10 +136,7 @@ impl PublicKey {
             (x.len() == size && y.len() == size).then(|| [&[4], &x[..], &y[..]].concat())
         };
         let key = match (text("kty"), text("crv")) {
-            ("RSA", _) => Self::Rsa(
-                without_zeros(&bytes("n")?).to_vec(),
-                without_zeros(&bytes("e")?).to_vec(),
-            ),
+            ("RSA", _) => Self::Rsa(without_zeros(&bytes("n")?), without_zeros(&bytes("e")?)),
             ("EC", "P-256") => Self::P256(point(32)?),
             ("EC", "P-384") => Self::P384(point(48)?),
             ("OKP", "Ed25519") => Self::Ed25519(bytes("x").filter(|x| x.len() == 32)?),
@@ -145,42 +155,35 @@ fn pem(text: &str) -> Option<(&str, Vec<u8>)> {
     Some((label, STANDARD.decode(body).ok()?))
 }
 
-/// Returns the `SubjectPublicKeyInfo` of a certificate (RFC 5280). It follows the version, serial
-/// number, algorithm, issuer, validity and subject.
-fn info_of_certificate(bytes: &[u8]) -> Option<&[u8]> {
-    const EXPLICIT_VERSION: u8 = 0xa0;
-    let mut signed = Reader(Reader(Reader(bytes).take(der::SEQUENCE)?).take(der::SEQUENCE)?);
-    let mut skip = 4;
-    if signed.any()?.0 == EXPLICIT_VERSION {
-        skip += 1;
-    }
-    for _ in 0..skip {
-        signed.any()?;
-    }
-    let start = signed.0;
-    let (tag, _) = signed.any()?;
-    (tag == der::SEQUENCE).then(|| &start[..start.len() - signed.0.len()])
+/// Encodes a DER sequence with the elements that `write` adds.
+fn der_sequence(write: impl FnOnce(&mut yasna::DERWriterSeq<'_>)) -> Vec<u8> {
+    yasna::construct_der(|writer| writer.write_sequence(write))
 }
 
-/// Parses a `SubjectPublicKeyInfo` (RFC 5280).
-fn key_of_info(bytes: &[u8]) -> Option<PublicKey> {
-    let mut info = Reader(Reader(bytes).take(der::SEQUENCE)?);
-    let mut algorithm = Reader(info.take(der::SEQUENCE)?);
-    let (unused, key) = info.take(der::BIT_STRING)?.split_first()?;
-    if *unused != 0 {
+/// Returns a big-endian number without its leading zeros.
+fn without_zeros(number: &[u8]) -> Vec<u8> {
+    number.iter().copied().skip_while(|byte| *byte == 0).collect()
+}
+
+/// Returns the key in a `SubjectPublicKeyInfo` (RFC 5280) if it is supported.
+fn key_of_info(info: &SubjectPublicKeyInfo<'_>) -> Option<PublicKey> {
+    let is = |id: &Oid<'_>, arcs| Oid::from(arcs).is_ok_and(|known| known == *id);
+    let algorithm = &info.algorithm.algorithm;
+    let curve = info.algorithm.parameters.as_ref().and_then(|it| it.as_oid().ok());
+    let is_on = |id| is(algorithm, EC_ID) && curve.as_ref().is_some_and(|curve| is(curve, id));
+    if info.subject_public_key.unused_bits != 0 {
         return None;
     }
-    match algorithm.take(der::OBJECT_ID)? {
-        RSA_ID => {
-            let mut numbers = Reader(Reader(key).take(der::SEQUENCE)?);
-            Some(PublicKey::Rsa(numbers.integer()?.to_vec(), numbers.integer()?.to_vec()))
+    match &*info.subject_public_key.data {
+        key if is(algorithm, RSA_ID) => {
+            let (_, key) = RSAPublicKey::from_der(key).ok()?;
+            Some(PublicKey::Rsa(without_zeros(key.modulus), without_zeros(key.exponent)))
         }
-        EC_ID => match (algorithm.take(der::OBJECT_ID)?, key) {
-            (P256_ID, [4, point @ ..]) if point.len() == 64 => Some(PublicKey::P256(key.to_vec())),
-            (P384_ID, [4, point @ ..]) if point.len() == 96 => Some(PublicKey::P384(key.to_vec())),
-            _ => None,
-        },
-        ED25519_ID => (key.len() == 32).then(|| PublicKey::Ed25519(key.to_vec())),
+        key @ [4, ..] if is_on(P256_ID) && key.len() == 65 => Some(PublicKey::P256(key.to_vec())),
+        key @ [4, ..] if is_on(P384_ID) && key.len() == 97 => Some(PublicKey::P384(key.to_vec())),
+        key if is(algorithm, ED25519_ID) && key.len() == 32 => {
+            Some(PublicKey::Ed25519(key.to_vec()))
+        }
         _ => None,
     }
 }
