@@ -12,15 +12,14 @@ use http::header::{
 };
 use http::{HeaderMap, Method, Request, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use model::Json;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::dial::{Wire, dial_http};
+use crate::http1::send_once;
 use crate::proxy::{Proxies, basic_authorization};
 
 /// Maximum size of a response body in bytes.
@@ -209,18 +208,7 @@ pub async fn exchange(
     } else {
         Box::new(stream)
     };
-    let mut builder = hyper::client::conn::http1::Builder::new();
-    builder.max_buf_size(HEAD_BYTES_MAX);
-    let (mut sender, connection) = builder
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error: hyper::Error| error.to_string())?;
-    let _driver = AbortOnDropHandle::new(tokio::spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::trace!(target: "agent::acl", %error, "connection to an issuer failed");
-        }
-    }));
-    let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+    let (response, _driver) = send_once(stream, request, Some(HEAD_BYTES_MAX)).await?;
     let (head, body) = response.into_parts();
     let body = Limited::new(body, bytes_max).collect().await;
     let body = body.map_err(|error| {

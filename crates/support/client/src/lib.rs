@@ -15,6 +15,7 @@ mod document;
 mod error;
 pub mod fetch;
 mod health;
+pub mod http1;
 mod keyring;
 mod kv;
 mod lock;

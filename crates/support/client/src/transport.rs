@@ -10,7 +10,6 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use hyper_util::rt::TokioIo;
 use model::{Token, format_duration};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -490,14 +489,9 @@ impl Call<'_> {
             url: self.url(),
             cause,
         })?;
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(wire))
-            .await
-            .map_err(|error| self.broken(&connection_error_text(&error)))?;
-        // The task ends when the sender is dropped or the agent closes the connection. The pending
-        // request reports the error.
-        tokio::spawn(async move {
-            let _ = connection.await;
-        });
+        let connected = crate::http1::handshake(wire, None).await;
+        let (sender, _task) =
+            connected.map_err(|error| self.broken(&connection_error_text(&error)))?;
         Ok(sender)
     }
 

@@ -8,18 +8,17 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use client::aws_signature::{Credentials, Signed, Stamp, authorization, escape};
 use client::dial::{CheckTls, TlsChoice};
+use client::http1::{Driver, send_once};
 use client::tls::TlsSettings;
 use http::response::Parts;
 use http::{Method, Request, StatusCode, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper_util::rt::TokioIo;
 use model::digest::sha256;
 use model::hex;
 use ring::digest::{Context, SHA256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::credentials::{Provider, Source};
 
@@ -291,17 +290,11 @@ impl Bucket {
         &self,
         call: &Call<'_>,
         body: Body,
-    ) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), S3Error> {
+    ) -> Result<(Parts, Incoming, Driver), S3Error> {
         let choice = TlsChoice { server_name: String::new(), skip_verify: false };
         let tls = self.is_tls.then_some(&choice);
         let (stream, proxy) =
             self.tls.connect_http(&self.host, self.port, tls).await.map_err(retryable)?;
-        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(|error| retryable(error.to_string()))?;
-        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            // The request reports connection errors.
-            let _ = connection.await;
-        }));
         let credentials = self.credentials.get().await.map_err(retryable)?;
         let mut request = self
             .build(call, body, &credentials)
@@ -309,8 +302,7 @@ impl Bucket {
         if let Some(proxy) = proxy {
             proxy.address(&mut request);
         }
-        let response =
-            sender.send_request(request).await.map_err(|error| retryable(error.to_string()))?;
+        let (response, driver) = send_once(stream, request, None).await.map_err(retryable)?;
         let (head, body) = response.into_parts();
         Ok((head, body, driver))
     }

@@ -6,16 +6,15 @@
 
 use bytes::Bytes;
 use client::dial::{Wire, dial, split};
+use client::http1::{Driver, send_once};
 use client::os_error_text;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use model::{Json, Status};
 use serde_json::json;
 use tokio::net::UnixStream;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::Outcome;
 use super::output::Tail;
@@ -103,15 +102,8 @@ impl Daemon<'_> {
         method: Method,
         path: &str,
         body: &Json,
-    ) -> Result<(Response<Incoming>, AbortOnDropHandle<()>), String> {
+    ) -> Result<(Response<Incoming>, Driver), String> {
         let stream = self.connect().await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| error.to_string())?;
-        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            // The request reports the error.
-            let _ = connection.await;
-        }));
         let bytes = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
         let request = Request::builder()
             .method(method)
@@ -120,7 +112,7 @@ impl Daemon<'_> {
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(bytes))
             .map_err(|error| error.to_string())?;
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+        let (response, driver) = send_once(stream, request, None).await?;
         if response.status().is_success() {
             return Ok((response, driver));
         }

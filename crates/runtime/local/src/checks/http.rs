@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::dial::CheckTls;
+use client::http1::{Driver, send_once};
 use client::proxy::basic_authorization;
 use flate2::write::GzDecoder;
 use http::header::{
@@ -18,10 +19,8 @@ use http::header::{
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use model::Status;
 use tokio::time::{Instant, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 use url::{Position, Url};
 
 use super::Outcome;
@@ -89,7 +88,7 @@ struct Fetched {
     /// True if the body must be decompressed: compression was requested by default, and the output
     /// must be readable.
     decompresses: bool,
-    _driver: AbortOnDropHandle<()>,
+    _driver: Driver,
 }
 
 impl Fetched {
@@ -207,18 +206,7 @@ impl Call {
         if let Some(proxy) = proxy {
             proxy.address(&mut request);
         }
-        let mut builder = hyper::client::conn::http1::Builder::new();
-        builder.max_buf_size(HEAD_BYTES_MAX);
-        let (mut sender, connection) = builder
-            .handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error: hyper::Error| error.to_string())?;
-        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::trace!(target: "agent::checks", %error, "connection of an HTTP check failed");
-            }
-        }));
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+        let (response, driver) = send_once(stream, request, Some(HEAD_BYTES_MAX)).await?;
         Ok(Fetched { response, decompresses, _driver: driver })
     }
 

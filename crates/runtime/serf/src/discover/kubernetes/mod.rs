@@ -11,12 +11,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use client::dial::dial_http;
+use client::http1::send_once;
 use client::proxy::Proxies;
 use client::tls::provider;
 use config::Provider;
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use model::Json;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
@@ -262,22 +262,18 @@ async fn send_query(api: &Api, path: &str) -> Result<Json, String> {
         .connect(name, stream)
         .await
         .map_err(|error| failed(&error))?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
-    // The task ends with the request, which also reports connection errors.
-    let connection = tokio::spawn(connection);
     let mut request = Request::get(path).header("host", host).header("accept", "application/json");
     if !api.token.is_empty() {
         request = request.header("authorization", format!("Bearer {}", api.token));
     }
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
-    let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+    let (response, _driver) =
+        send_once(stream, request, None).await.map_err(|error| failed(&error))?;
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await
         .map_err(|error| failed(&error))?;
-    connection.abort();
     let json: Json = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
     if status == StatusCode::OK {
         return Ok(json);
