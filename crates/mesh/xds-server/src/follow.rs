@@ -398,7 +398,7 @@ impl InputQuery {
 }
 
 fn unexpected() -> RequestError {
-    RequestError::new(server::request::ErrorKind::Failed, "unexpected response from the server")
+    RequestError::failed("unexpected response from the server")
 }
 
 fn mesh_health(service: &str) -> Query {

@@ -66,8 +66,7 @@ impl ParsedPermissions {
         if permissions.everything {
             return Self { caller: Ok(Caller::everything()), expires: None };
         }
-        let unreadable =
-            |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
+        let unreadable = |error: ::acl::RulesError| RequestError::failed(error.to_string());
         let caller = Caller::with_rules(&permissions.rules, &permissions.accessor, default)
             .map_err(unreadable);
         Self { caller, expires: permissions.expires }
@@ -234,8 +233,7 @@ impl AclResolver {
                 Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))),
             )) => Ok(ParsedPermissions::new(&permissions, self.0.settings.default)),
             Ok(_) => {
-                return Err(RequestError::new(
-                    ErrorKind::Failed,
+                return Err(RequestError::failed(
                     "unexpected response from the server to a token resolution",
                 ));
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use connect_ca::{DISABLED, Identity, IssuedCertificate, new_request};
 use model::{Json, Token};
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, MeshQuery, Query, ReadOptions, Request,
+    Action, Answer, Body, Cluster, Consistency, MeshQuery, Query, ReadOptions, Request,
     RequestError, Response,
 };
 
@@ -87,10 +87,12 @@ pub async fn roots(
         send_request(backend, token, Action::Read(options, Query::Mesh(MeshQuery::CaRoots)))
             .await?;
     let Response::Read(meta, Body::Rows(Answer::Document(Some(document)))) = response else {
-        return Err(failed("unexpected response from the server to a request for the CA roots"));
+        return Err(RequestError::failed(
+            "unexpected response from the server to a request for the CA roots",
+        ));
     };
     let known = read_roots(&document, meta.index);
-    if known.roots.active.is_empty() { Err(failed(DISABLED)) } else { Ok(known) }
+    if known.roots.active.is_empty() { Err(RequestError::failed(DISABLED)) } else { Ok(known) }
 }
 
 /// Parses a response of `/v1/connect/ca/roots`.
@@ -122,7 +124,9 @@ pub async fn sign(
     let Response::Json(json) =
         send_request(backend, token, Action::Cluster(Cluster::SignCertificate { request })).await?
     else {
-        return Err(failed("unexpected response from the server to a certificate request"));
+        return Err(RequestError::failed(
+            "unexpected response from the server to a certificate request",
+        ));
     };
     Signed::new(serde_json::from_slice(&json).map_err(|error| unreadable(&error))?, key)
 }
@@ -136,9 +140,5 @@ async fn send_request(
 }
 
 fn unreadable(error: &dyn std::fmt::Display) -> RequestError {
-    failed(format!("invalid certificate: {error}"))
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
+    RequestError::failed(format!("invalid certificate: {error}"))
 }

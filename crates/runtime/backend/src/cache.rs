@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::Token;
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, Request,
-    RequestError, Response,
+    Action, Answer, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError,
+    Response,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -292,10 +292,7 @@ impl Follower {
         match self.backend.call(request).await? {
             Response::Read(meta, Body::Json { json, .. }) => Ok((meta, CachedBody::Json(json))),
             Response::Read(meta, Body::Rows(rows)) => Ok((meta, CachedBody::Rows(Arc::new(rows)))),
-            _ => Err(RequestError::new(
-                ErrorKind::Failed,
-                "unexpected response from the server to a query",
-            )),
+            _ => Err(RequestError::failed("unexpected response from the server to a query")),
         }
     }
 

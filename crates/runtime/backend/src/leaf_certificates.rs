@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use connect_ca::Identity;
 use model::Token;
-use server::request::{ErrorKind, RequestError};
+use server::request::RequestError;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -92,7 +92,7 @@ impl LeafCertCache {
             match &*seen.borrow_and_update() {
                 // Its renewal has started.
                 Some(Ok(leaf)) if leaf.ends <= SystemTime::now() && is_late => {
-                    return Err(failed(
+                    return Err(RequestError::failed(
                         "the certificate has expired and is not renewed yet; try again",
                     ));
                 }
@@ -107,12 +107,14 @@ impl LeafCertCache {
             is_first = false;
             match timeout_at(deadline, seen.changed()).await {
                 Err(_) if seen.borrow().is_none() => {
-                    return Err(failed(
+                    return Err(RequestError::failed(
                         "timed out waiting for the servers to sign the certificate; try again",
                     ));
                 }
                 Ok(Err(_)) => {
-                    return Err(failed("the certificate expired from the cache; try again"));
+                    return Err(RequestError::failed(
+                        "the certificate expired from the cache; try again",
+                    ));
                 }
                 Ok(Ok(())) | Err(_) => {}
             }
@@ -167,7 +169,7 @@ impl LeafCertCache {
         }
         entries.retain(|_, entry| !entry.task.is_finished());
         if entries.len() >= ENTRIES_MAX {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "this agent reached its limit of {ENTRIES_MAX} cached certificates; use another agent"
             )));
         }
@@ -279,7 +281,7 @@ impl Renewer {
             (Some(roots), _) => roots,
             (None, Some(held)) => held.roots.clone(),
             (None, None) => {
-                return Err(failed(
+                return Err(RequestError::failed(
                     "timed out waiting for the CA roots from the servers; try again",
                 ));
             }
@@ -314,8 +316,9 @@ impl Renewer {
         // the new certificate.
         let index = signed.issued.modify_index.max(last_index + 1);
         signed.issued.modify_index = index;
-        let json = model::to_json(&signed.issued)
-            .map_err(|error| failed(format!("failed to encode the certificate: {error}")))?;
+        let json = model::to_json(&signed.issued).map_err(|error| {
+            RequestError::failed(format!("failed to encode the certificate: {error}"))
+        })?;
         let now = SystemTime::now();
         if signed.ends <= now {
             // The servers have no better certificate, and asking them without a pause would
@@ -338,10 +341,6 @@ async fn sleep_until(due: SystemTime, clock: impl Fn() -> SystemTime, wake: &Not
         // Both results only mean that the clock is read again.
         let _ = timeout(left.min(CLOCK_INTERVAL), wake.notified()).await;
     }
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use model::{ServerId, Token};
 use serde::{Deserialize, Serialize};
-use server::request::{ErrorKind, RequestError};
+use server::request::RequestError;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -115,7 +115,7 @@ impl Transfers {
             has_capacity
         });
         if !is_open {
-            return Err(failed(
+            return Err(RequestError::failed(
                 "too many snapshots are being saved or restored by this server; try again later",
             ));
         }
@@ -174,7 +174,7 @@ impl Transfers {
             open.used = Instant::now();
             Some(open.way.clone())
         });
-        way.ok_or_else(|| failed("the transfer of the snapshot is over; begin again"))
+        way.ok_or_else(|| RequestError::failed("the transfer of the snapshot is over; begin again"))
     }
 
     /// Returns the next chunk of a transfer from this server.
@@ -183,7 +183,7 @@ impl Transfers {
     /// Returns an error if the transfer does not exist or was interrupted.
     pub async fn pull(&self, number: u64) -> Result<Piece, RequestError> {
         let TransferKind::Out(pieces) = self.kind_of(number)? else {
-            return Err(failed("the transfer is a restore and cannot be read"));
+            return Err(RequestError::failed("the transfer is a restore and cannot be read"));
         };
         let piece = pieces.lock().await.recv().await;
         match piece {
@@ -191,7 +191,7 @@ impl Transfers {
             Some(Piece::End) | None => self.with(|open| open.remove(&number)),
         };
         piece.ok_or_else(|| {
-            failed("the snapshot is incomplete because the server failed to write it")
+            RequestError::failed("the snapshot is incomplete because the server failed to write it")
         })
     }
 
@@ -202,7 +202,9 @@ impl Transfers {
     /// Returns an error if the transfer does not exist or the data could not be processed.
     pub async fn push(&self, Push { transfer, piece, .. }: Push) -> Result<(), RequestError> {
         let TransferKind::In(pieces, done) = self.kind_of(transfer)? else {
-            return Err(failed("the transfer is a snapshot download and accepts no data"));
+            return Err(RequestError::failed(
+                "the transfer is a snapshot download and accepts no data",
+            ));
         };
         let is_end = piece == Piece::End;
         // The receiver may have stopped early. In this case its result explains why.
@@ -213,14 +215,10 @@ impl Transfers {
         let done = done.lock().await.take();
         self.with(|open| open.remove(&transfer));
         match done {
-            Some(done) => done.await.map_err(|error| failed(error.to_string()))?,
-            None => Err(failed("the transfer of the snapshot is over; begin again")),
+            Some(done) => done.await.map_err(|error| RequestError::failed(error.to_string()))?,
+            None => Err(RequestError::failed("the transfer of the snapshot is over; begin again")),
         }
     }
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }
 
 /// Writer that sends data in chunks. It blocks while the receiver is too slow.
@@ -290,8 +288,9 @@ mod tests {
                 let mut all = Vec::new();
                 from.read_to_end(&mut all).map(|_| all)
             });
-            let all = read.await.unwrap().map_err(|error| failed(error.to_string()))?;
-            Err(failed(format!("{} bytes", all.len())))
+            let all =
+                read.await.unwrap().map_err(|error| RequestError::failed(error.to_string()))?;
+            Err(RequestError::failed(format!("{} bytes", all.len())))
         });
         let all = all.unwrap();
         loop {

@@ -156,10 +156,7 @@ impl Alias {
 }
 
 fn unexpected() -> RequestError {
-    RequestError::new(
-        server::request::ErrorKind::Failed,
-        "the server answered something else than checks",
-    )
+    RequestError::failed("the server answered something else than checks")
 }
 
 #[cfg(test)]

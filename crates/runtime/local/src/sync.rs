@@ -120,10 +120,9 @@ async fn fetch_dump(local: &LocalAgent, call: &ServerCall) -> Result<Dump, Reque
     let request = Request { datacenter: String::new(), token: local.agent_token(), action };
     match call(request).await? {
         Response::Read(_, Body::Rows(Answer::NodeDump(dump))) => Ok(dump),
-        _ => Err(RequestError::new(
-            ErrorKind::Failed,
-            "the server answered something else than the node's records",
-        )),
+        _ => {
+            Err(RequestError::failed("the server answered something else than the node's records"))
+        }
     }
 }
 

@@ -269,6 +269,6 @@ mod tests {
         assert_eq!(decode::<EarlierError>(&sent).unwrap(), earlier);
         assert!(decode::<RequestError>(&sent).unwrap().is_not_registered);
         let received: RequestError = decode(&encode(&earlier)).unwrap();
-        assert_eq!(received, RequestError::new(ErrorKind::Failed, earlier.message));
+        assert_eq!(received, RequestError::failed(earlier.message));
     }
 }

@@ -115,7 +115,7 @@ impl Router {
         loop {
             let Some(server) = self.choose(&failed) else {
                 if failed.is_empty() {
-                    return Err(RequestError::new(ErrorKind::Failed, NO_SERVERS));
+                    return Err(RequestError::failed(NO_SERVERS));
                 }
                 failed.clear();
                 sleep(limits::HOLD_RETRY).await;
@@ -177,7 +177,7 @@ impl Router {
     /// Returns an error if no server is known.
     fn next_server(&self) -> Result<ServerId, RequestError> {
         let server = self.choose(&[]).map(|server| server.id);
-        server.ok_or_else(|| RequestError::new(ErrorKind::Failed, NO_SERVERS))
+        server.ok_or_else(|| RequestError::failed(NO_SERVERS))
     }
 
     /// Returns the connections to the servers.
@@ -233,10 +233,9 @@ impl RequestHandler for Router {
 /// Converts a failed call to the error for the client.
 pub fn to_request_error(error: &CallError) -> RequestError {
     match error {
-        CallError::NotSent(cause) => RequestError::new(
-            ErrorKind::Failed,
-            format!("rpc error getting client: failed to get conn: {cause}"),
-        ),
+        CallError::NotSent(cause) => {
+            RequestError::failed(format!("rpc error getting client: failed to get conn: {cause}"))
+        }
         CallError::Refused => RequestError::new(ErrorKind::Busy, error.to_string()).over_rpc(),
         CallError::Lost(cause) => RequestError::new(
             ErrorKind::Unknown,

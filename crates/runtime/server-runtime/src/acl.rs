@@ -34,9 +34,7 @@ impl Ready {
 }
 
 fn encode(rendered: &Json) -> Result<Response, RequestError> {
-    let wrong = |error| {
-        RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"))
-    };
+    let wrong = |error| RequestError::failed(format!("failed to encode the response: {error}"));
     Ok(Response::Json(model::to_json(rendered).map_err(wrong)?.into()))
 }
 

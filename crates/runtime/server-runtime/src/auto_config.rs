@@ -45,10 +45,6 @@ fn denied(text: impl std::fmt::Display) -> RequestError {
     RequestError::new(ErrorKind::Denied, format!("Permission denied: {text}"))
 }
 
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
-}
-
 impl AutoConfigServer {
     /// Creates the handler from the configuration. Returns `None` if this server does not accept
     /// such requests.
@@ -164,7 +160,7 @@ impl Server {
                     AgentName::new(&node, &segment).map_err(|error| denied(error.message))?,
                 );
                 if datacenter != ours {
-                    return Err(failed(format!(
+                    return Err(RequestError::failed(format!(
                         "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"
                     )));
                 }
@@ -235,10 +231,10 @@ impl Server {
             self.call_trusted(write(AclWrite::DeleteToken { accessor })).await?;
         }
         let Response::Json(json) = created else {
-            return Err(failed("unexpected response to a request for a token"));
+            return Err(RequestError::failed("unexpected response to a request for a token"));
         };
-        let created: AclToken =
-            serde_json::from_slice(&json).map_err(|error| failed(error.to_string()))?;
+        let created: AclToken = serde_json::from_slice(&json)
+            .map_err(|error| RequestError::failed(error.to_string()))?;
         Ok(created.secret_id)
     }
 
@@ -271,9 +267,10 @@ fn write(write: AclWrite) -> Request {
 
 fn certificate(response: Response) -> Result<IssuedCertificate, RequestError> {
     let Response::Json(json) = response else {
-        return Err(failed("unexpected response to a request for a certificate"));
+        return Err(RequestError::failed("unexpected response to a request for a certificate"));
     };
-    serde_json::from_slice(&json).map_err(|error| failed(format!("invalid certificate: {error}")))
+    serde_json::from_slice(&json)
+        .map_err(|error| RequestError::failed(format!("invalid certificate: {error}")))
 }
 
 /// Keeps the CA roots up to date among the authorities that this server trusts. Never returns.

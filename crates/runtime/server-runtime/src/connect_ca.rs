@@ -33,7 +33,7 @@ pub(super) struct ConnectCa {
 pub(super) fn vault_failure(error: VaultError) -> RequestError {
     match error {
         VaultError::Ca(error) => error.into(),
-        other => RequestError::new(ErrorKind::Failed, other.to_string()),
+        other => RequestError::failed(other.to_string()),
     }
 }
 
@@ -58,7 +58,7 @@ impl ConnectCa {
     }
 
     fn require(&self) -> Result<(), RequestError> {
-        if self.enabled { Ok(()) } else { Err(RequestError::new(ErrorKind::Failed, DISABLED)) }
+        if self.enabled { Ok(()) } else { Err(RequestError::failed(DISABLED)) }
     }
 
     /// Returns an error for changes of the CA if it is disabled.
@@ -132,9 +132,7 @@ impl Server {
                 request.issued(leaf.map_err(vault_failure)?, signing.index)
             }
         };
-        let wrong = |error| {
-            RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"))
-        };
+        let wrong = |error| RequestError::failed(format!("failed to encode the response: {error}"));
         Ok(Response::Json(model::to_json(&issued).map_err(wrong)?.into()))
     }
 

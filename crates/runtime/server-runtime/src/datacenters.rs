@@ -417,7 +417,7 @@ impl Datacenters {
         let unknown = || {
             let text =
                 format!("server {server} is no longer in datacenter {datacenter}; start again");
-            RequestError::new(ErrorKind::Failed, text)
+            RequestError::failed(text)
         };
         let server = remote.server(server).ok_or_else(unknown)?;
         let response = remote
@@ -437,7 +437,7 @@ impl Datacenters {
         let text = format!(
             "No path to datacenter {other}: server {node} of {own} reaches none of its servers: {reasons}"
         );
-        RequestError::new(ErrorKind::Failed, text)
+        RequestError::failed(text)
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serf::keyring::{self, KeyReport};
 use serf::{Pool, user_event};
 use server::acl::denied;
-use server::request::{Cluster, ErrorKind, KeyOperation, RequestError, Response};
+use server::request::{Cluster, KeyOperation, RequestError, Response};
 
 use crate::server::Server;
 
@@ -17,10 +17,7 @@ impl Server {
 
     fn pool_of_members(&self) -> Result<&Pool, RequestError> {
         self.lan.get().ok_or_else(|| {
-            RequestError::new(
-                ErrorKind::Failed,
-                "gossip has not started on this server yet; try again",
-            )
+            RequestError::failed("gossip has not started on this server yet; try again")
         })
     }
 
@@ -34,7 +31,7 @@ impl Server {
         let event =
             user_event::decode(event).filter(|event| event.name == name).ok_or_else(denied)?;
         let fired = user_event::fire(self.pool_of_members()?, &event).await;
-        fired.map_err(|error| RequestError::new(ErrorKind::Failed, error.to_string()))?;
+        fired.map_err(|error| RequestError::failed(error.to_string()))?;
         Ok(Response::Done)
     }
 
@@ -49,7 +46,7 @@ impl Server {
         let report = KeyReport { datacenter: self.datacenter.clone(), ..report };
         let json = serde_json::to_vec(&keyring::WireReport::from(report));
         json.map(|json| Response::Json(json.into()))
-            .map_err(|error| RequestError::new(ErrorKind::Failed, error.to_string()))
+            .map_err(|error| RequestError::failed(error.to_string()))
     }
 
     /// Handles requests that require membership in the pool. Returns `None` for all others.

@@ -28,5 +28,16 @@ pub mod server;
 pub mod sessions;
 pub mod snapshot;
 
+use ::server::request::RequestError;
+use raft::node::ProposeError;
+
 pub use metrics::queries_blocking;
 pub use rpc_handler::RpcHandler;
+
+/// Converts the error of a proposal that is not retried with another leader.
+fn proposal_error(error: ProposeError) -> RequestError {
+    match error {
+        ProposeError::NotLeader => RequestError::no_leader(),
+        ProposeError::Failed(error) => error,
+    }
+}

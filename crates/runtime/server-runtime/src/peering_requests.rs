@@ -90,7 +90,7 @@ impl Server {
                     {
                         Ok((command, ()))
                     }
-                    _ => Err(RequestError::new(ErrorKind::Failed, CHANGING)),
+                    _ => Err(RequestError::failed(CHANGING)),
                 };
                 self.write_peering(establish).await.map(|()| Response::Done)
             }
@@ -316,5 +316,5 @@ async fn confirm(peering: &Peering) -> Result<(), RequestError> {
 }
 
 fn failed(text: impl Into<String>) -> ProposeError {
-    ProposeError::Failed(RequestError::new(ErrorKind::Failed, text))
+    ProposeError::Failed(RequestError::failed(text))
 }

@@ -286,7 +286,7 @@ impl Server {
             "{source} was rebuilt without its data, so replication is paused: restore a snapshot there, or discard the \
              replicated data with `consul operator replication -accept-source={source}`"
         );
-        Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)))
+        Err(ProposeError::Failed(RequestError::failed(text)))
     }
 
     /// Accepts the identity that [`Server::check_source`] has last refused.
@@ -303,7 +303,7 @@ impl Server {
             let text = format!(
                 "no replication from {source:?} is paused: see `consul operator replication`"
             );
-            return Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)));
+            return Err(ProposeError::Failed(RequestError::failed(text)));
         };
         self.replace_id(source, known, id).await
     }

@@ -467,14 +467,14 @@ impl Server {
             let text = format!(
                 "{own} is not the primary datacenter, but {other} is: set the same primary_datacenter on all agents"
             );
-            return Err(RequestError::new(ErrorKind::Failed, text));
+            return Err(RequestError::failed(text));
         }
         if !self.is_for_us(&request) {
             let text = format!(
                 "No path to datacenter {}: this server is in {}",
                 request.datacenter, self.datacenter
             );
-            return Err(RequestError::new(ErrorKind::Failed, text));
+            return Err(RequestError::failed(text));
         }
         Box::pin(self.call(request)).await
     }
@@ -766,10 +766,12 @@ impl Server {
         });
         match found {
             Some(server) => parse_id(&server.id),
-            None if id.is_empty() => Err(failed(format!(
+            None if id.is_empty() => Err(RequestError::failed(format!(
                 "address \"{address}\" was not found in the Raft configuration"
             ))),
-            None => Err(failed(format!("id \"{id}\" was not found in the Raft configuration"))),
+            None => Err(RequestError::failed(format!(
+                "id \"{id}\" was not found in the Raft configuration"
+            ))),
         }
     }
 
@@ -842,9 +844,5 @@ async fn wait_for_change(
 
 fn parse_id(id: &str) -> Result<Uuid, RequestError> {
     Uuid::parse_str(id)
-        .map_err(|_| failed(format!("invalid server ID \"{id}\": it must be a UUID")))
-}
-
-fn failed(text: String) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
+        .map_err(|_| RequestError::failed(format!("invalid server ID \"{id}\": it must be a UUID")))
 }

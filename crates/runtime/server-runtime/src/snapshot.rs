@@ -7,7 +7,7 @@ use std::time::Duration;
 use backend::transfer::{Piece, PieceReader, Pull, Push, RemoteTarget};
 use rpc::message::{self, Method};
 use rpc::transfer::{PIECE_TIMEOUT, decode, push_timeout};
-use server::request::{Cluster, Consistency, ErrorKind, ReadMeta, RequestError, Response};
+use server::request::{Cluster, Consistency, ReadMeta, RequestError, Response};
 
 use crate::server::Server;
 
@@ -71,7 +71,7 @@ impl Server {
 }
 
 async fn restore(raft: &raft::RaftNode, pieces: PieceReader) -> Result<(), RequestError> {
-    let failed = |text: String| RequestError::new(ErrorKind::Failed, text);
+    let failed = |text: String| RequestError::failed(text);
     let opened = tokio::task::spawn_blocking(move || archive::read(pieces)).await;
     let opened = opened
         .map_err(|error| failed(error.to_string()))?

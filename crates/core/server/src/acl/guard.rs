@@ -16,7 +16,7 @@ use model::{
 use state::{Source, Table, View};
 
 use super::remote_tokens::RemoteTokenCache;
-use super::{failed, not_bootstrapped, not_found, templates};
+use super::{not_bootstrapped, not_found, templates};
 use crate::limits::CALLERS_MAX;
 use crate::request::{ErrorKind, RequestError};
 
@@ -473,7 +473,7 @@ impl Policies {
             // The rules were validated when they were written. If they cannot be parsed
             // nevertheless, they must not be ignored, because they may deny access.
             Rules::parse_stored(text, *syntax).map_err(|error| {
-                failed(format!("failed to parse the ACL policy {name:?}: {error}"))
+                RequestError::failed(format!("failed to parse the ACL policy {name:?}: {error}"))
             })
         };
         self.texts.iter().map(read).collect()

@@ -4,7 +4,6 @@
 use model::{AclLink, AclRole, AclToken};
 use state::View;
 
-use super::failed;
 use crate::request::RequestError;
 
 /// Returns a token with the names of its linked objects. Links to deleted objects are omitted.
@@ -67,12 +66,13 @@ fn by_id(
     let mut found: Vec<AclLink> = Vec::with_capacity(links.len());
     for link in links {
         let id = if link.id.is_empty() {
-            find(&link.name)
-                .ok_or_else(|| failed(format!("No such ACL {what} with name {:?}", link.name)))?
+            find(&link.name).ok_or_else(|| {
+                RequestError::failed(format!("No such ACL {what} with name {:?}", link.name))
+            })?
         } else if exists(&link.id) {
             link.id.clone()
         } else {
-            return Err(failed(format!("No such ACL {what} with ID {:?}", link.id)));
+            return Err(RequestError::failed(format!("No such ACL {what} with ID {:?}", link.id)));
         };
         if found.iter().all(|other| other.id != id) {
             found.push(AclLink { id, name: String::new() });

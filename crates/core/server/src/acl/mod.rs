@@ -77,7 +77,3 @@ pub fn check_enabled(settings: &AclSettings, action: &Action) -> Result<(), Requ
         Action::Read(..) | Action::Write(_) | Action::Cluster(_) => Ok(()),
     }
 }
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
-}

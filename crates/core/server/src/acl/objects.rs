@@ -7,7 +7,7 @@ use state::{Command, View};
 pub use state::{NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet};
 
 use super::guard::Caller;
-use super::{failed, mesh};
+use super::mesh;
 use crate::request::RequestError;
 
 /// Authorizes all objects of a write.
@@ -29,7 +29,7 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
         Object::Service(service) | Object::Deregistered(_, service) => caller.require(Service, &**service, Write),
         Object::UnknownInstance(_, id) => Err(RequestError::not_registered("service", id)),
         Object::UnknownCheck(_, id) => Err(RequestError::not_registered("check", id)),
-        Object::OrphanedCheck(check, id) => Err(failed(format!("Unknown service '{id}' for check '{check}'"))),
+        Object::OrphanedCheck(check, id) => Err(RequestError::failed(format!("Unknown service '{id}' for check '{check}'"))),
         Object::Session(node) => caller.require(Session, &**node, Write),
         Object::PreparedQuery(name) => caller.require(Query, name, Write),
         Object::QueryTemplate(prefix) if caller.allows_prefix(Query, prefix.as_bytes(), Write) => Ok(()),

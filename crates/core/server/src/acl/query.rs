@@ -14,7 +14,7 @@ use state::{Source, Table, View};
 
 use super::guard::Caller;
 use super::write::check_id;
-use super::{HIDDEN, denied, failed, links, not_found, templates};
+use super::{HIDDEN, denied, links, not_found, templates};
 use crate::request::RequestError;
 pub use crate::request::acl::{AclQuery, AclResponse, CallerPermissions};
 
@@ -121,7 +121,8 @@ pub(crate) fn evaluate(
         AclQuery::Translated { accessor } => {
             let token = view.acl_token(accessor).ok_or_else(not_found)?;
             Some(Json::String(
-                acl::translate(&token.rules).map_err(|error| failed(error.to_string()))?,
+                acl::translate(&token.rules)
+                    .map_err(|error| RequestError::failed(error.to_string()))?,
             ))
         }
         AclQuery::Explain { resource, name, level } => {
@@ -162,8 +163,8 @@ fn permissions(caller: &Caller) -> CallerPermissions {
 
 fn show<T: Serialize>(value: &T) -> Result<Json, RequestError> {
     let rendered = serde_json::to_value(value);
-    let mut rendered =
-        rendered.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
+    let mut rendered = rendered
+        .map_err(|error| RequestError::failed(format!("failed to encode the response: {error}")))?;
     match &mut rendered {
         Json::Array(rows) => rows.iter_mut().for_each(templates::show_variables),
         one => templates::show_variables(one),
@@ -174,7 +175,7 @@ fn show<T: Serialize>(value: &T) -> Result<Json, RequestError> {
 /// Returns all tokens, or those that match the given filter.
 fn tokens(view: &View, caller: &Caller, filters: [&String; 4]) -> Result<Json, RequestError> {
     if filters.iter().filter(|filter| !filter.is_empty()).count() > 1 {
-        return Err(failed(
+        return Err(RequestError::failed(
             "can only filter by one of policy, role, serviceName, or methodName at a time",
         ));
     }
@@ -315,7 +316,7 @@ fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<J
     });
     let Some(wanted) = wanted else {
         let words: Vec<&str> = Resource::ALL.iter().map(|resource| resource.as_str()).collect();
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "unknown resource {resource:?}: it must be one of {}",
             words.join(", ")
         )));
@@ -325,7 +326,9 @@ fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<J
         "list" => Level::List,
         "write" => Level::Write,
         _ => {
-            return Err(failed(format!("unknown level {level:?}: it must be read, list or write")));
+            return Err(RequestError::failed(format!(
+                "unknown level {level:?}: it must be read, list or write"
+            )));
         }
     };
     let (decision, policy) = caller.explain(wanted, name, level);

@@ -7,7 +7,6 @@ use acl::{NAME_VARIABLE, Template};
 use model::PolicyTemplate;
 use model::{AclPolicy, Json, TemplatedPolicy, hex};
 
-use super::failed;
 use super::write::{fingerprint, is_identity};
 use crate::request::RequestError;
 
@@ -32,11 +31,14 @@ pub(super) fn check(
     for policy in policies.iter_mut() {
         let (name, variable) = (&policy.template_name, policy.variable());
         let wrong = |reason: &str| {
-            failed(format!("validation error for templated policy {name:?}: {reason}"))
+            RequestError::failed(format!(
+                "validation error for templated policy {name:?}: {reason}"
+            ))
         };
         let template = Template::find(name);
-        let template = template
-            .ok_or_else(|| failed(format!("no such ACL templated policy with Name {name:?}")))?;
+        let template = template.ok_or_else(|| {
+            RequestError::failed(format!("no such ACL templated policy with Name {name:?}"))
+        })?;
         if template.needs_name() && variable.is_empty() {
             return Err(wrong("it needs the variable name"));
         }

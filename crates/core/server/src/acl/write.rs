@@ -13,7 +13,7 @@ use state::{AclCommand, View};
 
 use super::guard::Caller;
 use super::query::{self, own_token};
-use super::{denied, failed, links, login, not_found, nothing_to_delete, templates};
+use super::{denied, links, login, not_found, nothing_to_delete, templates};
 use crate::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
 use crate::request::acl::{AclQuery, AclResponse, AclWrite};
 use crate::request::{ErrorKind, RequestError};
@@ -175,7 +175,7 @@ pub(super) fn is_uuid(text: &str) -> bool {
 pub(super) fn check_id(kind: &str, id: &str) -> Result<(), RequestError> {
     match is_uuid(id) {
         true => Ok(()),
-        false => Err(failed(format!(
+        false => Err(RequestError::failed(format!(
             "failed acl {kind} lookup: index error: UUID must be 36 characters"
         ))),
     }
@@ -211,7 +211,7 @@ pub(super) fn complete_token(view: &View, given: &AclToken) -> Result<AclToken, 
         && let Some(service) = token.service_identities.iter().find(|it| !it.datacenters.is_empty())
     {
         let name = &service.service_name;
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "Service identity {name:?} cannot specify a list of datacenters on a local token"
         )));
     }
@@ -232,25 +232,25 @@ fn check_identities(
     for service in services.iter() {
         let name = &service.service_name;
         if name.is_empty() {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Service identity is missing the service name field on this {owner}"
             )));
         }
         if !is_identity(name) {
-            return Err(failed(format!("Service identity {name:?} {WRONG}")));
+            return Err(RequestError::failed(format!("Service identity {name:?} {WRONG}")));
         }
     }
     for node in nodes.iter() {
         if node.node_name.is_empty() {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Node identity is missing the node name field on this {owner}"
             )));
         }
         if !is_identity(&node.node_name) {
-            return Err(failed(format!("Node identity {WRONG}")));
+            return Err(RequestError::failed(format!("Node identity {WRONG}")));
         }
         if node.datacenter.is_empty() {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Node identity is missing the datacenter field on this {owner}"
             )));
         }
@@ -280,7 +280,7 @@ fn create_token(
 ) -> Result<Prepared, RequestError> {
     let mut token = complete_token(view, given)?;
     if !token.auth_method.is_empty() {
-        return Err(failed("AuthMethod field is disallowed outside of Login"));
+        return Err(RequestError::failed("AuthMethod field is disallowed outside of Login"));
     }
     for (id, what) in
         [(&given.accessor_id, "AccessorID"), (&given.secret_id.secret().to_owned(), "SecretID")]
@@ -289,17 +289,17 @@ fn create_token(
             continue;
         }
         if !is_uuid(id) {
-            return Err(failed(format!("Invalid Token: {what} is not a valid UUID")));
+            return Err(RequestError::failed(format!("Invalid Token: {what} is not a valid UUID")));
         }
         if id.starts_with(RESERVED) {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Invalid Token: UUIDs with the prefix {RESERVED:?} are reserved"
             )));
         }
         let is_used =
             view.acl_token(id).is_some() || view.acl_token_by_secret(&Token::new(id)).is_some();
         if is_used {
-            return Err(failed(format!("Invalid Token: {what} is already in use")));
+            return Err(RequestError::failed(format!("Invalid Token: {what} is already in use")));
         }
     }
     if token.accessor_id.is_empty() {
@@ -323,26 +323,28 @@ fn expiration(
         return Ok(None);
     }
     if ttl != 0 && given.expiration_time.is_some() {
-        return Err(failed("Token Expiration TTL and Expiration Time cannot both be set"));
+        return Err(RequestError::failed(
+            "Token Expiration TTL and Expiration Time cannot both be set",
+        ));
     }
     if ttl < 0 {
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "Token Expiration TTL '-{}' should be > 0",
             format_duration(nanos(ttl.unsigned_abs()))
         )));
     }
     let time = given.expiration_time.unwrap_or_else(|| now.plus(nanos(ttl.unsigned_abs())));
     let Some(life) = time.0.checked_sub(now.0) else {
-        return Err(failed("ExpirationTime cannot be before CreateTime"));
+        return Err(RequestError::failed("ExpirationTime cannot be before CreateTime"));
     };
     let rendered = |duration| format_duration(duration);
     match nanos(life) {
-        life if life > TOKEN_TTL_MAX => Err(failed(format!(
+        life if life > TOKEN_TTL_MAX => Err(RequestError::failed(format!(
             "ExpirationTime cannot be more than {} in the future (was {})",
             rendered(TOKEN_TTL_MAX),
             rendered(life)
         ))),
-        life if life < TOKEN_TTL_MIN => Err(failed(format!(
+        life if life < TOKEN_TTL_MIN => Err(RequestError::failed(format!(
             "ExpirationTime cannot be less than {} in the future (was {})",
             rendered(TOKEN_TTL_MIN),
             rendered(life)
@@ -357,22 +359,35 @@ fn nanos(count: u64) -> Duration {
 
 fn update_token(view: &View, given: &AclToken, ttl: i64) -> Result<Prepared, RequestError> {
     if !is_uuid(&given.accessor_id) {
-        return Err(failed("failed acl token lookup: index error: UUID must be 36 characters"));
+        return Err(RequestError::failed(
+            "failed acl token lookup: index error: UUID must be 36 characters",
+        ));
     }
     let old = view.acl_token(&given.accessor_id);
-    let old = old.ok_or_else(|| failed(format!("Cannot find token {:?}", given.accessor_id)))?;
+    let old = old.ok_or_else(|| {
+        RequestError::failed(format!("Cannot find token {:?}", given.accessor_id))
+    })?;
     let secret = given.secret_id.secret();
     if !secret.is_empty() && given.secret_id != old.secret_id {
-        return Err(failed("Changing a tokens SecretID is not permitted"));
+        return Err(RequestError::failed("Changing a tokens SecretID is not permitted"));
     }
     if given.local != old.local {
-        return Err(failed(format!("cannot toggle local mode of {}", old.accessor_id)));
+        return Err(RequestError::failed(format!(
+            "cannot toggle local mode of {}",
+            old.accessor_id
+        )));
     }
     if !given.auth_method.is_empty() && given.auth_method != old.auth_method {
-        return Err(failed(format!("Cannot change AuthMethod of {}", old.accessor_id)));
+        return Err(RequestError::failed(format!(
+            "Cannot change AuthMethod of {}",
+            old.accessor_id
+        )));
     }
     if ttl != 0 || given.expiration_time.is_some_and(|time| Some(time) != old.expiration_time) {
-        return Err(failed(format!("Cannot change expiration time of {}", old.accessor_id)));
+        return Err(RequestError::failed(format!(
+            "Cannot change expiration time of {}",
+            old.accessor_id
+        )));
     }
     let token = AclToken {
         accessor_id: old.accessor_id.clone(),
@@ -395,7 +410,7 @@ fn clone_token(
 ) -> Result<Prepared, RequestError> {
     let old = view.acl_token(accessor).ok_or_else(not_found)?;
     if !old.rules.is_empty() {
-        return Err(failed("Cannot clone a legacy ACL with this endpoint"));
+        return Err(RequestError::failed("Cannot clone a legacy ACL with this endpoint"));
     }
     let description =
         if description.is_empty() { old.description.clone() } else { description.to_owned() };
@@ -414,13 +429,15 @@ fn clone_token(
 
 fn delete_token(view: &View, caller: &Caller, accessor: &str) -> Result<Prepared, RequestError> {
     if !is_uuid(accessor) {
-        return Err(failed("Accessor ID is missing or an invalid UUID"));
+        return Err(RequestError::failed("Accessor ID is missing or an invalid UUID"));
     }
     if accessor == ANONYMOUS_ACCESSOR {
-        return Err(failed("Delete operation not permitted on the anonymous token"));
+        return Err(RequestError::failed("Delete operation not permitted on the anonymous token"));
     }
     if caller.token().is_some_and(|token| token.accessor_id == accessor) {
-        return Err(failed("Deletion of the request's authorization token is not permitted"));
+        return Err(RequestError::failed(
+            "Deletion of the request's authorization token is not permitted",
+        ));
     }
     match view.acl_token(accessor) {
         Some(_) => {
@@ -433,7 +450,7 @@ fn delete_token(view: &View, caller: &Caller, accessor: &str) -> Result<Prepared
 fn delete_policy(view: &View, id: &str) -> Result<Prepared, RequestError> {
     check_id("policy", id)?;
     if let Some(policy) = builtin_policy(id) {
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "Delete operation not permitted on the builtin {} policy",
             policy.name
         )));
@@ -448,7 +465,7 @@ fn put_policy(
     context: &Context<'_>,
 ) -> Result<Prepared, RequestError> {
     if given.name.is_empty() {
-        return Err(failed("Invalid Policy: no Name is set"));
+        return Err(RequestError::failed("Invalid Policy: no Name is set"));
     }
     let builtin = builtin_policy(&given.id);
     if !is_name(&given.name, 128)
@@ -456,7 +473,7 @@ fn put_policy(
     {
         let text =
             "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
-        return Err(failed(text));
+        return Err(RequestError::failed(text));
     }
     let mut policy = given.clone();
     let same_name = view.acl_policy_by_name(&given.name);
@@ -464,28 +481,29 @@ fn put_policy(
         policy.id = (context.new_id)();
     } else {
         if !is_uuid(&given.id) {
-            return Err(failed("Policy ID invalid UUID"));
+            return Err(RequestError::failed("Policy ID invalid UUID"));
         }
         let old = view.acl_policy(&given.id);
-        let old = old.ok_or_else(|| failed(format!("cannot find policy {}", given.id)))?;
+        let old =
+            old.ok_or_else(|| RequestError::failed(format!("cannot find policy {}", given.id)))?;
         if let Some(builtin) =
             builtin.filter(|_| given.rules != old.rules || !given.datacenters.is_empty())
         {
             let (what, name) =
                 (if given.rules == old.rules { "Datacenters" } else { "Rules" }, builtin.name);
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Changing the {what} for the builtin {name} policy is not permitted"
             )));
         }
     }
     if same_name.is_some_and(|other| other.id != policy.id) {
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "Invalid Policy: A Policy with Name {:?} already exists",
             given.name
         )));
     }
     acl::Rules::parse(&policy.rules, acl::Syntax::Current)
-        .map_err(|error| failed(error.to_string()))?;
+        .map_err(|error| RequestError::failed(error.to_string()))?;
     policy.hash =
         fingerprint(&(&policy.name, &policy.description, &policy.rules, &policy.datacenters));
     let id = policy.id.clone();
@@ -494,10 +512,10 @@ fn put_policy(
 
 fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepared, RequestError> {
     if given.name.is_empty() {
-        return Err(failed("Invalid Role: no Name is set"));
+        return Err(RequestError::failed("Invalid Role: no Name is set"));
     }
     if !is_name(&given.name, 256) {
-        return Err(failed(
+        return Err(RequestError::failed(
             "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
         ));
     }
@@ -505,7 +523,7 @@ fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepa
     let mut role = given.clone();
     if given.id.is_empty() {
         if same_name.is_some() {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Invalid Role: A Role with Name {:?} already exists",
                 given.name
             )));
@@ -513,13 +531,13 @@ fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepa
         role.id = (context.new_id)();
     } else {
         if !is_uuid(&given.id) {
-            return Err(failed("Role ID invalid UUID"));
+            return Err(RequestError::failed("Role ID invalid UUID"));
         }
         if view.acl_role(&given.id).is_none() {
-            return Err(failed(format!("cannot find role {}", given.id)));
+            return Err(RequestError::failed(format!("cannot find role {}", given.id)));
         }
         if same_name.is_some_and(|other| other.id != given.id) {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Invalid Role: A role with name {:?} already exists",
                 given.name
             )));
@@ -602,7 +620,7 @@ fn legacy_set(
     context: &Context<'_>,
 ) -> Result<Prepared, RequestError> {
     acl::Rules::parse(rules, acl::Syntax::Legacy)
-        .map_err(|error| failed(format!("ACL rule compilation failed: {error}")))?;
+        .map_err(|error| RequestError::failed(format!("ACL rule compilation failed: {error}")))?;
     let old = if secret.secret().is_empty() { None } else { view.acl_token_by_secret(secret) };
     let secret =
         if secret.secret().is_empty() { Token::new((context.new_id)()) } else { secret.clone() };

@@ -10,7 +10,7 @@ use model::{
 };
 use state::{Instance, View};
 
-use super::{failed, has_meta, has_tags};
+use super::{has_meta, has_tags};
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;
@@ -129,10 +129,10 @@ pub(super) fn prepare_register(
     datacenter: &str,
 ) -> Result<Registration, RequestError> {
     if given.node.is_empty() {
-        return Err(failed("Must provide node"));
+        return Err(RequestError::failed("Must provide node"));
     }
     if given.address.is_empty() && !given.skip_node_update {
-        return Err(failed("Must provide address if SkipNodeUpdate is not set"));
+        return Err(RequestError::failed("Must provide address if SkipNodeUpdate is not set"));
     }
     check_uuid(&given.id)?;
     let mut registration = given.clone();
@@ -154,16 +154,16 @@ pub(super) fn check_uuid(id: &str) -> Result<(), RequestError> {
         return Ok(());
     }
     if id.len() != 36 {
-        return Err(failed("Bad node ID: uuid string is wrong length"));
+        return Err(RequestError::failed("Bad node ID: uuid string is wrong length"));
     }
     if id.bytes().enumerate().any(|(at, byte)| is_group_end(at) && byte != b'-') {
-        return Err(failed("Bad node ID: uuid is improperly formatted"));
+        return Err(RequestError::failed("Bad node ID: uuid is improperly formatted"));
     }
     match id.bytes().enumerate().find(|(at, byte)| !is_group_end(*at) && !byte.is_ascii_hexdigit())
     {
         Some((_, byte)) => {
             let rendered = char::from(byte);
-            Err(failed(format!(
+            Err(RequestError::failed(format!(
                 "Bad node ID: encoding/hex: invalid byte: U+{byte:04X} {rendered:?}"
             )))
         }
@@ -182,10 +182,10 @@ pub(super) fn prepare_instance(service: &mut NodeService) -> Result<(), RequestE
         service.id = ServiceId::new(service.service.as_str());
     }
     if !service.id.is_empty() && service.service.is_empty() {
-        return Err(failed("Must provide service name with ID"));
+        return Err(RequestError::failed("Must provide service name with ID"));
     }
     if matches!(service.address.as_str(), "0.0.0.0" | "::" | "[::]") {
-        return Err(failed("Invalid service address"));
+        return Err(RequestError::failed("Invalid service address"));
     }
     Ok(())
 }
@@ -194,10 +194,11 @@ fn check_mesh(service: &NodeService) -> Result<(), RequestError> {
     let errors = service.mesh_problems(false);
     match errors.len() {
         0 => Ok(()),
-        1 => Err(failed(format!("1 error occurred:\n\t* {}\n\n", errors[0]))),
-        count => {
-            Err(failed(format!("{count} errors occurred:\n\t* {}\n\n", errors.join("\n\t* "))))
-        }
+        1 => Err(RequestError::failed(format!("1 error occurred:\n\t* {}\n\n", errors[0]))),
+        count => Err(RequestError::failed(format!(
+            "{count} errors occurred:\n\t* {}\n\n",
+            errors.join("\n\t* ")
+        ))),
     }
 }
 
@@ -218,5 +219,9 @@ pub(super) fn name_check(check: &mut HealthCheck) {
 
 /// Validates a deregistration.
 pub(super) fn prepare_deregister(given: &Deregistration) -> Result<Deregistration, RequestError> {
-    if given.node.is_empty() { Err(failed("Must provide node")) } else { Ok(given.clone()) }
+    if given.node.is_empty() {
+        Err(RequestError::failed("Must provide node"))
+    } else {
+        Ok(given.clone())
+    }
 }

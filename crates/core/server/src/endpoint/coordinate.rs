@@ -5,7 +5,6 @@ use std::sync::Arc;
 use model::{DatacenterCoordinates, NodeCoordinate, NodeName};
 use state::View;
 
-use super::failed;
 use crate::leader::reconcile::CONSUL_SERVICE;
 use crate::request::{Answer, RequestError};
 
@@ -46,5 +45,9 @@ pub fn datacenters(view: &View, datacenter: &str) -> Vec<DatacenterCoordinates> 
 /// Returns an error if the coordinate has other dimensions than those of the agents or is otherwise
 /// invalid.
 pub fn check_coordinate(given: &NodeCoordinate) -> Result<(), RequestError> {
-    if given.coord.is_valid() { Ok(()) } else { Err(failed("incompatible coordinate")) }
+    if given.coord.is_valid() {
+        Ok(())
+    } else {
+        Err(RequestError::failed("incompatible coordinate"))
+    }
 }

@@ -8,7 +8,6 @@ use model::{Key, KvChange, KvEntry, KvVerb, TimedKvEntry, format_duration};
 use state::View;
 
 use super::Leading;
-use super::failed;
 use super::session::check_id;
 use crate::acl::Caller;
 use crate::limits::{KEY_TTL_MAX, KEY_TTL_MIN};
@@ -66,7 +65,7 @@ pub(super) fn prepare(
     leading: &Leading<'_>,
 ) -> Result<Option<KvChange>, RequestError> {
     if change.key.is_empty() && change.verb != KvVerb::DeleteTree {
-        return Err(failed("Must provide key"));
+        return Err(RequestError::failed("Must provide key"));
     }
     let change = with_timestamp(change, leading)?;
     if change.verb != KvVerb::Lock {
@@ -76,7 +75,7 @@ pub(super) fn prepare(
         return Ok(None);
     }
     if change.session.is_empty() {
-        return Err(failed("missing session"));
+        return Err(RequestError::failed("missing session"));
     }
     check_id(&change.session)?;
     // The lock must fail if a lock-delay starts before the command is applied. The index identifies

@@ -201,7 +201,9 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
         }
         Query::Imported { query, .. } => return parse_filter(query, text),
     };
-    let wrong = |error| failed(format!("Failed to create boolean expression evaluator: {error}"));
+    let wrong = |error| {
+        RequestError::failed(format!("Failed to create boolean expression evaluator: {error}"))
+    };
     Filter::parse(text, schema).map(Some).map_err(wrong)
 }
 
@@ -409,7 +411,8 @@ fn encode(response: &Answer, query: &Query) -> Result<QueryResult, RequestError>
         Answer::Execution(execution) => (true, to_json(execution)),
         Answer::SourceChanges(originals) => (true, to_json(originals)),
     };
-    let json = json.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
+    let json = json
+        .map_err(|error| RequestError::failed(format!("failed to encode the response: {error}")))?;
     Ok(QueryResult::json(found, json.into()))
 }
 
@@ -497,7 +500,9 @@ pub fn prepare_write(
             Err(response) => return Ok(Prepared::Answer(Response::Txn(response))),
         },
         // ACL writes also need the caller, the time and random IDs.
-        Write::Acl(_) => return Err(failed("ACL changes are prepared by acl::write")),
+        Write::Acl(_) => {
+            return Err(RequestError::failed("ACL changes are prepared by acl::write"));
+        }
         Write::Coordinate(given) => {
             check_coordinate(given)?;
             Command::Coordinates(vec![given.clone()])
@@ -522,16 +527,12 @@ pub fn finish_write(outcome: Outcome) -> Result<Response, RequestError> {
         Outcome::Locked { token } => Ok(Response::Locked { fencing_token: token }),
         Outcome::Txn(response) => Ok(Response::Txn(response)),
         Outcome::Skipped => Ok(Response::Written(true)),
-        Outcome::Outdated => {
-            Err(failed("a concurrent write changed the permissions for this one; try again"))
-        }
-        Outcome::Error(text) => Err(failed(text)),
+        Outcome::Outdated => Err(RequestError::failed(
+            "a concurrent write changed the permissions for this one; try again",
+        )),
+        Outcome::Error(text) => Err(RequestError::failed(text)),
         Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Denied, text)),
     }
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }
 
 /// Returns whether metadata has all given pairs.

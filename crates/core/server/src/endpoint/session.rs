@@ -6,7 +6,6 @@ use std::time::Duration;
 use model::{NodeName, Session, SessionId, format_duration, parse_nanos};
 use state::View;
 
-use super::failed;
 use crate::limits::SESSION_TTL_MAX;
 use crate::request::{Answer, RequestError};
 
@@ -29,8 +28,9 @@ pub(super) fn on_node(view: &View, node: &NodeName) -> Answer {
 /// # Errors
 /// Returns an error if the ID is invalid.
 pub fn check_id(id: &str) -> Result<(), RequestError> {
-    let wrong =
-        |reason: String| Err(failed(format!("failed session lookup: index error: {reason}")));
+    let wrong = |reason: String| {
+        Err(RequestError::failed(format!("failed session lookup: index error: {reason}")))
+    };
     if id.len() != ID_LENGTH {
         return wrong("UUID must be 36 characters".to_owned());
     }
@@ -50,17 +50,18 @@ pub fn check_id(id: &str) -> Result<(), RequestError> {
 /// Validates a new session. `ttl_min` is the server's minimum TTL.
 pub(super) fn prepare_create(given: &Session, ttl_min: Duration) -> Result<Session, RequestError> {
     if given.node.is_empty() {
-        return Err(failed("Must provide Node"));
+        return Err(RequestError::failed("Must provide Node"));
     }
     if given.ttl.is_empty() {
         return Ok(given.clone());
     }
-    let ttl = parse_nanos(&given.ttl)
-        .map_err(|error| failed(format!("Session TTL '{}' invalid: {error}", given.ttl)))?;
+    let ttl = parse_nanos(&given.ttl).map_err(|error| {
+        RequestError::failed(format!("Session TTL '{}' invalid: {error}", given.ttl))
+    })?;
     let limits = i128::try_from(ttl_min.as_nanos()).unwrap_or(i128::MAX)
         ..=SESSION_TTL_MAX.as_nanos() as i128;
     if ttl != 0 && !limits.contains(&i128::from(ttl)) {
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "Invalid Session TTL '{ttl}', must be between [{}={}]",
             format_duration(ttl_min),
             format_duration(SESSION_TTL_MAX)

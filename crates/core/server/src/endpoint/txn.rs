@@ -95,7 +95,7 @@ fn prepare_operation(
             if change.verb == KvVerb::Lock {
                 if kv::is_delayed(view, &change.key, leading) {
                     let key = model::quoted(change.key.as_bytes());
-                    return Err(super::failed(format!(
+                    return Err(RequestError::failed(format!(
                         "failed to lock key {key} due to lock delay"
                     )));
                 }
@@ -104,7 +104,7 @@ fn prepare_operation(
         }
         TxnOp::Node { node, .. } => {
             if node.node.is_empty() {
-                return Err(super::failed("Must provide node"));
+                return Err(RequestError::failed("Must provide node"));
             }
             catalog::check_uuid(&node.id)?;
             if node.datacenter.is_empty() {
@@ -136,5 +136,5 @@ fn check_read(read: &TxnRead) -> Result<(), RequestError> {
 }
 
 fn check_key(key: &[u8]) -> Result<(), RequestError> {
-    if key.is_empty() { Err(super::failed("Must provide key")) } else { Ok(()) }
+    if key.is_empty() { Err(RequestError::failed("Must provide key")) } else { Ok(()) }
 }

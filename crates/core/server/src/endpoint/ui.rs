@@ -8,7 +8,6 @@ use model::{GatewayLink, HealthCheck, Json, Node, NodeService, ServiceKind};
 use serde::Serialize;
 use state::{Instance, View};
 
-use super::failed;
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;
@@ -49,7 +48,7 @@ pub(super) fn evaluate(
 
 #[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
 fn unencodable(error: serde_json::Error) -> RequestError {
-    failed(format!("failed to encode the response: {error}"))
+    RequestError::failed(format!("failed to encode the response: {error}"))
 }
 
 /// Service with the totals of its instances.

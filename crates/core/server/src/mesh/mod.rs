@@ -28,7 +28,7 @@ pub use crate::request::mesh::{IntentionCheck, IntentionVerdict, MeshQuery, Mesh
 pub(crate) use merge::merge;
 
 use crate::acl::{Caller, denied, mesh as permissions};
-use crate::request::{ErrorKind, RequestError};
+use crate::request::RequestError;
 
 /// Returns the data that a query depends on.
 pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
@@ -148,7 +148,7 @@ fn visible_intention(
 
 fn document(value: impl serde::Serialize) -> Result<Json, RequestError> {
     serde_json::to_value(value)
-        .map_err(|error| failed(format!("failed to encode the response: {error}")))
+        .map_err(|error| RequestError::failed(format!("failed to encode the response: {error}")))
 }
 
 fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Json, RequestError> {
@@ -189,7 +189,7 @@ fn intention_match(
     let mut response = serde_json::Map::new();
     for name in names {
         let (namespace, bare) =
-            model::split_name(name).map_err(|error| failed(error.to_string()))?;
+            model::split_name(name).map_err(|error| RequestError::failed(error.to_string()))?;
         let matching = intentions::matching(view, side, namespace, bare);
         let rendered: Vec<Json> = matching.iter().map(intentions::document).collect();
         response.insert(
@@ -214,9 +214,9 @@ fn roots(view: &View) -> Result<Json, RequestError> {
 }
 
 fn ca_configuration(view: &View) -> Result<Json, RequestError> {
-    let ca = view
-        .mesh_ca()
-        .ok_or_else(|| failed("the mesh has no certificate authority yet; try again"))?;
+    let ca = view.mesh_ca().ok_or_else(|| {
+        RequestError::failed("the mesh has no certificate authority yet; try again")
+    })?;
     let mut config = ca.config.clone();
     config.sort_all_objects();
     document(CaConfiguration {
@@ -253,7 +253,7 @@ pub(crate) fn prepare(
             })
         }
         MeshWrite::CreateIntention(intention) if view.intention(&intention.id).is_some() => {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "an intention with the ID '{}' already exists",
                 intention.id
             )));
@@ -263,7 +263,7 @@ pub(crate) fn prepare(
         }
         MeshWrite::UpdateIntention(intention) => {
             let Some(existing) = view.intention(&intention.id) else {
-                return Err(failed(format!(
+                return Err(RequestError::failed(format!(
                     "Cannot modify non-existent intention: '{}'",
                     intention.id
                 )));
@@ -275,7 +275,9 @@ pub(crate) fn prepare(
         }
         MeshWrite::DeleteIntention { id } => {
             if view.intention(id).is_none() {
-                return Err(failed(format!("Cannot delete non-existent intention: '{id}'")));
+                return Err(RequestError::failed(format!(
+                    "Cannot delete non-existent intention: '{id}'"
+                )));
             }
             Command::DeleteIntention(DeleteIntention {
                 id: id.clone(),
@@ -294,8 +296,4 @@ pub(crate) fn prepare(
             connect_ca::change(view, change, UNIX_EPOCH + Duration::from_nanos(now.0))?
         }
     })
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }

@@ -62,12 +62,14 @@ pub fn generate(
         )));
     }
     if request.addresses.is_empty() && local.addresses.is_empty() {
-        return Err(failed(
+        return Err(RequestError::failed(
             "no server in this cluster accepts peers: set ports.grpc_tls, or specify external addresses",
         ));
     }
     let ca = view.mesh_ca().filter(|ca| ca.active_root().is_some()).ok_or_else(|| {
-        failed("peering requires the Connect CA: set connect.enabled, or try again if it is set")
+        RequestError::failed(
+            "peering requires the Connect CA: set connect.enabled, or try again if it is set",
+        )
     })?;
     let id = before.map_or(local.new_id, |before| before.id.clone());
     let token = PeeringToken {
@@ -219,12 +221,12 @@ pub fn trust(view: &View, peering: &Peering, roots: &[String]) -> Option<Command
 /// ignored.
 fn existing<'a>(view: &'a View, name: &str) -> Result<Option<&'a Peering>, RequestError> {
     match view.peering(name) {
-        Some(found) if found.state == PeeringState::Deleting => {
-            Err(failed(format!("the peering {name:?} is being deleted: try again later")))
-        }
-        None if view.peerings().count() >= PEERINGS_MAX => {
-            Err(failed(format!("the limit of {PEERINGS_MAX} peerings is reached: delete one")))
-        }
+        Some(found) if found.state == PeeringState::Deleting => Err(RequestError::failed(format!(
+            "the peering {name:?} is being deleted: try again later"
+        ))),
+        None if view.peerings().count() >= PEERINGS_MAX => Err(RequestError::failed(format!(
+            "the limit of {PEERINGS_MAX} peerings is reached: delete one"
+        ))),
         found => {
             Ok(found.map(|found| &**found).filter(|found| found.state != PeeringState::Terminated))
         }
@@ -262,10 +264,6 @@ fn check_address(address: &str) -> Result<(), RequestError> {
 
 fn invalid(text: impl Into<String>) -> RequestError {
     RequestError::new(ErrorKind::BadRequest, text)
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use model::{AclToken, Token};
 use state::View;
 
 use crate::acl::{AclQuery, AclWrite};
-use crate::request::{Action, ErrorKind, MeshWrite, Query, RequestError, Write};
+use crate::request::{Action, MeshWrite, Query, RequestError, Write};
 
 /// Primary datacenter, as seen by the servers of another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,14 +38,11 @@ pub fn belongs_to_primary(
     }
 }
 
-fn failed(text: &str) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
-}
-
 /// Returns an error if logins are impossible: they create local tokens, which this datacenter must
 /// be able to store.
 fn check_logins(primary: &Primary) -> Result<bool, RequestError> {
-    let refused = || failed("Token replication is required for auth methods to function");
+    let refused =
+        || RequestError::failed("Token replication is required for auth methods to function");
     if primary.copies_tokens { Ok(false) } else { Err(refused()) }
 }
 
@@ -91,7 +88,7 @@ fn write_belongs_there(
             if primary.copies_tokens {
                 Ok(false)
             } else {
-                Err(failed("Local tokens are disabled"))
+                Err(RequestError::failed("Local tokens are disabled"))
             }
         }
         AclWrite::CloneToken { accessor, .. } | AclWrite::DeleteToken { accessor } => {
@@ -103,7 +100,7 @@ fn write_belongs_there(
         AclWrite::AuthMethod(method)
             if primary.copies_tokens && method.token_locality == "global" =>
         {
-            Err(failed(
+            Err(RequestError::failed(
                 "Invalid Auth Method: TokenLocality 'global' can only be used in the primary datacenter",
             ))
         }

@@ -642,13 +642,16 @@ impl RequestError {
         Self { kind, message: message.into(), is_not_registered: false, is_for_source: false }
     }
 
+    /// Creates an error of the kind [`ErrorKind::Failed`].
+    #[must_use]
+    pub fn failed(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Failed, message)
+    }
+
     /// Returns Consul's error for deregistering a missing object; `object` is `service` or `check`.
     #[must_use]
     pub fn not_registered(object: &str, id: &str) -> Self {
-        Self {
-            is_not_registered: true,
-            ..Self::new(ErrorKind::Failed, format!("Unknown {object} '{id}'"))
-        }
+        Self { is_not_registered: true, ..Self::failed(format!("Unknown {object} '{id}'")) }
     }
 
     /// Returns Consul's `No cluster leader`.

@@ -8,7 +8,7 @@ use model::{CaProvider, Json};
 use raft::node::ProposeError;
 use rpc::limits;
 use server::request::{
-    Action, Body, Cluster, Consistency, ErrorKind, Form, MeshQuery, MeshWrite, Query, ReadOptions,
+    Action, Body, Cluster, Consistency, Form, MeshQuery, MeshWrite, Query, ReadOptions,
     RequestError, Response,
 };
 use state::Command;
@@ -90,8 +90,7 @@ async fn adopt_roots(
     {
         return Err(error);
     }
-    let unexpected =
-        || RequestError::new(ErrorKind::Failed, "unexpected response from the primary datacenter");
+    let unexpected = || RequestError::failed("unexpected response from the primary datacenter");
     let send_request =
         |action| context.local.call_datacenter(primary, context.tokens.replication(), action);
     let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);

@@ -10,7 +10,7 @@ use raft::node::ProposeError;
 use rpc::limits;
 use server::replication::{self, Changes, Progress, ReplicatedKind, SourceChanges};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadOptions, RequestError, Response,
+    Action, Answer, Body, Consistency, Form, Query, ReadOptions, RequestError, Response,
 };
 use state::{Command, Outcome};
 use tokio::time::{Instant, sleep};
@@ -112,7 +112,7 @@ async fn advance(
         .local
         .check_source(&copy.1, source_changes.progress.data)
         .await
-        .map_err(to_request_error)?;
+        .map_err(crate::proposal_error)?;
     let steps = {
         let view = context.raft.reader().load();
         replication::steps(&view, &copy.0, &copy.1, &source_changes, now().whole_milliseconds())
@@ -153,28 +153,16 @@ async fn fetch(
         Response::Read(meta, Body::Rows(Answer::SourceChanges(source_changes))) => {
             Ok((meta.index, source_changes))
         }
-        _ => Err(RequestError::new(
-            ErrorKind::Failed,
-            "unexpected response to a replication request",
-        )),
+        _ => Err(RequestError::failed("unexpected response to a replication request")),
     }
 }
 
 async fn write(context: &LeaderContext, command: Command) -> Result<(), RequestError> {
-    match context.raft.propose(command.encode().into()).await.map_err(to_request_error)? {
-        Outcome::Error(text) | Outcome::Denied(text) => {
-            Err(RequestError::new(ErrorKind::Failed, text))
-        }
+    match context.raft.propose(command.encode().into()).await.map_err(crate::proposal_error)? {
+        Outcome::Error(text) | Outcome::Denied(text) => Err(RequestError::failed(text)),
         Outcome::Txn(response) if !response.errors.is_empty() => {
-            Err(RequestError::new(ErrorKind::Failed, response.errors[0].what.clone()))
+            Err(RequestError::failed(response.errors[0].what.clone()))
         }
         _ => Ok(()),
-    }
-}
-
-fn to_request_error(error: ProposeError) -> RequestError {
-    match error {
-        ProposeError::Failed(error) => error,
-        ProposeError::NotLeader => RequestError::no_leader(),
     }
 }

@@ -82,10 +82,7 @@ async fn store(context: &LeaderContext, ca: MeshCa) -> Result<(), RequestError> 
             tracing::info!(target: "agent::connect", "Vault has a new intermediate certificate");
             Ok(())
         }
-        Ok(_) => Err(RequestError::new(
-            server::request::ErrorKind::Failed,
-            "the certificate authority was changed meanwhile",
-        )),
+        Ok(_) => Err(RequestError::failed("the certificate authority was changed meanwhile")),
         Err(ProposeError::Failed(error)) => Err(error),
         Err(ProposeError::NotLeader) => Err(RequestError::no_leader()),
     }

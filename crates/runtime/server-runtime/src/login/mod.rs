@@ -17,7 +17,7 @@ use model::{AclAuthMethod, Json, Token};
 use serde_json::json;
 use server::acl::login::{JwtMethod, KeySource};
 use server::acl::{Identity, Login, Method};
-use server::request::{ErrorKind, RequestError};
+use server::request::RequestError;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -48,10 +48,6 @@ impl Default for Logins {
     }
 }
 
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
-}
-
 /// Applies the timeout and the concurrency limit.
 async fn bounded<T>(
     slots: &Semaphore,
@@ -67,7 +63,7 @@ async fn bounded<T>(
             DEADLINE.as_secs()
         ))
     };
-    timeout(DEADLINE, work).await.unwrap_or_else(timed_out).map_err(failed)
+    timeout(DEADLINE, work).await.unwrap_or_else(timed_out).map_err(RequestError::failed)
 }
 
 impl Logins {

@@ -12,7 +12,7 @@ use state::{Command, MigrationStep, Records};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Progress, SwitchOrder, applied, failed, lock};
+use super::{Progress, SwitchOrder, applied, lock};
 use crate::server::Server;
 
 /// Error for a source in the configuration of a cluster that is in use.
@@ -21,13 +21,6 @@ pub(super) const HAS_DATA: &str = "this cluster has its own data, which a migrat
 
 /// Interval at which the leader checks whether it can read, or repeats a step of unknown outcome.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
-fn to_request_error(error: ProposeError) -> RequestError {
-    match error {
-        ProposeError::NotLeader => RequestError::no_leader(),
-        ProposeError::Failed(error) => error,
-    }
-}
 
 impl Server {
     /// Follows Consul until this cluster owns its data. The caller must cancel this future when the
@@ -92,17 +85,21 @@ impl Server {
     /// Makes the copy equal to the current state of Consul, and verifies that. Returns the index of
     /// that state.
     async fn catch_up(&self) -> Result<u64, RequestError> {
-        self.begin().await.map_err(to_request_error)?;
+        self.begin().await.map_err(crate::proposal_error)?;
         let started = Instant::now();
-        let opened =
-            self.migrator.source()?.snapshot().await.map_err(|error| failed(error.to_string()))?;
+        let opened = self
+            .migrator
+            .source()?
+            .snapshot()
+            .await
+            .map_err(|error| RequestError::failed(error.to_string()))?;
         let (source_index, left_out) =
             (opened.state.index(), migration::left_out(&opened.inventory));
         let view = self.raft.reader().view();
         let state::Migration { version, source_index: copied, .. } =
             view.migration().unwrap_or_default();
         if source_index < copied {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "Consul is at index {source_index}, before the copy at {copied}: it is another cluster, or was rebuilt"
             )));
         }
@@ -119,7 +116,7 @@ impl Server {
             applied(self.raft.propose_large(difference.into(), last).await?)?;
             let copy = self.raft.reader().view().snapshot();
             if blocking(move || Records::of(&copy).digest()).await? != wanted.1 {
-                return Err(failed(
+                return Err(RequestError::failed(
                     "the digest of the copy differs from that of Consul's state; please report this",
                 ));
             }
@@ -165,8 +162,9 @@ impl Server {
     /// Holds all forwarded requests, catches up and takes the state over. Returns the time for
     /// which it held them.
     async fn switch(&self, order: &SwitchOrder) -> Result<Duration, RequestError> {
-        let unchanged =
-            |error: RequestError| failed(format!("{error}; Consul still owns the data"));
+        let unchanged = |error: RequestError| {
+            RequestError::failed(format!("{error}; Consul still owns the data"))
+        };
         // Most changes are copied before requests are held.
         self.catch_up()
             .await
@@ -181,18 +179,22 @@ impl Server {
                 .source()?
                 .last_write()
                 .await
-                .map_err(|error| failed(error.to_string()))?
+                .map_err(|error| RequestError::failed(error.to_string()))?
                 > source_index
             {
-                return Err(failed(
+                return Err(RequestError::failed(
                     "keys or sessions changed while requests were held: a client writes to Consul's servers directly, \
                      or a session has just expired",
                 ));
             }
             self.check_ready(order.is_partial).map(|()| (hold, source_index))
         };
-        let too_slow =
-            |_| failed(format!("could not catch up within {}", model::format_duration(pause_max)));
+        let too_slow = |_| {
+            RequestError::failed(format!(
+                "could not catch up within {}",
+                model::format_duration(pause_max)
+            ))
+        };
         let (_hold, source_index) =
             timeout(pause_max, prepare).await.map_err(too_slow).flatten().map_err(unchanged)?;
         let version = self.raft.reader().load().migration().unwrap_or_default().version;
@@ -203,7 +205,9 @@ impl Server {
             sleep(RETRY_INTERVAL).await;
         }
         if !self.owns_data() {
-            return Err(unchanged(failed("the migration was aborted in the meantime")));
+            return Err(unchanged(RequestError::failed(
+                "the migration was aborted in the meantime",
+            )));
         }
         self.migrator.switched.notify_waiters();
         tracing::info!(target: "agent::migration", source_index, "switched: these servers own the data now");
@@ -215,13 +219,13 @@ impl Server {
         let view = self.raft.reader().load();
         let servers = self.running(AgentKind::ConsulServer);
         if servers.is_empty() {
-            return Err(failed(
+            return Err(RequestError::failed(
                 "no server of Consul is in the gossip pool: add them to retry_join",
             ));
         }
         let clients = self.running(AgentKind::ConsulClient);
         if !clients.is_empty() {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "these agents still run Consul: {}; move or stop them",
                 clients.join(", ")
             )));
@@ -229,21 +233,21 @@ impl Server {
         let down = self.agents(AgentKind::ConsulClient, MemberStatus::Failed);
         if !down.is_empty() {
             let names = down.join(", ");
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "these agents of Consul are down: {names}; move them, or use `consul force-leave`"
             )));
         }
         let is_on_server =
             |node: &str| servers.iter().any(|server| server.eq_ignore_ascii_case(node));
         if let Some(session) = view.sessions().find(|session| is_on_server(&session.node)) {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "the session {:?} belongs to Consul's server {}: let its client use an agent of Concord",
                 session.name, session.node
             )));
         }
         let left_out = lock(&self.migrator.progress).left_out.join(", ");
         if !left_out.is_empty() && !is_partial {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "this data would be lost: {left_out}; use -partial to accept that"
             )));
         }
@@ -254,5 +258,5 @@ impl Server {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RequestError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| failed(error.to_string()))
+    tokio::task::spawn_blocking(work).await.map_err(|error| RequestError::failed(error.to_string()))
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use server::request::migration::{Forwarded, MigrationReply};
 use server::request::{Consistency, ErrorKind, RequestError, Response};
 
-use super::{aborted, failed};
+use super::aborted;
 use crate::server::{Attempt, Server};
 
 /// Headers of a response that the client gets, besides those with the prefix `x-consul-`.
@@ -79,7 +79,9 @@ impl Server {
         {
             return Ok(None);
         }
-        reply.map(Some).map_err(|error| ProposeError::Failed(failed(error.to_string())))
+        reply
+            .map(Some)
+            .map_err(|error| ProposeError::Failed(RequestError::failed(error.to_string())))
     }
 
     async fn forward_write(
@@ -145,7 +147,7 @@ impl Server {
         body: &impl Serialize,
     ) -> Result<Attempt, ProposeError> {
         let body = migration::catalog_body(body)
-            .map_err(|error| ProposeError::Failed(failed(error.to_string())))?;
+            .map_err(|error| ProposeError::Failed(RequestError::failed(error.to_string())))?;
         let request = Forwarded {
             method: "PUT".to_owned(),
             path: path.to_owned(),

@@ -16,7 +16,7 @@ use raft::node::ProposeError;
 use serf::member_tags::{self, AgentKind};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest};
 use server::request::{
-    Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write,
+    Action, Cluster, Consistency, ReadOptions, Request, RequestError, Response, Write,
 };
 use state::{Command, MigrationStep, Outcome, Table};
 use tokio::sync::oneshot;
@@ -27,7 +27,7 @@ use crate::server::{Attempt, Server};
 impl Migrator {
     fn source(&self) -> Result<&Source, RequestError> {
         let text = "the leader cannot reach Consul: add the migration block to the configuration of all servers";
-        self.source.as_ref().ok_or_else(|| failed(text))
+        self.source.as_ref().ok_or_else(|| RequestError::failed(text))
     }
 }
 
@@ -35,12 +35,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
-}
-
 fn aborted() -> RequestError {
-    failed("the migration was aborted: use Consul, or continue with `consul migrate follow`")
+    RequestError::failed(
+        "the migration was aborted: use Consul, or continue with `consul migrate follow`",
+    )
 }
 
 impl Server {
@@ -151,7 +149,7 @@ impl Server {
             }
             _ => true,
         };
-        Ok(Attempt::Done(Err(RequestError { is_for_source, ..failed(text) })))
+        Ok(Attempt::Done(Err(RequestError { is_for_source, ..RequestError::failed(text) })))
     }
 
     fn waiting(&self) -> String {
@@ -171,7 +169,7 @@ impl Server {
         if let MigrationRequest::Forward(forwarded) = request {
             return self.forward(token, forwarded).await;
         }
-        let refuse = |text: &str| Err(ProposeError::Failed(failed(text)));
+        let refuse = |text: &str| Err(ProposeError::Failed(RequestError::failed(text)));
         let phase = self.migration_phase();
         if phase == Some(MigrationPhase::Waiting) && self.guard.settings().enabled {
             // No token is known yet.
@@ -224,7 +222,7 @@ impl Server {
                 "these agents depend on the new servers: {}; move them back first",
                 moved.join(", ")
             );
-            return Err(ProposeError::Failed(failed(text)));
+            return Err(ProposeError::Failed(RequestError::failed(text)));
         }
         self.take_step(MigrationStep::Abort).await
     }
@@ -296,7 +294,9 @@ fn millis(duration: Duration) -> u64 {
 fn applied(outcome: Outcome) -> Result<(), RequestError> {
     match outcome {
         Outcome::Bool(true) => Ok(()),
-        Outcome::Error(text) => Err(failed(text)),
-        _ => Err(failed("the migration has changed in the meantime: see `consul migrate status`")),
+        Outcome::Error(text) => Err(RequestError::failed(text)),
+        _ => Err(RequestError::failed(
+            "the migration has changed in the meantime: see `consul migrate status`",
+        )),
     }
 }

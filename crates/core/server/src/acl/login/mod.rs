@@ -23,7 +23,7 @@ pub use method::{JwtMethod, KeySource, KubernetesMethod, Method, OidcMethod};
 pub(super) use rules::{delete_binding_rule, put_auth_method, put_binding_rule};
 
 use super::write::{Context, Prepared, Subject, complete_token};
-use super::{denied, failed, not_found};
+use super::{denied, not_found};
 use crate::request::RequestError;
 use crate::request::acl::Login;
 
@@ -118,11 +118,11 @@ pub fn token(
             continue;
         }
         let name = name.map_err(|error| {
-            failed(format!("cannot compute {:?} bind name: {error}", rule.bind_type))
+            RequestError::failed(format!("cannot compute {:?} bind name: {error}", rule.bind_type))
         })?;
         if !rules::is_bind_name(&rule.bind_type, &name) {
             let kind = &rule.bind_type;
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "computed {kind:?} bind name for bind target is invalid: {name:?}"
             )));
         }
@@ -179,7 +179,10 @@ fn token_name(
     };
     let name = bind_name::interpolate(&method.token_name_format, &value);
     name.map_err(|error| {
-        failed(format!("cannot compute the token name of auth method {:?}: {error}", method.name))
+        RequestError::failed(format!(
+            "cannot compute the token name of auth method {:?}: {error}",
+            method.name
+        ))
     })
 }
 

@@ -6,8 +6,8 @@ use filter::{Filter, JsonRow};
 use model::{AclAuthMethod, AclBindingRule, format_duration, parse_nanos};
 use state::{AclCommand, View};
 
+use super::super::nothing_to_delete;
 use super::super::write::{Context, Prepared, Subject, check_id, is_identity, is_name, is_uuid};
-use super::super::{failed, nothing_to_delete};
 use super::bind_name::interpolate;
 use super::{Identity, Method};
 use crate::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
@@ -30,8 +30,9 @@ pub(super) fn selects(
         return Ok(true);
     }
     let schema = method.schema();
-    let filter = Filter::parse(selector, schema)
-        .map_err(|error| failed(format!("invalid Binding Rule: Selector is invalid: {error}")))?;
+    let filter = Filter::parse(selector, schema).map_err(|error| {
+        RequestError::failed(format!("invalid Binding Rule: Selector is invalid: {error}"))
+    })?;
     Ok(filter.matches_certainly(&JsonRow { value: &identity.fields, schema }))
 }
 
@@ -56,22 +57,26 @@ pub(in super::super) fn put_binding_rule(
         rule.id = (context.new_id)();
     } else {
         if !is_uuid(&given.id) {
-            return Err(failed("Binding Rule ID invalid UUID"));
+            return Err(RequestError::failed("Binding Rule ID invalid UUID"));
         }
         let old = view.acl_binding_rule(&given.id);
-        let old = old.ok_or_else(|| failed(format!("cannot find binding rule {}", given.id)))?;
+        let old = old.ok_or_else(|| {
+            RequestError::failed(format!("cannot find binding rule {}", given.id))
+        })?;
         if rule.auth_method.is_empty() {
             rule.auth_method.clone_from(&old.auth_method);
         } else if rule.auth_method != old.auth_method {
-            return Err(failed("the AuthMethod field of an Binding Rule is immutable"));
+            return Err(RequestError::failed(
+                "the AuthMethod field of an Binding Rule is immutable",
+            ));
         }
     }
     if rule.auth_method.is_empty() {
-        return Err(failed("Invalid Binding Rule: no AuthMethod is set"));
+        return Err(RequestError::failed("Invalid Binding Rule: no AuthMethod is set"));
     }
     let method = view.acl_auth_method(&rule.auth_method);
     let method = method.ok_or_else(|| {
-        failed(format!("cannot find auth method with name {:?}", rule.auth_method))
+        RequestError::failed(format!("cannot find auth method with name {:?}", rule.auth_method))
     })?;
     check_rule(&Method::parse(method)?, &rule)?;
     let id = rule.id.clone();
@@ -81,33 +86,37 @@ pub(in super::super) fn put_binding_rule(
 fn check_rule(method: &Method, rule: &AclBindingRule) -> Result<(), RequestError> {
     selects(method, &rule.selector, &Identity::default())?;
     if rule.bind_type.is_empty() {
-        return Err(failed("Invalid Binding Rule: no BindType is set"));
+        return Err(RequestError::failed("Invalid Binding Rule: no BindType is set"));
     }
     if !matches!(rule.bind_type.as_str(), "service" | "role" | "node" | "policy" | TEMPLATED) {
-        return Err(failed(format!("Invalid Binding Rule: unknown BindType {:?}", rule.bind_type)));
+        return Err(RequestError::failed(format!(
+            "Invalid Binding Rule: unknown BindType {:?}",
+            rule.bind_type
+        )));
     }
     if rule.bind_name.is_empty() {
-        return Err(failed("Invalid Binding Rule: no BindName is set"));
+        return Err(RequestError::failed("Invalid Binding Rule: no BindName is set"));
     }
     if rule.bind_type == TEMPLATED && ::acl::Template::find(&rule.bind_name).is_none() {
-        return Err(failed(format!(
+        return Err(RequestError::failed(format!(
             "Invalid Binding Rule: unknown templated policy {:?}",
             rule.bind_name
         )));
     }
     if rule.bind_type != TEMPLATED && rule.bind_vars.is_some() {
-        return Err(failed(
+        return Err(RequestError::failed(
             "Invalid Binding Rule: BindVars can only be set for the BindType \"templated-policy\"",
         ));
     }
     let any = |name: &str| method.has_variable(name).then(|| "any".to_owned());
     let text = rule.bind_vars.as_ref().map_or(&rule.bind_name, |variables| &variables.name);
-    let name = interpolate(text, &any)
-        .map_err(|error| failed(format!("Invalid Binding Rule: invalid BindName: {error}")))?;
+    let name = interpolate(text, &any).map_err(|error| {
+        RequestError::failed(format!("Invalid Binding Rule: invalid BindName: {error}"))
+    })?;
     if is_bind_name(&rule.bind_type, &name) {
         Ok(())
     } else {
-        Err(failed("Invalid Binding Rule: invalid BindName"))
+        Err(RequestError::failed("Invalid Binding Rule: invalid BindName"))
     }
 }
 
@@ -125,18 +134,18 @@ pub(in super::super) fn put_auth_method(
     given: &AclAuthMethod,
 ) -> Result<Prepared, RequestError> {
     if given.name.is_empty() {
-        return Err(failed("Invalid Auth Method: no Name is set"));
+        return Err(RequestError::failed("Invalid Auth Method: no Name is set"));
     }
     if !is_name(&given.name, 128) {
         let text = "Invalid Auth Method: invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
-        return Err(failed(text));
+        return Err(RequestError::failed(text));
     }
     if view.acl_auth_method(&given.name).is_some_and(|old| old.kind != given.kind) {
-        return Err(failed("the Type field of an Auth Method is immutable"));
+        return Err(RequestError::failed("the Type field of an Auth Method is immutable"));
     }
     if !matches!(given.token_locality.as_str(), "" | "local" | "global") {
         let text = "Invalid Auth Method: TokenLocality should be one of 'local' or 'global'";
-        return Err(failed(text));
+        return Err(RequestError::failed(text));
     }
     let mut method = given.clone();
     method.max_token_ttl = token_ttl(&given.max_token_ttl)?;
@@ -146,7 +155,7 @@ pub(in super::super) fn put_auth_method(
             .then(String::new)
     };
     interpolate(&method.token_name_format, &known).map_err(|error| {
-        failed(format!("Invalid Auth Method: invalid TokenNameFormat: {error}"))
+        RequestError::failed(format!("Invalid Auth Method: invalid TokenNameFormat: {error}"))
     })?;
     let name = method.name.clone();
     Ok((Some(AclCommand::PutAuthMethod(Box::new(method))), Subject::AuthMethod(name)))
@@ -157,17 +166,17 @@ fn token_ttl(text: &str) -> Result<String, RequestError> {
     let nanos = if text.is_empty() {
         0
     } else {
-        parse_nanos(text).map_err(|error| failed(error.to_string()))?
+        parse_nanos(text).map_err(|error| RequestError::failed(error.to_string()))?
     };
     let ttl = Duration::from_nanos(nanos.unsigned_abs());
     let rendered = format!("{}{}", if nanos < 0 { "-" } else { "" }, format_duration(ttl));
     match nanos {
         0 => Ok(String::new()),
-        _ if nanos < 0 || ttl < TOKEN_TTL_MIN => Err(failed(format!(
+        _ if nanos < 0 || ttl < TOKEN_TTL_MIN => Err(RequestError::failed(format!(
             "MaxTokenTTL {rendered} cannot be less than {}",
             format_duration(TOKEN_TTL_MIN)
         ))),
-        _ if ttl > TOKEN_TTL_MAX => Err(failed(format!(
+        _ if ttl > TOKEN_TTL_MAX => Err(RequestError::failed(format!(
             "MaxTokenTTL {rendered} cannot be more than {}",
             format_duration(TOKEN_TTL_MAX)
         ))),

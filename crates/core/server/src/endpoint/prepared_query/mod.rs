@@ -12,7 +12,6 @@ use acl::{Level, Resource};
 use model::{PreparedQuery, ServiceQuery, TextMap, Token, parse_nanos};
 use state::{Command, View};
 
-use super::failed;
 use crate::acl::Caller;
 use crate::limits::{QUERY_META_KEY_MAX, QUERY_META_PAIRS_MAX, QUERY_META_VALUE_MAX};
 use crate::request::{Answer, ErrorKind, QueryChange, RequestError};
@@ -58,7 +57,9 @@ fn authorize_read(caller: &Caller, query: &PreparedQuery) -> Result<(), RequestE
 }
 
 pub(super) fn get(view: &View, caller: &Caller, id: &str) -> Result<Answer, RequestError> {
-    check_id(id).map_err(|reason| failed(format!("failed prepared query lookup: {reason}")))?;
+    check_id(id).map_err(|reason| {
+        RequestError::failed(format!("failed prepared query lookup: {reason}"))
+    })?;
     match view.prepared_query(id) {
         Some(query) => {
             authorize_read(caller, query)?;
@@ -99,7 +100,7 @@ fn find<'a>(view: &'a View, id_or_name: &str) -> Option<&'a Arc<PreparedQuery>> 
 fn resolve(view: &View, id_or_name: &str) -> Result<PreparedQuery, RequestError> {
     if let Some(query) = check_id(id_or_name).ok().and_then(|()| view.prepared_query(id_or_name)) {
         if query.is_template() {
-            return Err(failed(
+            return Err(RequestError::failed(
                 "prepared query templates can only be resolved up by name, not by ID",
             ));
         }
@@ -137,16 +138,23 @@ fn check_id(id: &str) -> Result<(), RequestError> {
 pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, RequestError> {
     let exists = |id: &str| {
         check_id(id).map_err(|reason| {
-            failed(format!("Prepared Query lookup failed: failed prepared query lookup: {reason}"))
+            RequestError::failed(format!(
+                "Prepared Query lookup failed: failed prepared query lookup: {reason}"
+            ))
         })?;
         match view.prepared_query(id) {
             Some(_) => Ok(()),
-            None => Err(failed(format!("Cannot modify non-existent prepared query: '{id}'"))),
+            None => Err(RequestError::failed(format!(
+                "Cannot modify non-existent prepared query: '{id}'"
+            ))),
         }
     };
     match change {
         QueryChange::Create(query) if view.prepared_query(&query.id).is_some() => {
-            Err(failed(format!("a prepared query with the ID '{}' already exists", query.id)))
+            Err(RequestError::failed(format!(
+                "a prepared query with the ID '{}' already exists",
+                query.id
+            )))
         }
         QueryChange::Create(query) => prepare_query(view, query),
         QueryChange::Update(query) => {
@@ -161,17 +169,22 @@ pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, Requ
 }
 
 fn prepare_query(view: &View, query: &PreparedQuery) -> Result<Command, RequestError> {
-    check(query).map_err(|reason| failed(format!("Invalid prepared query: {reason}")))?;
+    check(query)
+        .map_err(|reason| RequestError::failed(format!("Invalid prepared query: {reason}")))?;
     if !query.session.is_empty() {
-        check_id(&query.session).map_err(|reason| failed(format!("invalid session: {reason}")))?;
+        check_id(&query.session)
+            .map_err(|reason| RequestError::failed(format!("invalid session: {reason}")))?;
         if view.session(&query.session).is_none() {
-            return Err(failed(format!("invalid session {:?}", query.session.as_str())));
+            return Err(RequestError::failed(format!(
+                "invalid session {:?}",
+                query.session.as_str()
+            )));
         }
     }
     if query.is_template() {
-        Template::compile(query)?
-            .render(&query.name)
-            .map_err(|reason| failed(format!("failed compiling template: {reason}")))?;
+        Template::compile(query)?.render(&query.name).map_err(|reason| {
+            RequestError::failed(format!("failed compiling template: {reason}"))
+        })?;
     }
     Ok(Command::PreparedQuery(query.clone()))
 }

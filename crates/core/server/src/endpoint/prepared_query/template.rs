@@ -8,7 +8,6 @@ use filter::pattern::{self, Pattern};
 use model::{CheckId, NAME_PREFIX_MATCH, PreparedQuery, TextMap};
 
 use super::expression::{Scope, WrongText, fill};
-use crate::endpoint::failed;
 use crate::limits::{TEMPLATE_NAME_BYTES_MAX, TEMPLATE_REGEXES_MAX};
 use crate::request::RequestError;
 
@@ -29,7 +28,8 @@ impl<'a> Template<'a> {
     /// # Errors
     /// Returns an error if the template is invalid.
     pub(super) fn compile(query: &'a PreparedQuery) -> Result<Self, RequestError> {
-        let wrong = |reason: String| failed(format!("failed compiling template: {reason}"));
+        let wrong =
+            |reason: String| RequestError::failed(format!("failed compiling template: {reason}"));
         if query.template.kind != NAME_PREFIX_MATCH {
             return Err(wrong(format!("Bad Template.Type '{}'", query.template.kind)));
         }
