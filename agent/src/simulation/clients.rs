@@ -14,8 +14,8 @@ use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::Target;
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, Query, ReadMeta, ReadOptions, Request,
-    Response, Write,
+    Action, Body, Cluster, Consistency, ErrorKind, Query, ReadMeta, ReadOptions, Request, Response,
+    Rows, Write,
 };
 use tokio::time::sleep;
 
@@ -115,7 +115,7 @@ async fn send_to_any(action: Action) -> Result<Response, NoResponse> {
     send(between(1, servers::all().len() as u64) as usize, action).await
 }
 
-async fn read(query: Query, options: ReadOptions) -> Result<(ReadMeta, Answer), NoResponse> {
+async fn read(query: Query, options: ReadOptions) -> Result<(ReadMeta, Rows), NoResponse> {
     match send_to_any(Action::Read(options, query)).await? {
         Response::Read(meta, Body::Rows(response)) => Ok((meta, response)),
         other => panic!("unexpected answer to a read: {other:?}"),
@@ -169,7 +169,7 @@ impl Pair {
             Self::Keys(_) => {
                 let prefix = Key::from(format!("{self:?}/").as_str());
                 let (_, response) = read(Query::KvList { prefix, times: false }, options).await?;
-                let Answer::Kv(rows) = response else { panic!("no keys: {response:?}") };
+                let Rows::Kv(rows) = response else { panic!("no keys: {response:?}") };
                 let value = |slot| {
                     rows.iter().find(|row| row.key == self.key(slot)).map(|row| number(&row.value))
                 };
@@ -178,7 +178,7 @@ impl Pair {
             Self::Services(_) => {
                 let (_, response) =
                     read(Query::NodeServices { node: NODE.into() }, options).await?;
-                let Answer::NodeServices(node) = response else {
+                let Rows::NodeServices(node) = response else {
                     panic!("no services: {response:?}")
                 };
                 let port =
@@ -272,7 +272,7 @@ async fn one_turn(pair: Pair) -> Option<(Op, bool)> {
         4..=6 => pair.read(fresh_enough()).await.ok().map(|seen| (Op::GetBoth { seen }, true)),
         7 | 8 if matches!(pair, Pair::Keys(_)) => {
             let query = Query::KvGet { key: pair.key(slot), times: false };
-            let (_, Answer::Kv(rows)) = read(query, fresh_enough()).await.ok()? else {
+            let (_, Rows::Kv(rows)) = read(query, fresh_enough()).await.ok()? else {
                 return None;
             };
             let (expected, index) =
@@ -384,7 +384,7 @@ pub async fn count_up() {
         loop {
             let options =
                 ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
-            if let Ok((_, Answer::Kv(rows))) =
+            if let Ok((_, Rows::Kv(rows))) =
                 read(Query::KvGet { key: key(), times: false }, options).await
             {
                 let (last, index) =
@@ -412,7 +412,7 @@ pub async fn watch(watcher: usize) {
         };
         let requested_at = time();
         match read(Query::KvGet { key: Key::from("watched"), times: false }, options).await {
-            Ok((meta, Answer::Kv(rows))) => {
+            Ok((meta, Rows::Kv(rows))) => {
                 let value = rows.first().map_or(0, |row| number(&row.value));
                 let modified = rows.first().map_or(0, |row| row.modify_index);
                 index = meta.index;

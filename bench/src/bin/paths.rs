@@ -19,7 +19,7 @@ use serde_json::json;
 use server::Shared;
 use server::acl::{AclSettings, Guard};
 use server::blocking::{Requester, read};
-use server::request::{Answer, Body, Form, Query, ReadOptions};
+use server::request::{Body, Form, Query, ReadOptions, Rows};
 use state::{Command, Store};
 
 /// Number of instances of the queried service.
@@ -181,7 +181,7 @@ fn dns_answer() -> Result<Box<dyn FnMut()>> {
         let dns::Plan::Lookup(lookup) = dns::plan(context) else {
             unreachable!("the name of a service")
         };
-        let Body::Rows(Answer::Health(rows)) = fixture.read(&query, Form::Rows) else {
+        let Body::Rows(Rows::Health(rows)) = fixture.read(&query, Form::Rows) else {
             unreachable!("rows")
         };
         let choices = choices

@@ -93,19 +93,19 @@ pub enum Next {
 }
 
 /// Returns the next step.
-pub fn next(order: &OperationRequest<'_>, view: &View) -> Next {
+pub fn next(request: &OperationRequest<'_>, view: &View) -> Next {
     let leader = view.servers.iter().find(|server| server.leader);
-    match (order.action, order.target, leader) {
+    match (request.action, request.target, leader) {
         (Action::ForceLeave, Some(target), _) => force_leave(target, &view.members),
         (Action::RemovePeer | Action::ForceLeave, None, _) => {
             Next::Fail("spec.target is missing".to_owned())
         }
         (_, _, None) => Next::Wait("no server leads".to_owned()),
-        (Action::TransferLeader, target, Some(leader)) => transfer(order, view, leader, target),
+        (Action::TransferLeader, target, Some(leader)) => transfer(request, view, leader, target),
         (Action::RemovePeer, Some(target), Some(leader)) => {
-            remove_peer(order, view, leader, target)
+            remove_peer(request, view, leader, target)
         }
-        (Action::Restart, target, Some(leader)) => restart(order, view, leader, target),
+        (Action::Restart, target, Some(leader)) => restart(request, view, leader, target),
     }
 }
 
@@ -120,14 +120,14 @@ fn force_leave(target: &str, members: &[(String, String)]) -> Next {
 }
 
 fn transfer(
-    order: &OperationRequest<'_>,
+    request: &OperationRequest<'_>,
     view: &View,
     leader: &Server,
     target: Option<&str>,
 ) -> Next {
     let done = || Next::Done(format!("{} leads", leader.node));
     let Some(target) = target else {
-        if leader.node != order.leader_before {
+        if leader.node != request.leader_before {
             return done();
         }
         let others = view.servers.iter().filter(|server| server.voter && !server.leader).count();
@@ -145,9 +145,9 @@ fn transfer(
     }
 }
 
-fn remove_peer(order: &OperationRequest<'_>, view: &View, leader: &Server, target: &str) -> Next {
+fn remove_peer(request: &OperationRequest<'_>, view: &View, leader: &Server, target: &str) -> Next {
     match view.servers.iter().find(|server| server.node == target || server.id == target) {
-        None if order.has_acted => {
+        None if request.has_acted => {
             Next::Done(format!("{target} was removed from the Raft configuration"))
         }
         None => Next::Fail(format!("there is no server {target}")),
@@ -159,20 +159,20 @@ fn remove_peer(order: &OperationRequest<'_>, view: &View, leader: &Server, targe
 }
 
 fn restart(
-    order: &OperationRequest<'_>,
+    request: &OperationRequest<'_>,
     view: &View,
     leader: &Server,
     target: Option<&str>,
 ) -> Next {
     if let Some(target) = target.filter(|target| view.pods.iter().all(|pod| pod.name != *target)) {
-        return if order.has_acted {
+        return if request.has_acted {
             Next::Wait(format!("{target} is restarting"))
         } else {
             Next::Fail(format!("there is no server {target}"))
         };
     }
     let is_requested = |pod: &&ServerPod| target.is_none_or(|target| pod.name == target);
-    let is_old = |pod: &&ServerPod| pod.created < order.started;
+    let is_old = |pod: &&ServerPod| pod.created < request.started;
     let settled = |pod: &&ServerPod| {
         !pod.terminating && pod.ready_since.is_some_and(|since| view.now - since >= SETTLED_SECONDS)
     };
@@ -240,7 +240,7 @@ mod tests {
         }
     }
 
-    fn order(action: Action, target: Option<&str>) -> OperationRequest<'_> {
+    fn request(action: Action, target: Option<&str>) -> OperationRequest<'_> {
         OperationRequest { action, target, leader_before: "s0", started: 100, has_acted: false }
     }
 
@@ -248,29 +248,29 @@ mod tests {
     fn leadership_goes_to_another() {
         let view = cluster(3, 0, 100);
         assert_eq!(
-            next(&order(Action::TransferLeader, None), &view),
+            next(&request(Action::TransferLeader, None), &view),
             Next::Act(OperationStep::Transfer(None))
         );
-        let to = order(Action::TransferLeader, Some("s2"));
+        let to = request(Action::TransferLeader, Some("s2"));
         assert_eq!(next(&to, &view), Next::Act(OperationStep::Transfer(Some("id2".to_owned()))));
         assert!(matches!(next(&to, &cluster(3, 2, 100)), Next::Done(_)));
         assert!(matches!(
-            next(&order(Action::TransferLeader, None), &cluster(3, 1, 100)),
+            next(&request(Action::TransferLeader, None), &cluster(3, 1, 100)),
             Next::Done(_)
         ));
         assert!(matches!(
-            next(&order(Action::TransferLeader, None), &cluster(1, 0, 100)),
+            next(&request(Action::TransferLeader, None), &cluster(1, 0, 100)),
             Next::Fail(_)
         ));
-        assert!(matches!(next(&order(Action::TransferLeader, Some("x")), &view), Next::Fail(_)));
+        assert!(matches!(next(&request(Action::TransferLeader, Some("x")), &view), Next::Fail(_)));
     }
 
     #[test]
     fn a_server_is_removed_once_and_never_the_leader() {
         let view = cluster(3, 0, 100);
-        let mut remove = order(Action::RemovePeer, Some("s1"));
+        let mut remove = request(Action::RemovePeer, Some("s1"));
         assert_eq!(next(&remove, &view), Next::Act(OperationStep::RemovePeer("id1".to_owned())));
-        assert!(matches!(next(&order(Action::RemovePeer, Some("s0")), &view), Next::Fail(_)));
+        assert!(matches!(next(&request(Action::RemovePeer, Some("s0")), &view), Next::Fail(_)));
         let mut after = view;
         after.servers.remove(1);
         assert!(matches!(next(&remove, &after), Next::Fail(_)), "a misspelt name is told");
@@ -284,12 +284,12 @@ mod tests {
         view.members = [("a", "alive"), ("f", "failed"), ("l", "left")]
             .map(|(n, s)| (n.into(), s.into()))
             .to_vec();
-        assert!(matches!(next(&order(Action::ForceLeave, Some("a")), &view), Next::Fail(_)));
+        assert!(matches!(next(&request(Action::ForceLeave, Some("a")), &view), Next::Fail(_)));
         assert_eq!(
-            next(&order(Action::ForceLeave, Some("f")), &view),
+            next(&request(Action::ForceLeave, Some("f")), &view),
             Next::Act(OperationStep::ForceLeave("f".to_owned()))
         );
-        assert!(matches!(next(&order(Action::ForceLeave, Some("l")), &view), Next::Done(_)));
+        assert!(matches!(next(&request(Action::ForceLeave, Some("l")), &view), Next::Done(_)));
     }
 
     proptest! {
@@ -303,7 +303,7 @@ mod tests {
         ) {
             let leader = leader % count;
             let mut view = cluster(count, leader, 200);
-            let order = order(Action::Restart, None);
+            let request = request(Action::Restart, None);
             let mut deleted = Vec::new();
             let mut back = std::collections::BTreeMap::new();
             for round in 0..1000 {
@@ -313,7 +313,7 @@ mod tests {
                     back.remove(&number);
                     view.pods[number].ready_since = Some(view.now);
                 }
-                match next(&order, &view) {
+                match next(&request, &view) {
                     Next::Act(OperationStep::DeletePod(name, uid)) => {
                         let number = view.pods.iter().position(|pod| pod.uid == uid).expect("a pod that is there");
                         prop_assert!(back.is_empty(), "{name} was stopped while another was away");

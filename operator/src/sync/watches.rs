@@ -146,6 +146,6 @@ async fn follow(consul: Client, wake: mpsc::Sender<()>) {
 }
 
 /// Returns the index for the next blocking query; 0, which does not block, after a failure.
-fn index<T>(response: Result<client::Answer<T>, Error>) -> u64 {
+fn index<T>(response: Result<client::QueryResponse<T>, Error>) -> u64 {
     response.map_or(0, |response| response.index)
 }

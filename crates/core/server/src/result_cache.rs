@@ -15,7 +15,7 @@ use bytes::Bytes;
 use state::Watches;
 
 use crate::limits::{CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
-use crate::request::{Answer, Body, Form, Page, Query, RequestError};
+use crate::request::{Body, Form, Page, Query, RequestError, Rows};
 
 const SHARDS: usize = 16;
 
@@ -200,7 +200,7 @@ impl QueryResult {
     fn bytes(&self) -> usize {
         match &self.body {
             Body::Json { json, .. } => json.len(),
-            Body::Rows(Answer::Health(rows)) => rows.len() * SHARED_ROW_BYTES,
+            Body::Rows(Rows::Health(rows)) => rows.len() * SHARED_ROW_BYTES,
             Body::Rows(_) => SHARED_ROW_BYTES,
         }
     }

@@ -10,8 +10,8 @@ use backend::retry;
 use bytes::Bytes;
 use model::{EntryKind, IntentionSide, Token};
 use server::request::{
-    Action, Answer, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource,
-    ReadOptions, Request, RequestError, Response,
+    Action, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource,
+    ReadOptions, Request, RequestError, Response, Rows,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -370,7 +370,7 @@ impl InputQuery {
         let request =
             Request { datacenter: datacenter.to_owned(), token: self.source.token.clone(), action };
         let document = match self.shared.backend.call(request).await? {
-            Response::Read(_, Body::Rows(Answer::Execution(mut found))) => {
+            Response::Read(_, Body::Rows(Rows::Execution(mut found))) => {
                 found.nodes.sort_by_cached_key(|row| {
                     (row.node.node.to_string(), row.service.id.to_string())
                 });

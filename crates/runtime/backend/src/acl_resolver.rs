@@ -11,8 +11,7 @@ use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{AclQuery, AclResponse, Caller, denied, not_found};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
-    Response,
+    Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
 use tokio::time::Instant;
 
@@ -230,7 +229,7 @@ impl AclResolver {
         let permissions = match self.0.backend.call(request).await {
             Ok(Response::Read(
                 _,
-                Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))),
+                Body::Rows(Rows::Acl(AclResponse::CallerPermissions(permissions))),
             )) => Ok(ParsedPermissions::new(&permissions, self.0.settings.default)),
             Ok(_) => {
                 return Err(RequestError::failed(

@@ -4,8 +4,7 @@
 use model::{ANONYMOUS_ACCESSOR, Token};
 use server::acl::{AclQuery, AclResponse};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
-    Response,
+    Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
 
 /// Returns the error for a large request of a caller that can only read and log in.
@@ -34,7 +33,7 @@ pub fn request(datacenter: String, token: Token) -> Request {
 /// Returns [`too_large`] if the caller has no token.
 pub fn check(response: &Response) -> Result<(), RequestError> {
     match response {
-        Response::Read(_, Body::Rows(Answer::Acl(AclResponse::CallerPermissions(found))))
+        Response::Read(_, Body::Rows(Rows::Acl(AclResponse::CallerPermissions(found))))
             if found.everything || !["", ANONYMOUS_ACCESSOR].contains(&found.accessor.as_str()) =>
         {
             Ok(())

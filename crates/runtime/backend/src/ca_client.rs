@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use connect_ca::{DISABLED, Identity, IssuedCertificate, new_request};
 use model::{Json, Token};
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, MeshQuery, Query, ReadOptions, Request,
-    RequestError, Response,
+    Action, Body, Cluster, Consistency, MeshQuery, Query, ReadOptions, Request, RequestError,
+    Response, Rows,
 };
 
 use crate::Backend;
@@ -86,7 +86,7 @@ pub async fn roots(
     let response =
         send_request(backend, token, Action::Read(options, Query::Mesh(MeshQuery::CaRoots)))
             .await?;
-    let Response::Read(meta, Body::Rows(Answer::Document(Some(document)))) = response else {
+    let Response::Read(meta, Body::Rows(Rows::Document(Some(document)))) = response else {
         return Err(RequestError::failed(
             "unexpected response from the server to a request for the CA roots",
         ));

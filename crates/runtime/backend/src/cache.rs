@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::Token;
 use server::request::{
-    Action, Answer, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError,
-    Response,
+    Action, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Rows,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -80,7 +80,7 @@ pub enum CachedBody {
     /// Body of an HTTP response.
     Json(Bytes),
     /// Typed rows.
-    Rows(Arc<Answer>),
+    Rows(Arc<Rows>),
 }
 
 impl CachedBody {
@@ -89,8 +89,8 @@ impl CachedBody {
         match self {
             Self::Json(json) => json.len(),
             Self::Rows(rows) => match &**rows {
-                Answer::Health(rows) => rows.len().max(1) * ROW_BYTES,
-                Answer::NodeServices(Some(found)) => (found.services.len() + 1) * ROW_BYTES,
+                Rows::Health(rows) => rows.len().max(1) * ROW_BYTES,
+                Rows::NodeServices(Some(found)) => (found.services.len() + 1) * ROW_BYTES,
                 _ => ROW_BYTES,
             },
         }

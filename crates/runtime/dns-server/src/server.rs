@@ -18,8 +18,8 @@ use model::{
     CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution,
 };
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query,
-    QuerySource, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Action, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query,
+    QuerySource, ReadMeta, ReadOptions, Request, RequestError, Response, Rows,
 };
 use telemetry::Timer;
 use tracing::debug;
@@ -187,7 +187,7 @@ impl DnsServer {
                 let query = Query::NodeServices { node: node.as_str().into() };
                 let found = self.fetch(datacenter, query).await;
                 found.map(|found| {
-                    let node = if let Answer::NodeServices(Some(found)) = found {
+                    let node = if let Rows::NodeServices(Some(found)) = found {
                         Some(found.node)
                     } else {
                         None
@@ -280,7 +280,7 @@ impl DnsServer {
                 Some(answer) => answer,
                 None => self.query_servers("", query).await.map(|(_, answer)| answer),
             };
-            if let Answer::Document(Some(entry)) = answer.ok()?
+            if let Rows::Document(Some(entry)) = answer.ok()?
                 && let Some(policy) = entry
                     .get("PrioritizeByLocality")
                     .and_then(|it| model::protection::decode::<LocalityPreference>(it).ok()?.mode)
@@ -347,7 +347,7 @@ impl DnsServer {
                 cache.failed(datacenter, &token, &wanted, !is_refusal(&error));
                 cached().map(|execution| execution.found).ok_or_else(|| failure(&error))
             }
-            Ok((meta, Answer::Execution(found))) => {
+            Ok((meta, Rows::Execution(found))) => {
                 let found = Arc::new(found);
                 if uses_cache {
                     cache.insert(
@@ -401,7 +401,7 @@ impl DnsServer {
         query: Query,
     ) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
         match self.fetch(datacenter, query).await? {
-            Answer::Health(rows) => Ok(rows),
+            Rows::Health(rows) => Ok(rows),
             other => Err(unexpected(&other)),
         }
     }
@@ -426,7 +426,7 @@ impl DnsServer {
         let nodes =
             match self.query_servers("", Query::NodesByAddress { address: address.clone() }).await?
             {
-                (_, Answer::Nodes(nodes)) => nodes,
+                (_, Rows::Nodes(nodes)) => nodes,
                 (_, other) => return Err(unexpected(&other)),
             };
         let nodes: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
@@ -434,7 +434,7 @@ impl DnsServer {
             return Ok(Some(draft));
         }
         let instances = match self.query_servers("", Query::ServicesByAddress { address }).await? {
-            (_, Answer::ServiceNodes(instances)) => instances,
+            (_, Rows::ServiceNodes(instances)) => instances,
             (_, other) => return Err(unexpected(&other)),
         };
         let services: Vec<&NodeService> =
@@ -443,7 +443,7 @@ impl DnsServer {
     }
 
     /// Returns rows from the cache if it is enabled for DNS, otherwise from the servers.
-    async fn fetch(&self, datacenter: &str, query: Query) -> Result<Answer, Failure> {
+    async fn fetch(&self, datacenter: &str, query: Query) -> Result<Rows, Failure> {
         if self.freshness.uses_cache
             && let Some(answer) = self.cached(datacenter, &query).await
         {
@@ -453,7 +453,7 @@ impl DnsServer {
     }
 
     /// Returns a cached result, or `None` if there is none that is recent enough.
-    async fn cached(&self, datacenter: &str, query: &Query) -> Option<Result<Answer, Failure>> {
+    async fn cached(&self, datacenter: &str, query: &Query) -> Option<Result<Rows, Failure>> {
         let (datacenter, token) = (datacenter.to_owned(), self.tokens.dns().secret().to_owned());
         let key = Key {
             datacenter,
@@ -481,15 +481,11 @@ impl DnsServer {
         &self,
         datacenter: &str,
         query: Query,
-    ) -> Result<(ReadMeta, Answer), Failure> {
+    ) -> Result<(ReadMeta, Rows), Failure> {
         self.read(datacenter, query).await.map_err(|error| failure(&error))
     }
 
-    async fn read(
-        &self,
-        datacenter: &str,
-        query: Query,
-    ) -> Result<(ReadMeta, Answer), RequestError> {
+    async fn read(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Rows), RequestError> {
         let consistency =
             if self.freshness.allows_stale { Consistency::Stale } else { Consistency::Default };
         let options = ReadOptions {

@@ -359,7 +359,7 @@ async fn write(call: &Call<'_>, write: AclWrite) -> HttpResult {
 /// Lists the objects of a kind.
 pub async fn list(call: &Call<'_>, object: AclObject) -> HttpResult {
     let text = |key: &str| call.query.text(key).to_owned();
-    let question = match object {
+    let request = match object {
         AclObject::Token => {
             let (policy, role) = (text("policy"), text("role"));
             AclQuery::Tokens {
@@ -374,7 +374,7 @@ pub async fn list(call: &Call<'_>, object: AclObject) -> HttpResult {
         AclObject::BindingRule => AclQuery::BindingRules { auth_method: text("authmethod") },
         AclObject::AuthMethod => AclQuery::AuthMethods,
     };
-    query(call, question).await
+    query(call, request).await
 }
 
 /// Returns a token with the contents of its policies and roles, and with the default policy of this
@@ -396,7 +396,7 @@ async fn expanded_token(call: &Call<'_>, accessor: String) -> HttpResult {
 pub async fn read(call: &Call<'_>, object: AclObject) -> HttpResult {
     let id = suffix(call);
     named(object, &id)?;
-    let question = match object {
+    let request = match object {
         AclObject::Token if call.query.has("expanded") => return expanded_token(call, id).await,
         AclObject::Token => AclQuery::Token { accessor: id },
         AclObject::Policy => AclQuery::Policy { id },
@@ -404,7 +404,7 @@ pub async fn read(call: &Call<'_>, object: AclObject) -> HttpResult {
         AclObject::BindingRule => AclQuery::BindingRule { id },
         AclObject::AuthMethod => AclQuery::AuthMethod { name: id },
     };
-    existing(call, object, question).await
+    existing(call, object, request).await
 }
 
 /// Deletes an object.

@@ -2,7 +2,7 @@
 
 use model::{Deregistration, HealthCheck, NodeName, NodeService, Registration, ServiceName};
 use serde::Serialize;
-use server::request::{Answer as Rows, Body, Cluster, Form, MeshQuery, Query, Response, Write};
+use server::request::{Body, Cluster, Form, MeshQuery, Query, Response, Rows, Write};
 
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};

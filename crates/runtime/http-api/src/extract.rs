@@ -14,7 +14,7 @@ pub use lenient::parse_bool;
 use model::{NodeName, TextMap, Token, parse_duration};
 use server::acl::Caller;
 use server::request::{
-    Action, Body as Rows, Cluster, Consistency, Form, Page, Query as Question, ReadMeta,
+    Action, Body as ResultBody, Cluster, Consistency, Form, Page, Query as ServerQuery, ReadMeta,
     ReadOptions, Request, Response, Write,
 };
 
@@ -261,13 +261,13 @@ impl Call<'_> {
     /// Restricts a catalog or health query to services imported from the cluster peer in `?peer`,
     /// if specified.
     #[must_use]
-    pub fn of_peer(&self, query: Question) -> Question {
+    pub fn of_peer(&self, query: ServerQuery) -> ServerQuery {
         match self.query.text("peer") {
             peer if self.is_discovery
                 && !peer.is_empty()
-                && !matches!(query, Question::Imported { .. }) =>
+                && !matches!(query, ServerQuery::Imported { .. }) =>
             {
-                Question::Imported { peer: peer.to_owned(), query: Box::new(query) }
+                ServerQuery::Imported { peer: peer.to_owned(), query: Box::new(query) }
             }
             _ => query,
         }
@@ -277,8 +277,8 @@ impl Call<'_> {
     pub async fn read(
         &self,
         options: ReadOptions,
-        query: Question,
-    ) -> Result<(ReadMeta, Rows), Failure> {
+        query: ServerQuery,
+    ) -> Result<(ReadMeta, ResultBody), Failure> {
         match self.send_request(Action::Read(options, self.of_peer(query))).await? {
             Response::Read(mut meta, body) => {
                 // Do not reveal to requests without a token that results were filtered.
@@ -291,23 +291,23 @@ impl Call<'_> {
 
     /// Reads the replicated state as JSON, which is returned unchanged, with the headers of catalog
     /// and health endpoints.
-    pub async fn catalog_read(&self, options: ReadOptions, query: Question) -> HttpResult {
+    pub async fn catalog_read(&self, options: ReadOptions, query: ServerQuery) -> HttpResult {
         if self.wants_wan_addresses(&query) {
             return self.read_with_wan_addresses(options, query).await;
         }
         let (meta, body) = self.read(options, query).await.map_err(Failure::with_read_headers)?;
-        let Rows::Json { json, .. } = body else {
+        let ResultBody::Json { json, .. } = body else {
             return Err(Failure::internal("unexpected rows from the server in place of JSON"));
         };
         Ok(Reply::json(json).with_read(&meta).with_consistency(&meta))
     }
 
     /// Reads a single object. Returns `None` if it does not exist.
-    pub async fn document(&self, query: Question) -> Result<(ReadMeta, Option<Reply>), Failure> {
+    pub async fn document(&self, query: ServerQuery) -> Result<(ReadMeta, Option<Reply>), Failure> {
         let (meta, body) = self.read(self.read_options()?, query).await?;
         match body {
-            Rows::Json { found, json } => Ok((meta, found.then(|| Reply::json(json)))),
-            Rows::Rows(_) => {
+            ResultBody::Json { found, json } => Ok((meta, found.then(|| Reply::json(json)))),
+            ResultBody::Rows(_) => {
                 Err(Failure::internal("unexpected rows from the server in place of JSON"))
             }
         }
@@ -338,8 +338,8 @@ impl Call<'_> {
     }
 
     /// Sends a request about the cluster to the servers.
-    pub async fn cluster(&self, question: Cluster) -> Result<Response, Failure> {
-        self.send_request(Action::Cluster(question)).await
+    pub async fn cluster(&self, request: Cluster) -> Result<Response, Failure> {
+        self.send_request(Action::Cluster(request)).await
     }
 
     /// Reads the body, up to [`BODY_BYTES_MAX`].

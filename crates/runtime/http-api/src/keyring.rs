@@ -85,8 +85,8 @@ async fn in_other_datacenters(
     names.retain(|name| *name != call.state.datacenter);
     names.sort();
     let reports = names.into_iter().map(|datacenter| async move {
-        let question = Cluster::Keys { operation, key: key.to_owned(), relay_factor };
-        let result = match call.send_to(&datacenter, Action::Cluster(question)).await {
+        let request = Cluster::Keys { operation, key: key.to_owned(), relay_factor };
+        let result = match call.send_to(&datacenter, Action::Cluster(request)).await {
             Ok(Response::Json(json)) => {
                 serde_json::from_slice::<WireReport>(&json).map_err(|error| error.to_string())
             }

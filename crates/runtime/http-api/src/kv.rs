@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use http::StatusCode;
 use model::{Blob, Key, SessionId, parse_nanos};
-use server::request::{
-    Action, Answer as Rows, Body, Form, KvChange, KvCopy, KvVerb, Query, Response, Write,
-};
+use server::request::{Action, Body, Form, KvChange, KvCopy, KvVerb, Query, Response, Rows, Write};
 
 use super::extract::{Call, parse_u64, unexpected};
 use super::reply::{Failure, HttpResult, Reply};

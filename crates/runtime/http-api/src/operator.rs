@@ -24,7 +24,7 @@ pub async fn remove_peer(call: &mut Call<'_>) -> HttpResult {
     if call.query.has("id") && call.query.has("address") {
         return Err(Failure::bad_request("Bad request: Must specify only one of ?id or ?address"));
     }
-    let question = match (call.query.text("id"), call.query.text("address")) {
+    let request = match (call.query.text("id"), call.query.text("address")) {
         ("", "") => {
             return Err(Failure::bad_request(
                 "Bad request: Must specify either ?id with the server's ID or ?address with IP:port of peer to remove",
@@ -35,7 +35,7 @@ pub async fn remove_peer(call: &mut Call<'_>) -> HttpResult {
             Cluster::RemovePeer { id: ServerId::default(), address: address.to_owned() }
         }
     };
-    match call.cluster(question).await? {
+    match call.cluster(request).await? {
         Response::Done => Ok(Reply::empty(StatusCode::OK)),
         other => Err(unexpected(&other)),
     }

@@ -9,8 +9,7 @@ use http::{Method, StatusCode};
 use model::{NodeName, PreparedQuery};
 use serde::Serialize;
 use server::request::{
-    Answer as Rows, Body, Consistency, ExecuteQuery, Form, Query, QueryChange, QuerySource,
-    ReadMeta, Write,
+    Body, Consistency, ExecuteQuery, Form, Query, QueryChange, QuerySource, ReadMeta, Rows, Write,
 };
 use uuid::Uuid;
 

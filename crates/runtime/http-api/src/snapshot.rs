@@ -15,8 +15,8 @@ use super::reply::{Failure, HttpResult, Reply};
 /// `GET`: saves a snapshot.
 pub async fn save(call: &mut Call<'_>) -> HttpResult {
     // `?consistent` is ignored, as in Consul: without `?stale` every snapshot is consistent.
-    let question = Cluster::SaveSnapshot { stale: call.query.has("stale") };
-    let (server, transfer, meta) = open(call, question).await?;
+    let request = Cluster::SaveSnapshot { stale: call.query.has("stale") };
+    let (server, transfer, meta) = open(call, request).await?;
     let backend = call.state.backend.clone();
     let pull = Pull { transfer, token: call.token(), elsewhere: remote_target(call, &server) };
     let first = backend.pull(&server, pull.clone()).await?;
@@ -76,8 +76,8 @@ fn remote_target(call: &Call<'_>, server: &ServerId) -> Option<RemoteTarget> {
     call.is_elsewhere().then(|| RemoteTarget { datacenter: datacenter(), server: server.clone() })
 }
 
-async fn open(call: &Call<'_>, question: Cluster) -> Result<(ServerId, u64, ReadMeta), Failure> {
-    match call.cluster(question).await? {
+async fn open(call: &Call<'_>, request: Cluster) -> Result<(ServerId, u64, ReadMeta), Failure> {
+    match call.cluster(request).await? {
         Response::Transfer { server, transfer, meta } => Ok((server, transfer, meta)),
         other => Err(unexpected(&other)),
     }

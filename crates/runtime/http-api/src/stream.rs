@@ -17,8 +17,8 @@ use model::{Key, KvSince, Token};
 use serde::Serialize;
 use serde_json::json;
 use server::request::{
-    Action, Answer as Rows, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request,
-    RequestError, Response,
+    Action, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Rows,
 };
 use tokio::sync::{mpsc, oneshot};
 

@@ -6,8 +6,7 @@ use http::StatusCode;
 use model::{Blob, ObjectVerb, TxnOp, TxnRead, TxnResponse, TxnResult};
 use serde_json::{Value, json};
 use server::request::{
-    Action, Answer as Rows, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response,
-    Write,
+    Action, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response, Rows, Write,
 };
 
 use super::extract::{Call, unexpected};

@@ -7,7 +7,7 @@ use model::{
     AddressChoice, CheckServiceNode, Family, Node, NodeService, NodeServices, QueryExecution,
     ServiceInstance,
 };
-use server::request::{Answer as Rows, Body, Form, Query, ReadOptions};
+use server::request::{Body, Form, Query, ReadOptions, Rows};
 
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use model::{CheckId, HealthCheck, NodeName, ServiceId, Status, Token};
-use server::request::{Action, Answer, Body, Query, ReadOptions, Request, RequestError, Response};
+use server::request::{Action, Body, Query, ReadOptions, Request, RequestError, Response, Rows};
 
 use crate::checks::Outcome;
 use crate::limits::{ALIAS_PAUSE_MIN, ALIAS_RETRY};
@@ -133,7 +133,7 @@ impl Alias {
             send_request(request(Query::NodeChecks { node: node.clone() }, index, ALIAS_RETRY))
                 .await?;
         let (checks, at): (Vec<Arc<HealthCheck>>, u64) = match response {
-            Response::Read(meta, Body::Rows(Answer::Checks(checks))) => (checks, meta.index),
+            Response::Read(meta, Body::Rows(Rows::Checks(checks))) => (checks, meta.index),
             _ => return Err(unexpected()),
         };
         let has_checks = checks.iter().any(|check| check.service_id == self.service);
@@ -146,7 +146,7 @@ impl Alias {
             ))
             .await?
             {
-                Response::Read(_, Body::Rows(Answer::NodeServices(found))) => {
+                Response::Read(_, Body::Rows(Rows::NodeServices(found))) => {
                     found.is_some_and(|node| node.services.contains_key(self.service.as_str()))
                 }
                 _ => return Err(unexpected()),

@@ -10,8 +10,7 @@ use model::Token;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
-    Response,
+    Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
 
 use super::compare::{Dump, Push, Settled};
@@ -119,7 +118,7 @@ async fn fetch_dump(local: &LocalAgent, call: &ServerCall) -> Result<Dump, Reque
     let action = Action::Read(options, query);
     let request = Request { datacenter: String::new(), token: local.agent_token(), action };
     match call(request).await? {
-        Response::Read(_, Body::Rows(Answer::NodeDump(dump))) => Ok(dump),
+        Response::Read(_, Body::Rows(Rows::NodeDump(dump))) => Ok(dump),
         _ => {
             Err(RequestError::failed("the server answered something else than the node's records"))
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::{Node, NodeServices, Registration, Token};
 use server::request::{
-    Action, Answer, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Write,
+    Action, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Rows, Write,
 };
 
 use super::{LocalAgent, LocalSettings, ServiceSpec, StandaloneCheckSpec, sync};
@@ -34,7 +34,7 @@ impl Catalog {
         }
         match request.action {
             Action::Read(..) => {
-                let dump = Body::Rows(Answer::NodeDump(self.dump()));
+                let dump = Body::Rows(Rows::NodeDump(self.dump()));
                 Ok(Response::Read(ReadMeta::default(), dump))
             }
             Action::Write(write) => {

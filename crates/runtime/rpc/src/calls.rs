@@ -25,7 +25,7 @@ use super::wire::{Reader, Wire};
 use super::{decoded_size, limits};
 
 /// Future response to a call.
-pub type Answer = Pin<Box<dyn Future<Output = Bytes> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
 
 /// Result of asking other servers about credentials.
 pub enum Verdict {
@@ -54,7 +54,8 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls
     /// arrived.
-    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> Answer;
+    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes)
+    -> ResponseFuture;
 }
 
 /// Other end of a connection.

@@ -17,7 +17,7 @@ enum Ready {
     /// Proposes a command, if any, in its encoded form, and returns the object.
     Propose(Option<(AclCommand, Vec<u8>)>, Subject),
     /// Returns the response without a proposal.
-    Answer(Json),
+    Respond(Json),
 }
 
 impl Ready {
@@ -53,7 +53,7 @@ impl Server {
         };
         let (command, subject) = match prepared {
             Ok(Ready::Propose(command, subject)) => (command, subject),
-            Ok(Ready::Answer(rendered)) => return Attempt::Done(encode(&rendered)),
+            Ok(Ready::Respond(rendered)) => return Attempt::Done(encode(&rendered)),
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Some((_, encoded)) = command {
@@ -115,10 +115,10 @@ impl Server {
         match self.prepare_acl_write(token, write, context).await? {
             Ready::Propose(Some((command, _)), _) => {
                 let view = self.raft.reader().load();
-                acl::dry_run::effect(&view, self.guard.settings(), &command).map(Ready::Answer)
+                acl::dry_run::effect(&view, self.guard.settings(), &command).map(Ready::Respond)
             }
-            Ready::Propose(None, _) => Ok(Ready::Answer(Json::Array(Vec::new()))),
-            response @ Ready::Answer(_) => Ok(response),
+            Ready::Propose(None, _) => Ok(Ready::Respond(Json::Array(Vec::new()))),
+            response @ Ready::Respond(_) => Ok(response),
         }
     }
 
@@ -143,7 +143,7 @@ impl Server {
         let secret = secret.ok_or_else(RequestError::no_leader)?;
         let seconds = i64::try_from(context.now.0 / 1_000_000_000).unwrap_or(i64::MAX);
         match self.logins.find(&method, login, &secret, seconds).await? {
-            LoginResult::Answer(rendered) => Ok(Ready::Answer(rendered)),
+            LoginResult::Respond(rendered) => Ok(Ready::Respond(rendered)),
             LoginResult::Identity(identity, meta) => {
                 let view = self.raft.reader().load();
                 let (command, subject) =

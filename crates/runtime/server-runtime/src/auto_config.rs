@@ -127,7 +127,7 @@ impl Server {
         &self,
         auto_config_request: AutoConfigRequest,
     ) -> Result<AutoConfigResponse, RequestError> {
-        let host = self.host().ok_or_else(|| {
+        let auto_config = self.host().ok_or_else(|| {
             denied("neither auto_encrypt nor auto_config is enabled on this server")
         })?;
         match auto_config_request {
@@ -135,7 +135,7 @@ impl Server {
                 let view = self.raft().reader().load();
                 let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
                 let root = ca.active_root().ok_or(CaError::NoRoot)?.id.clone();
-                let authorities = host.tls.authorities_of_servers();
+                let authorities = auto_config.tls.authorities_of_servers();
                 let authorities =
                     authorities.iter().map(|certificate| certificate.to_vec()).collect();
                 Ok(AutoConfigResponse::TrustInfo(TrustInfo {
@@ -144,7 +144,7 @@ impl Server {
                     authorities,
                 }))
             }
-            AutoConfigRequest::Certificate { .. } if !host.gives_certificates => {
+            AutoConfigRequest::Certificate { .. } if !auto_config.gives_certificates => {
                 Err(denied("auto_encrypt.allow_tls is not enabled on this server"))
             }
             AutoConfigRequest::Certificate { token, request } => {
@@ -167,15 +167,18 @@ impl Server {
                 if agent_of(&request)? != name.node() {
                     return Err(denied("the CSR is for another node"));
                 }
-                Box::pin(self.check_jwt(host, jwt, &name)).await?;
+                Box::pin(self.check_jwt(auto_config, jwt, &name)).await?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
                 let response = self.call_trusted(request_of(action)).await;
                 let issued = certificate(response?)?;
-                let token =
-                    if host.has_acls { self.token_for(&name).await? } else { Token::default() };
+                let token = if auto_config.has_acls {
+                    self.token_for(&name).await?
+                } else {
+                    Token::default()
+                };
                 Ok(AutoConfigResponse::Configuration(
                     issued,
-                    host.settings_for(&token, &self.addresses(host.gossip_port)),
+                    auto_config.settings_for(&token, &self.addresses(auto_config.gossip_port)),
                 ))
             }
         }
@@ -183,11 +186,11 @@ impl Server {
 
     async fn check_jwt(
         &self,
-        host: &AutoConfigServer,
+        auto_config: &AutoConfigServer,
         jwt: Token,
         name: &AgentName,
     ) -> Result<(), RequestError> {
-        let Some((method, assertions)) = &host.authorizer else {
+        let Some((method, assertions)) = &auto_config.authorizer else {
             return Err(denied("auto_config.authorization is not enabled on this server"));
         };
         let login = Login::Bearer {
@@ -200,7 +203,7 @@ impl Server {
             Ok(LoginResult::Identity(identity, _)) => {
                 assertions.check(&identity, name).map_err(|error| denied(error.message))
             }
-            Ok(LoginResult::Answer(_)) => Err(denied("the JWT does not identify its subject")),
+            Ok(LoginResult::Respond(_)) => Err(denied("the JWT does not identify its subject")),
             Err(error) => Err(denied(format_args!("failed JWT authorization: {error}"))),
         }
     }

@@ -22,9 +22,9 @@ impl Server {
     }
 
     /// Returns the leader's response to a request about autopilot or usage.
-    pub(super) fn autopilot_answer(&self, question: &Cluster) -> Response {
+    pub(super) fn autopilot_response(&self, request: &Cluster) -> Response {
         let config = self.autopilot_config();
-        match question {
+        match request {
             Cluster::AutopilotHealth => {
                 Response::AutopilotHealth(self.raft().autopilot_health(&config))
             }

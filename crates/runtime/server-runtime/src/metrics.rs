@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use server::mesh::MeshWrite;
-use server::request::{Action, Answer, Body, Consistency, Query, Request, Write};
+use server::request::{Action, Body, Consistency, Query, Request, Rows, Write};
 use telemetry::{Counter, Timer};
 
 static REQUESTS: Counter = Counter::new("rpc.request");
@@ -118,7 +118,7 @@ impl ReadKind {
 fn is_empty(body: &Body) -> bool {
     match body {
         Body::Json { json, .. } => **json == *b"[]",
-        Body::Rows(Answer::Health(rows)) => rows.is_empty(),
+        Body::Rows(Rows::Health(rows)) => rows.is_empty(),
         Body::Rows(_) => false,
     }
 }

@@ -5,7 +5,7 @@ use rpc::limits;
 use rpc::message::Method;
 use server::endpoint::{self, FailoverDestination};
 use server::request::{
-    Action, Answer, Body, Consistency, ExecuteQuery, Form, Query, ReadOptions, Request, Response,
+    Action, Body, Consistency, ExecuteQuery, Form, Query, ReadOptions, Request, Response, Rows,
     ServeQuery,
 };
 use tokio::time::timeout;
@@ -76,7 +76,7 @@ impl Server {
             }
         };
         match response {
-            Ok(Response::Read(_, Body::Rows(Answer::Execution(found)))) => Ok(found),
+            Ok(Response::Read(_, Body::Rows(Rows::Execution(found)))) => Ok(found),
             Ok(_) => Err("unexpected response to a prepared query".to_owned()),
             Err(error) => Err(error.message),
         }

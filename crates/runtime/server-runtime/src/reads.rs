@@ -7,8 +7,7 @@ use backend::tokens::now;
 use model::{SessionId, Token};
 use server::blocking::{self, Reading, Requester};
 use server::request::{
-    Action, Answer, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError,
-    Response,
+    Action, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError, Response, Rows,
 };
 use server::{acl, endpoint};
 
@@ -121,7 +120,7 @@ impl Server {
         let executed =
             if let Query::ExecuteQuery(wanted) = &query { Some(wanted.clone()) } else { None };
         let mut response = self.read_now(token, options, query, done)?;
-        if let (Some(executed), Response::Read(_, Body::Rows(Answer::Execution(found)))) =
+        if let (Some(executed), Response::Read(_, Body::Rows(Rows::Execution(found)))) =
             (executed, &mut response)
             && found.nodes.is_empty()
         {

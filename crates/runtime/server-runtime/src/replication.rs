@@ -17,7 +17,7 @@ use server::acl::{AclQuery, AclResponse};
 use server::blocking;
 use server::replication::{self, Primary, ReplicatedKind};
 use server::request::{
-    Action, Answer, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response,
+    Action, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
 use state::{Command, PutDataId};
 use tokio::time::timeout;
@@ -43,9 +43,9 @@ pub struct Replicator {
 }
 
 /// Guard that exists while this server is the leader and replicates data.
-pub struct Leading<'a>(&'a Replicator);
+pub struct ReplicationGuard<'a>(&'a Replicator);
 
-impl Drop for Leading<'_> {
+impl Drop for ReplicationGuard<'_> {
     fn drop(&mut self) {
         self.0.states.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -106,12 +106,12 @@ impl Replicator {
     /// Resets the status at the start of a leadership, and again when the returned guard is
     /// dropped.
     #[must_use = "the leadership ends with it"]
-    pub fn begin(&self) -> Leading<'_> {
+    pub fn begin(&self) -> ReplicationGuard<'_> {
         self.started.store(now().0, Ordering::Relaxed);
         for copy in &self.all {
             self.change(copy, |_| {});
         }
-        Leading(self)
+        ReplicationGuard(self)
     }
 
     /// Records that the replica includes all changes up to an index of its source.
@@ -219,7 +219,7 @@ impl Server {
                 .await;
         let until = now().plus(self.replicator().token_ttl);
         match asked {
-            Ok(Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::StoredToken(found)))))) => {
+            Ok(Ok(Response::Read(_, Body::Rows(Rows::Acl(AclResponse::StoredToken(found)))))) => {
                 self.guard.insert_remote_token(&secret, found, until);
             }
             Ok(Err(error)) if error.kind == ErrorKind::Denied => {

@@ -36,7 +36,7 @@ impl rpc::calls::Handler for RpcHandler {
         connection_kind: ConnectionKind,
         method: u8,
         payload: Bytes,
-    ) -> rpc::calls::Answer {
+    ) -> rpc::calls::ResponseFuture {
         let server = self.0.clone();
         let method = Method::from_byte(method);
         Box::pin(async move {

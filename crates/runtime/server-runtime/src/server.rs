@@ -616,16 +616,16 @@ impl Server {
         {
             return error.into();
         }
-        let leading = self.sessions.leading(&self.datacenter);
+        let context = self.sessions.write_context(&self.datacenter);
         let prepare = |view: &View| {
             let caller = self.resolve(view, token)?;
-            endpoint::prepare_write(view, &caller, write, &leading)
+            endpoint::prepare_write(view, &caller, write, &context)
                 .map(|prepared| (caller, prepared))
         };
         let prepared = prepare(&self.raft.reader().load());
         let (caller, command) = match prepared {
             Ok((caller, Prepared::Propose(command))) => (caller, command),
-            Ok((_, Prepared::Answer(response))) => return self.handle_on_leader(response).await,
+            Ok((_, Prepared::Respond(response))) => return self.handle_on_leader(response).await,
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Write::Coordinate(coordinate) = write {
@@ -738,7 +738,7 @@ impl Server {
             | Cluster::AutopilotState
             | Cluster::Usage { .. } => {
                 self.raft.ready_to_read(Consistency::Default).await?;
-                Ok(self.autopilot_answer(cluster))
+                Ok(self.autopilot_response(cluster))
             }
             Cluster::SaveSnapshot { .. } => {
                 self.raft.ready_to_read(Consistency::Consistent).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use backend::tokens::now;
 use model::{Session, SessionId, Token};
 use raft::node::{ProposeError, RaftNode};
-use server::endpoint::Leading;
+use server::endpoint::WriteContext;
 use server::leader::lock_delays::LockClock;
 use server::leader::session_timers::SessionTimers;
 use server::limits::SESSION_TTL_MIN;
@@ -54,8 +54,8 @@ impl SessionClocks {
 
     /// Returns the leader's context for validating writes in this datacenter.
     #[must_use]
-    pub fn leading<'a>(&'a self, datacenter: &'a str) -> Leading<'a> {
-        let leading = Leading {
+    pub fn write_context<'a>(&'a self, datacenter: &'a str) -> WriteContext<'a> {
+        let context = WriteContext {
             datacenter,
             session_ttl_min: self.ttl_min,
             locks: &self.locks,
@@ -63,9 +63,9 @@ impl SessionClocks {
             time: now(),
         };
         if fault_injection::has(fault_injection::InjectedBug::NoLockDelay) {
-            return Leading { now: self.now() + Duration::from_secs(3600), ..leading };
+            return WriteContext { now: self.now() + Duration::from_secs(3600), ..context };
         }
-        leading
+        context
     }
 
     /// Renews a session for its full TTL. Returns `false` if it is about to be destroyed.

@@ -6,7 +6,7 @@ use model::{Deregistration, Node, NodeServices, Registration, TextMap};
 use serde::Deserialize;
 
 use crate::error::Error;
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::transport::{Client, Method};
 
 /// Service instance with its node, in the format of `/v1/catalog/service/:service`.
@@ -51,8 +51,8 @@ impl Client {
     }
 
     /// Returns all nodes.
-    pub async fn nodes(&self, options: &QueryOptions) -> Result<Answer<Vec<Node>>, Error> {
-        let found: Answer<Option<Vec<Node>>> =
+    pub async fn nodes(&self, options: &QueryOptions) -> Result<QueryResponse<Vec<Node>>, Error> {
+        let found: QueryResponse<Option<Vec<Node>>> =
             self.get_json(Target::new("/v1/catalog/nodes"), options).await?;
         Ok(found.or_empty())
     }
@@ -61,7 +61,7 @@ impl Client {
     pub async fn services(
         &self,
         options: &QueryOptions,
-    ) -> Result<Answer<BTreeMap<String, Vec<String>>>, Error> {
+    ) -> Result<QueryResponse<BTreeMap<String, Vec<String>>>, Error> {
         self.get_json(Target::new("/v1/catalog/services"), options).await
     }
 
@@ -71,11 +71,11 @@ impl Client {
         name: &str,
         tag: Option<&str>,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<CatalogInstance>>, Error> {
+    ) -> Result<QueryResponse<Vec<CatalogInstance>>, Error> {
         let to = Target::new("/v1/catalog/service")
             .below(name.as_bytes())
             .optional("tag", tag.unwrap_or_default());
-        let found: Answer<Option<Vec<CatalogInstance>>> = self.get_json(to, options).await?;
+        let found: QueryResponse<Option<Vec<CatalogInstance>>> = self.get_json(to, options).await?;
         Ok(found.or_empty())
     }
 
@@ -84,7 +84,7 @@ impl Client {
         &self,
         name: &str,
         options: &QueryOptions,
-    ) -> Result<Answer<Option<NodeServices>>, Error> {
+    ) -> Result<QueryResponse<Option<NodeServices>>, Error> {
         self.get_json(Target::new("/v1/catalog/node").below(name.as_bytes()), options).await
     }
 

@@ -3,7 +3,7 @@
 use model::{DatacenterCoordinates, NodeCoordinate};
 
 use crate::error::Error;
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::transport::Client;
 
 impl Client {
@@ -11,8 +11,8 @@ impl Client {
     pub async fn coordinates(
         &self,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<NodeCoordinate>>, Error> {
-        let found: Answer<Option<Vec<NodeCoordinate>>> =
+    ) -> Result<QueryResponse<Vec<NodeCoordinate>>, Error> {
+        let found: QueryResponse<Option<Vec<NodeCoordinate>>> =
             self.get_json(Target::new("/v1/coordinate/nodes"), options).await?;
         Ok(found.or_empty())
     }
@@ -20,7 +20,7 @@ impl Client {
     /// Returns the servers of all datacenters with their coordinates.
     pub async fn datacenter_coordinates(&self) -> Result<Vec<DatacenterCoordinates>, Error> {
         let to = Target::new("/v1/coordinate/datacenters");
-        let found: Answer<Option<Vec<DatacenterCoordinates>>> =
+        let found: QueryResponse<Option<Vec<DatacenterCoordinates>>> =
             self.get_json(to, &QueryOptions::default()).await?;
         Ok(found.or_empty().rows)
     }

@@ -3,7 +3,7 @@
 use model::{CheckServiceNode, HealthCheck};
 
 use crate::error::Error;
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::transport::Client;
 
 impl Client {
@@ -15,14 +15,15 @@ impl Client {
         tag: Option<&str>,
         passing: bool,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<CheckServiceNode>>, Error> {
+    ) -> Result<QueryResponse<Vec<CheckServiceNode>>, Error> {
         let mut to = Target::new("/v1/health/service")
             .below(name.as_bytes())
             .optional("tag", tag.unwrap_or_default());
         if passing {
             to = to.key("passing");
         }
-        let found: Answer<Option<Vec<CheckServiceNode>>> = self.get_json(to, options).await?;
+        let found: QueryResponse<Option<Vec<CheckServiceNode>>> =
+            self.get_json(to, options).await?;
         Ok(found.or_empty())
     }
 
@@ -31,7 +32,7 @@ impl Client {
         &self,
         node: &str,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
+    ) -> Result<QueryResponse<Vec<HealthCheck>>, Error> {
         self.checks_at(Target::new("/v1/health/node").below(node.as_bytes()), options).await
     }
 
@@ -40,7 +41,7 @@ impl Client {
         &self,
         service: &str,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
+    ) -> Result<QueryResponse<Vec<HealthCheck>>, Error> {
         self.checks_at(Target::new("/v1/health/checks").below(service.as_bytes()), options).await
     }
 
@@ -49,7 +50,7 @@ impl Client {
         &self,
         state: &str,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
+    ) -> Result<QueryResponse<Vec<HealthCheck>>, Error> {
         self.checks_at(Target::new("/v1/health/state").below(state.as_bytes()), options).await
     }
 
@@ -57,8 +58,8 @@ impl Client {
         &self,
         to: Target,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<HealthCheck>>, Error> {
-        let found: Answer<Option<Vec<HealthCheck>>> = self.get_json(to, options).await?;
+    ) -> Result<QueryResponse<Vec<HealthCheck>>, Error> {
+        let found: QueryResponse<Option<Vec<HealthCheck>>> = self.get_json(to, options).await?;
         Ok(found.or_empty())
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use model::{Key, KvEntry, SessionId};
 
 use crate::error::Error;
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::transport::{Client, Method, decode_response};
 
 /// Condition for writing a key.
@@ -51,8 +51,8 @@ impl Client {
         &self,
         key: &Key,
         options: &QueryOptions,
-    ) -> Result<Answer<Option<KvEntry>>, Error> {
-        let found: Answer<Vec<KvEntry>> = self.kv_rows(target(key), options).await?;
+    ) -> Result<QueryResponse<Option<KvEntry>>, Error> {
+        let found: QueryResponse<Vec<KvEntry>> = self.kv_rows(target(key), options).await?;
         Ok(found.first())
     }
 
@@ -62,8 +62,8 @@ impl Client {
         key: &Key,
         index: u64,
         options: &QueryOptions,
-    ) -> Result<Answer<Option<KvEntry>>, Error> {
-        let found: Answer<Vec<KvEntry>> =
+    ) -> Result<QueryResponse<Option<KvEntry>>, Error> {
+        let found: QueryResponse<Vec<KvEntry>> =
             self.kv_rows(target(key).pair("at-index", &index.to_string()), options).await?;
         Ok(found.first())
     }
@@ -74,7 +74,7 @@ impl Client {
         prefix: &Key,
         index: u64,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<KvEntry>>, Error> {
+    ) -> Result<QueryResponse<Vec<KvEntry>>, Error> {
         self.kv_rows(target(prefix).key("recurse").pair("at-index", &index.to_string()), options)
             .await
     }
@@ -84,7 +84,7 @@ impl Client {
         &self,
         key: &Key,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<KvPast>>, Error> {
+    ) -> Result<QueryResponse<Vec<KvPast>>, Error> {
         self.kv_rows(target(key).key("history"), options).await
     }
 
@@ -93,7 +93,7 @@ impl Client {
         &self,
         prefix: &Key,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<KvEntry>>, Error> {
+    ) -> Result<QueryResponse<Vec<KvEntry>>, Error> {
         self.kv_rows(target(prefix).key("recurse"), options).await
     }
 
@@ -104,7 +104,7 @@ impl Client {
         prefix: &Key,
         separator: &str,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<String>>, Error> {
+    ) -> Result<QueryResponse<Vec<String>>, Error> {
         self.kv_rows(target(prefix).key("keys").optional("separator", separator), options).await
     }
 
@@ -166,21 +166,21 @@ impl Client {
         &self,
         to: Target,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<T>>, Error> {
+    ) -> Result<QueryResponse<Vec<T>>, Error> {
         let path = to.text();
         let mut reply = self.get(to, options).await?;
         if reply.status == 404 && reply.body.is_empty() {
             reply.status = 200;
             reply.body = Bytes::from_static(b"[]");
         }
-        let found: Answer<Option<Vec<T>>> = decode_response(&path, &reply.ok()?)?;
+        let found: QueryResponse<Option<Vec<T>>> = decode_response(&path, &reply.ok()?)?;
         Ok(found.or_empty())
     }
 }
 
-impl<T> Answer<Vec<T>> {
-    fn first(self) -> Answer<Option<T>> {
-        Answer {
+impl<T> QueryResponse<Vec<T>> {
+    fn first(self) -> QueryResponse<Option<T>> {
+        QueryResponse {
             rows: self.rows.into_iter().next(),
             index: self.index,
             known_leader: self.known_leader,
@@ -189,10 +189,10 @@ impl<T> Answer<Vec<T>> {
     }
 }
 
-impl<T> Answer<Option<Vec<T>>> {
+impl<T> QueryResponse<Option<Vec<T>>> {
     /// Replaces `null`, which the API returns for empty lists.
-    pub(crate) fn or_empty(self) -> Answer<Vec<T>> {
-        Answer {
+    pub(crate) fn or_empty(self) -> QueryResponse<Vec<T>> {
+        QueryResponse {
             rows: self.rows.unwrap_or_default(),
             index: self.index,
             known_leader: self.known_leader,

@@ -37,7 +37,7 @@ pub use keyring::{KeyChange, KeyringPool};
 pub use kv::{Condition, KvPast, PutOptions};
 pub use lock::{Contender, LockError, LockOptions};
 pub use operator::{MigrationAction, PeerToRemove};
-pub use query::{Answer, QueryOptions};
+pub use query::{QueryOptions, QueryResponse};
 pub use session::SessionRequest;
 pub use shared_token::SharedToken;
 pub use snapshot::SaveError;

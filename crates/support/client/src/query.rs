@@ -56,7 +56,7 @@ impl QueryOptions {
 
 /// Response with the values of its headers.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer<T> {
+pub struct QueryResponse<T> {
     /// Contents of the response.
     pub rows: T,
     /// Index for the next blocking query.

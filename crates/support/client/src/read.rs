@@ -3,7 +3,7 @@
 use model::Json;
 
 use crate::error::Error;
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::transport::{Client, decode_response};
 
 /// Status of a response for a missing object.
@@ -18,7 +18,7 @@ impl Client {
         name: &str,
         pairs: &[(&str, &str)],
         options: &QueryOptions,
-    ) -> Result<Answer<Option<Json>>, Error> {
+    ) -> Result<QueryResponse<Option<Json>>, Error> {
         let target = Target::new(path);
         let target = if name.is_empty() { target } else { target.below(name.as_bytes()) };
         let target = pairs.iter().fold(target, |target, (key, value)| target.pair(key, value));
@@ -29,7 +29,7 @@ impl Client {
         } else {
             reply = reply.ok()?;
         }
-        let found: Answer<Option<Json>> = decode_response(&rendered, &reply)?;
+        let found: QueryResponse<Option<Json>> = decode_response(&rendered, &reply)?;
         Ok(found)
     }
 }

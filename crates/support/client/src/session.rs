@@ -5,7 +5,7 @@ use model::{NodeName, Session, SessionBehavior, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::transport::{Client, Method, decode_response};
 
 /// Options of a session. By default, it belongs to the agent's own node, has no TTL, and has a lock
@@ -49,7 +49,8 @@ impl Client {
     ) -> Result<SessionId, Error> {
         let to = target("create").optional("dc", datacenter);
         let body = serde_json::to_vec(session).unwrap_or_default();
-        let created: Answer<Created> = decode_response(&to.text(), &self.put(&to, body).await?)?;
+        let created: QueryResponse<Created> =
+            decode_response(&to.text(), &self.put(&to, body).await?)?;
         Ok(created.rows.id)
     }
 
@@ -70,7 +71,7 @@ impl Client {
         if reply.status == 404 {
             return Ok(None);
         }
-        let renewed: Answer<Vec<Session>> = decode_response(&to.text(), &reply.ok()?)?;
+        let renewed: QueryResponse<Vec<Session>> = decode_response(&to.text(), &reply.ok()?)?;
         Ok(renewed.rows.into_iter().next())
     }
 
@@ -80,7 +81,7 @@ impl Client {
         id: &SessionId,
         options: &QueryOptions,
     ) -> Result<Option<Session>, Error> {
-        let found: Answer<Vec<Session>> =
+        let found: QueryResponse<Vec<Session>> =
             self.get_json(target("info").below(id.as_bytes()), options).await?;
         Ok(found.rows.into_iter().next())
     }
@@ -89,7 +90,7 @@ impl Client {
     pub async fn session_list(
         &self,
         options: &QueryOptions,
-    ) -> Result<Answer<Vec<Session>>, Error> {
+    ) -> Result<QueryResponse<Vec<Session>>, Error> {
         self.get_json(target("list"), options).await
     }
 }

@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use crate::dial::{Wire, dial_within};
 use crate::error::{AddressError, Error, connection_error_text, os_error_text};
 use crate::proxy::{Proxies, Proxy};
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::shared_token::SharedToken;
 use crate::tls::TlsSettings;
 
@@ -300,7 +300,7 @@ impl Client {
         &self,
         target: Target,
         options: &QueryOptions,
-    ) -> Result<Answer<T>, Error> {
+    ) -> Result<QueryResponse<T>, Error> {
         let path = target.text();
         let reply = self.get(target, options).await?.ok()?;
         decode_response(&path, &reply)
@@ -399,10 +399,10 @@ impl Client {
 pub(crate) fn decode_response<T: DeserializeOwned>(
     path: &str,
     reply: &Reply,
-) -> Result<Answer<T>, Error> {
+) -> Result<QueryResponse<T>, Error> {
     let rows = serde_json::from_slice(&reply.body)
         .map_err(|error| Error::Decode { url: path.to_owned(), cause: error.to_string() })?;
-    Ok(Answer {
+    Ok(QueryResponse {
         rows,
         index: reply.header("x-consul-index").parse().unwrap_or_default(),
         known_leader: reply.header("x-consul-knownleader") == "true",

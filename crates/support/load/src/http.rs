@@ -20,7 +20,7 @@ pub struct Connection {
 
 /// HTTP response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// Status code.
     pub status: u16,
     /// Value of the header `X-Consul-Index`, or 0.
@@ -53,7 +53,7 @@ impl Connection {
     ///
     /// # Errors
     /// If the connection is closed early or the response is not valid HTTP.
-    pub async fn request(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Answer> {
+    pub async fn request(&mut self, method: &str, path: &str, body: &[u8]) -> Result<HttpResponse> {
         use std::io::Write as _;
         self.request.clear();
         write!(
@@ -70,7 +70,7 @@ impl Connection {
             Some(length) => self.read_exactly(length).await?,
             None => self.read_chunks().await?,
         };
-        Ok(Answer { status: head.status, index: head.index, body })
+        Ok(HttpResponse { status: head.status, index: head.index, body })
     }
 
     async fn read_chunks(&mut self) -> Result<Vec<u8>> {

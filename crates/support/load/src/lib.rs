@@ -18,7 +18,7 @@ mod xds;
 pub use client::Client;
 pub use dns::{Dns, question};
 pub use etcd::{Channel, Etcd, EtcdCall};
-pub use http::{Answer, Connection, Http, HttpCall};
+pub use http::{Connection, Http, HttpCall, HttpResponse};
 pub use loops::{closed_loop, open_loop};
 pub use outcome::Outcome;
 pub use xds::ProxyStream;

@@ -1,7 +1,7 @@
 //! Selection of the next disruptive action from the observed state. Pure: the time is an argument.
 //!
 //! [`plan`] gets the wanted state, the observed state and the decisions of earlier reconciliations
-//! ([`PlanState`], kept in the status). It returns at most one [`Action`] and the new memory, which
+//! ([`PlanState`], kept in the status). It returns at most one [`Action`] and the new state, which
 //! is stored before the action is executed. Each action can be repeated, so another operator can
 //! continue after an interruption at any point.
 
@@ -287,7 +287,7 @@ impl PlanInputs<'_> {
 
 /// Returns the next action. `now` is in seconds since 1970.
 pub fn plan(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState, now: i64) -> Plan {
-    let mut next = remembered(desired, observed, plan_state);
+    let mut next = updated_state(desired, observed, plan_state);
     let inputs = PlanInputs { desired, observed, plan_state: &next, now };
     let (step, finished) = if observed.raft.is_none() {
         quorum::without_leader(&inputs)
@@ -336,11 +336,11 @@ fn with_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>
     }
 }
 
-/// Returns the memory, updated from the observed state.
-fn remembered(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState) -> PlanState {
+/// Returns the plan state, updated from the observed state.
+fn updated_state(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState) -> PlanState {
     let mut next = plan_state.clone();
     if next.size == 0 {
-        // If the memory is empty but servers exist, they must not be removed at once.
+        // If the plan state is empty but servers exist, they must not be removed at once.
         next.size =
             if observed.servers.desired > 0 { observed.servers.desired } else { desired.replicas };
     }

@@ -8,7 +8,7 @@ use acl::Resource::{Key, Node, Service, Session};
 use model::{HealthCheck, TxnResponse, TxnResult};
 
 use super::guard::Caller;
-use crate::request::{Answer, Query};
+use crate::request::{Query, Rows};
 
 /// Returns whether the caller can read a service instance on a node. Node checks have no service.
 #[must_use]
@@ -23,37 +23,34 @@ pub(crate) fn can_read_check(caller: &Caller, check: &HealthCheck) -> bool {
 /// Removes rows that the caller cannot read, and returns whether any were removed. The proxies of a
 /// service are hidden if the caller cannot read the service, regardless of the names of the
 /// proxies.
-pub fn retain_visible(caller: &Caller, query: &Query, response: &mut Answer) -> bool {
+pub fn retain_visible(caller: &Caller, query: &Query, response: &mut Rows) -> bool {
     let before = size(response);
     remove_hidden(caller, query, response);
     size(response) < before
 }
 
 /// Returns the number of separately visible objects in a result.
-fn size(response: &Answer) -> usize {
+fn size(response: &Rows) -> usize {
     match response {
-        Answer::Kv(rows) => rows.len(),
-        Answer::Keys(keys) => keys.len(),
-        Answer::Nodes(rows) => rows.len(),
-        Answer::Services(map) => map.len(),
-        Answer::ServiceNodes(rows) => rows.len(),
-        Answer::NodeServices(node) => node.as_ref().map_or(0, |node| 1 + node.services.len()),
-        Answer::Health(rows) => rows.len(),
-        Answer::Checks(rows) => rows.len(),
-        Answer::Sessions(rows) => rows.len(),
-        Answer::Txn(response) => response.results.len(),
-        Answer::Coordinates(rows) => rows.len(),
-        Answer::Execution(found) => found.nodes.len(),
+        Rows::Kv(rows) => rows.len(),
+        Rows::Keys(keys) => keys.len(),
+        Rows::Nodes(rows) => rows.len(),
+        Rows::Services(map) => map.len(),
+        Rows::ServiceNodes(rows) => rows.len(),
+        Rows::NodeServices(node) => node.as_ref().map_or(0, |node| 1 + node.services.len()),
+        Rows::Health(rows) => rows.len(),
+        Rows::Checks(rows) => rows.len(),
+        Rows::Sessions(rows) => rows.len(),
+        Rows::Txn(response) => response.results.len(),
+        Rows::Coordinates(rows) => rows.len(),
+        Rows::Execution(found) => found.nodes.len(),
         // Internal results, or results that already depend on the caller.
-        Answer::KvHistory(..)
-        | Answer::KvSince(_)
-        | Answer::NodeDump(_)
-        | Answer::SourceChanges(_) => 0,
-        Answer::Acl(_) | Answer::Document(_) | Answer::PreparedQueries(_) => 0,
+        Rows::KvHistory(..) | Rows::KvSince(_) | Rows::NodeDump(_) | Rows::SourceChanges(_) => 0,
+        Rows::Acl(_) | Rows::Document(_) | Rows::PreparedQueries(_) => 0,
     }
 }
 
-fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
+fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
     if let Query::Imported { .. } = query {
         return remove_hidden_imports(caller, response);
     }
@@ -61,21 +58,21 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
         && !caller.allows(Service, &**service, Read)
     {
         match response {
-            Answer::ServiceNodes(rows) => rows.clear(),
-            Answer::Health(rows) => *rows = Arc::default(),
+            Rows::ServiceNodes(rows) => rows.clear(),
+            Rows::Health(rows) => *rows = Arc::default(),
             _ => {}
         }
     }
     match response {
-        Answer::Kv(rows) => rows.retain(|entry| caller.allows(Key, &entry.key, Read)),
+        Rows::Kv(rows) => rows.retain(|entry| caller.allows(Key, &entry.key, Read)),
         // Filtered before the keys are cut at the separator.
-        Answer::Keys(_) => {}
-        Answer::KvHistory(key, versions) => {
+        Rows::Keys(_) => {}
+        Rows::KvHistory(key, versions) => {
             if !caller.allows(Key, key, Read) {
                 versions.clear();
             }
         }
-        Answer::KvSince(since) => {
+        Rows::KvSince(since) => {
             since.entries.retain(|entry| caller.allows(Key, &entry.key, Read));
             let deletions = since.deleted.len();
             since.deleted.retain(|(key, _)| caller.allows(Key, key, Read));
@@ -83,47 +80,44 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
             // complete.
             since.is_complete &= since.deleted.len() == deletions;
         }
-        Answer::Nodes(rows) => rows.retain(|node| caller.allows(Node, &*node.node, Read)),
-        Answer::Services(map) => map.retain(|name, _| caller.allows(Service, name, Read)),
-        Answer::ServiceNodes(rows) => {
+        Rows::Nodes(rows) => rows.retain(|node| caller.allows(Node, &*node.node, Read)),
+        Rows::Services(map) => map.retain(|name, _| caller.allows(Service, name, Read)),
+        Rows::ServiceNodes(rows) => {
             rows.retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
-        Answer::NodeServices(node) => {
+        Rows::NodeServices(node) => {
             node.take_if(|node| !caller.allows(Node, &*node.node.node, Read));
             if let Some(node) = node {
                 node.services.retain(|_, service| caller.allows(Service, &*service.service, Read));
             }
         }
-        Answer::Health(rows) => {
+        Rows::Health(rows) => {
             Arc::make_mut(rows)
                 .retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
-        Answer::Checks(rows) => rows.retain(|check| can_read_check(caller, check)),
-        Answer::NodeDump(dump) => {
+        Rows::Checks(rows) => rows.retain(|check| can_read_check(caller, check)),
+        Rows::NodeDump(dump) => {
             dump.take_if(|(node, _)| !caller.allows(Node, &*node.node.node, Read));
             if let Some((node, checks)) = dump {
                 node.services.retain(|_, service| caller.allows(Service, &*service.service, Read));
                 checks.retain(|check| can_read_check(caller, check));
             }
         }
-        Answer::Sessions(rows) => {
+        Rows::Sessions(rows) => {
             rows.retain(|session| caller.allows(Session, &*session.node, Read));
         }
-        Answer::Txn(response) => retain_visible_results(caller, response),
-        Answer::Coordinates(rows) => rows.retain(|row| caller.allows(Node, &*row.node, Read)),
-        Answer::Execution(found) if !found.peer_name.is_empty() => {
+        Rows::Txn(response) => retain_visible_results(caller, response),
+        Rows::Coordinates(rows) => rows.retain(|row| caller.allows(Node, &*row.node, Read)),
+        Rows::Execution(found) if !found.peer_name.is_empty() => {
             if !can_read_imports(caller) {
                 found.nodes.clear();
             }
         }
-        Answer::Execution(found) => {
+        Rows::Execution(found) => {
             found.nodes.retain(|row| can_read(caller, &row.node.node, &row.service.service));
         }
         // These results already depend on the caller.
-        Answer::SourceChanges(_)
-        | Answer::Acl(_)
-        | Answer::Document(_)
-        | Answer::PreparedQueries(_) => {}
+        Rows::SourceChanges(_) | Rows::Acl(_) | Rows::Document(_) | Rows::PreparedQueries(_) => {}
     }
 }
 
@@ -134,17 +128,17 @@ pub(crate) fn can_read_imports(caller: &Caller) -> bool {
     caller.allows_some(Service, Write) || caller.allows_all(Service, Read)
 }
 
-fn remove_hidden_imports(caller: &Caller, response: &mut Answer) {
+fn remove_hidden_imports(caller: &Caller, response: &mut Rows) {
     if can_read_imports(caller) {
         return;
     }
     match response {
-        Answer::ServiceNodes(rows) => rows.clear(),
-        Answer::Health(rows) => *rows = Arc::default(),
-        Answer::Services(services) => services.clear(),
-        Answer::Nodes(nodes) => nodes.clear(),
-        Answer::Checks(checks) => checks.clear(),
-        Answer::NodeServices(node) => *node = None,
+        Rows::ServiceNodes(rows) => rows.clear(),
+        Rows::Health(rows) => *rows = Arc::default(),
+        Rows::Services(services) => services.clear(),
+        Rows::Nodes(nodes) => nodes.clear(),
+        Rows::Checks(checks) => checks.clear(),
+        Rows::NodeServices(node) => *node = None,
         // Imported data has no other results.
         _ => {}
     }

@@ -13,7 +13,7 @@ use state::{Instance, View};
 
 use super::guard::Caller;
 use super::rows::{can_read, can_read_check, can_read_imports};
-use crate::request::{Answer, Query};
+use crate::request::{Query, Rows};
 
 /// Returns the instances among which a query selects, including hidden ones.
 fn candidates<'a>(
@@ -66,7 +66,7 @@ pub(crate) fn hides_rows(
     view: &View,
     caller: &Caller,
     query: &Query,
-    response: &Answer,
+    response: &Rows,
 ) -> Option<bool> {
     let is_hidden = |instance: &Arc<Instance>| !can_read_instance(caller, instance);
     let is_hidden_check = |check: &Arc<HealthCheck>| !can_read_check(caller, check);
@@ -108,8 +108,8 @@ pub(crate) fn hides_rows(
             view.coordinates().any(|row| !caller.allows(Node, &*row.node, Read))
         }
         (Query::Imported { .. }, _) => !can_read_imports(caller),
-        (_, Answer::Execution(found)) if !found.peer_name.is_empty() => !can_read_imports(caller),
-        (_, Answer::Execution(found)) => view.instances_of(&found.service).any(is_hidden),
+        (_, Rows::Execution(found)) if !found.peer_name.is_empty() => !can_read_imports(caller),
+        (_, Rows::Execution(found)) => view.instances_of(&found.service).any(is_hidden),
         _ => return None,
     })
 }

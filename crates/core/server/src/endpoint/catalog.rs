@@ -16,7 +16,7 @@ use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;
 use crate::filter_rows::{NodeRow, NodeServiceRow, ServiceInstanceRow};
 use crate::near::Near;
-use crate::request::{Answer, RequestError};
+use crate::request::{RequestError, Rows};
 
 pub(super) fn nodes(
     view: &View,
@@ -24,13 +24,13 @@ pub(super) fn nodes(
     meta: &TextMap,
     near: &str,
     filter: Option<&Filter>,
-) -> Answer {
+) -> Rows {
     let visible = view.nodes().filter(|node| can_read(caller, &node.node, ""));
     let with_meta = visible.filter(|node| has_meta(node.meta.as_ref(), meta));
     let wanted =
         with_meta.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
     let rows = wanted.map(Arc::clone).collect();
-    Answer::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
+    Rows::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
 }
 
 /// Returns the names and tags of services. They need no permission for nodes, so a hidden node
@@ -40,7 +40,7 @@ pub(super) fn services(
     caller: &Caller,
     meta: &TextMap,
     filter: Option<&Filter>,
-) -> Answer {
+) -> Rows {
     let mut tags_by_name: BTreeMap<&ServiceName, BTreeSet<&String>> = BTreeMap::new();
     let blank = Arc::default();
     let wanted = |instance: &&Arc<Instance>| {
@@ -59,7 +59,7 @@ pub(super) fn services(
         tags_by_name.entry(&instance.service.service).or_default().extend(&instance.service.tags);
     }
     let plain = |tags: BTreeSet<&String>| tags.into_iter().cloned().collect();
-    Answer::Services(
+    Rows::Services(
         tags_by_name.into_iter().map(|(name, tags)| (name.to_string(), plain(tags))).collect(),
     )
 }
@@ -73,13 +73,13 @@ pub(super) fn service_nodes<'a>(
     tags: &[String],
     meta: &TextMap,
     filter: Option<&Filter>,
-) -> Answer {
+) -> Rows {
     let wanted = |instance: &&Arc<Instance>| {
         has_tags(&instance.service.tags, tags)
             && has_meta(instance.node.meta.as_ref(), meta)
             && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&flat(instance))))
     };
-    Answer::ServiceNodes(instances.filter(wanted).map(flat).collect())
+    Rows::ServiceNodes(instances.filter(wanted).map(flat).collect())
 }
 
 fn node_with_services<'a>(
@@ -102,23 +102,23 @@ pub(super) fn node_services<'a>(
     name: &NodeName,
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     filter: Option<&Filter>,
-) -> Answer {
-    Answer::NodeServices(node_with_services(view, name, instances, filter))
+) -> Rows {
+    Rows::NodeServices(node_with_services(view, name, instances, filter))
 }
 
-pub(super) fn node_dump(view: &View, name: &NodeName) -> Answer {
+pub(super) fn node_dump(view: &View, name: &NodeName) -> Rows {
     let services = node_with_services(view, name, view.instances_on(name), None);
-    Answer::NodeDump(
+    Rows::NodeDump(
         services.map(|services| (services, view.checks_on(name).map(Arc::clone).collect())),
     )
 }
 
-pub(super) fn nodes_by_address(view: &View, address: &str) -> Answer {
-    Answer::Nodes(view.nodes().filter(|node| node.address == address).map(Arc::clone).collect())
+pub(super) fn nodes_by_address(view: &View, address: &str) -> Rows {
+    Rows::Nodes(view.nodes().filter(|node| node.address == address).map(Arc::clone).collect())
 }
 
-pub(super) fn services_by_address(view: &View, address: &str) -> Answer {
-    Answer::ServiceNodes(
+pub(super) fn services_by_address(view: &View, address: &str) -> Rows {
+    Rows::ServiceNodes(
         view.instances().filter(|instance| instance.service.address == address).map(flat).collect(),
     )
 }

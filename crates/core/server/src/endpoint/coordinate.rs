@@ -6,21 +6,21 @@ use model::{DatacenterCoordinates, NodeCoordinate, NodeName};
 use state::View;
 
 use crate::leader::reconcile::CONSUL_SERVICE;
-use crate::request::{Answer, RequestError};
+use crate::request::{RequestError, Rows};
 
-pub(super) fn all(view: &View, segment: Option<&str>) -> Answer {
+pub(super) fn all(view: &View, segment: Option<&str>) -> Rows {
     let wanted = |row: &&Arc<NodeCoordinate>| segment.is_none_or(|segment| row.segment == segment);
-    Answer::Coordinates(view.coordinates().filter(wanted).map(Arc::clone).collect())
+    Rows::Coordinates(view.coordinates().filter(wanted).map(Arc::clone).collect())
 }
 
 /// Returns the coordinates of a node, with the name in the request's spelling.
-pub(super) fn of_node(view: &View, node: &NodeName, segment: Option<&str>) -> Answer {
+pub(super) fn of_node(view: &View, node: &NodeName, segment: Option<&str>) -> Rows {
     let wanted = |row: &&Arc<NodeCoordinate>| segment.is_none_or(|segment| row.segment == segment);
     let named = |row: &Arc<NodeCoordinate>| match row.node == *node {
         true => Arc::clone(row),
         false => Arc::new(NodeCoordinate { node: node.clone(), ..NodeCoordinate::clone(row) }),
     };
-    Answer::Coordinates(view.coordinates_of(node).filter(wanted).map(named).collect())
+    Rows::Coordinates(view.coordinates_of(node).filter(wanted).map(named).collect())
 }
 
 /// Returns the servers of the local datacenter with their coordinates. A server without a

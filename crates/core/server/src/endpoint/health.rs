@@ -13,7 +13,7 @@ use crate::acl::rows::can_read_check;
 use crate::acl::visibility::can_read_instance;
 use crate::filter_rows::{CheckRow, HealthRow};
 use crate::near::Near;
-use crate::request::Answer;
+use crate::request::Rows;
 
 /// Selection of service instances.
 pub(super) struct InstanceSelection<'a> {
@@ -36,9 +36,9 @@ impl InstanceSelection<'_> {
 pub(super) fn rows<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     wanted: &InstanceSelection<'_>,
-) -> Answer {
+) -> Rows {
     let rows = instances.filter(|instance| wanted.wants(instance)).map(|instance| instance.row());
-    Answer::Health(Arc::new(rows.collect()))
+    Rows::Health(Arc::new(rows.collect()))
 }
 
 /// Returns the JSON, and whether ACLs removed any instance. It combines the cached JSON of the
@@ -61,20 +61,20 @@ pub(super) fn render<'a>(
 }
 
 /// Selection and order of the checks.
-pub(super) struct Rows<'a> {
+pub(super) struct CheckSelection<'a> {
     pub(super) meta: &'a TextMap,
     pub(super) near: &'a str,
     pub(super) caller: &'a Caller,
     pub(super) filter: Option<&'a Filter>,
 }
 
-impl Rows<'_> {
+impl CheckSelection<'_> {
     /// Returns the selected checks that the caller can read.
     pub(super) fn collect<'a>(
         &self,
         view: &View,
         checks: impl Iterator<Item = &'a Arc<HealthCheck>>,
-    ) -> Answer {
+    ) -> Rows {
         let wanted = |check: &&Arc<HealthCheck>| {
             on_node_with(view, self.meta, check)
                 && self.filter.is_none_or(|filter| filter.matches(&CheckRow(check)))
@@ -84,7 +84,7 @@ impl Rows<'_> {
             .filter(wanted)
             .map(Arc::clone)
             .collect();
-        Answer::Checks(Near::new(view, self.near).sort(rows, |check| &check.node))
+        Rows::Checks(Near::new(view, self.near).sort(rows, |check| &check.node))
     }
 }
 
@@ -92,9 +92,9 @@ fn on_node_with(view: &View, meta: &TextMap, check: &HealthCheck) -> bool {
     meta.is_empty() || view.node(&check.node).is_some_and(|node| has_meta(node.meta.as_ref(), meta))
 }
 
-pub(super) fn checks_in_state(view: &View, state: &str, rows: &Rows<'_>) -> Answer {
+pub(super) fn checks_in_state(view: &View, state: &str, selection: &CheckSelection<'_>) -> Rows {
     if state == "any" {
-        return rows.collect(view, view.checks());
+        return selection.collect(view, view.checks());
     }
-    rows.collect(view, view.checks_in(state).filter(|check| check.status.as_str() == state))
+    selection.collect(view, view.checks_in(state).filter(|check| check.status.as_str() == state))
 }

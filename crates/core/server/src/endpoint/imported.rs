@@ -9,7 +9,7 @@ use state::{Instance, Source, Table, View};
 
 use super::{catalog, has_meta, health};
 use crate::filter_rows::{CheckRow, NodeRow, ServiceInstanceRow};
-use crate::request::{Answer, ErrorKind, Query, RequestError};
+use crate::request::{ErrorKind, Query, RequestError, Rows};
 
 /// Returns the data that the result depends on.
 pub(super) fn source<'a>(peer: &'a str, query: &'a Query) -> Source<'a> {
@@ -54,7 +54,7 @@ pub(super) fn rows(
     peer: &str,
     query: &Query,
     filter: Option<&Filter>,
-) -> Result<Answer, RequestError> {
+) -> Result<Rows, RequestError> {
     let plain = |service: &str| {
         view.imported_service(peer, service).into_iter().flat_map(|found| &found.instances)
     };
@@ -82,7 +82,7 @@ pub(super) fn rows(
             health::rows(all(view, peer, meta), &wanted)
         }
         // Gateways are not exported.
-        Query::IngressHealth { .. } => Answer::Health(Arc::default()),
+        Query::IngressHealth { .. } => Rows::Health(Arc::default()),
         Query::ServiceChecks { service, .. } => checks(plain(service), filter, |_| true),
         Query::NodeChecks { node } => {
             checks(all(view, peer, no_meta), filter, |check| is_on(&check.node, node))
@@ -95,7 +95,7 @@ pub(super) fn rows(
         Query::NodeServices { node } => {
             let found: Vec<_> =
                 all(view, peer, no_meta).filter(|it| is_on(&it.node.node, node)).collect();
-            Answer::NodeServices(found.first().map(|first| {
+            Rows::NodeServices(found.first().map(|first| {
                 NodeServices {
                     node: Arc::clone(&first.node),
                     services: found
@@ -128,22 +128,22 @@ fn checks<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     filter: Option<&Filter>,
     is_wanted: impl Fn(&HealthCheck) -> bool,
-) -> Answer {
+) -> Rows {
     let checks = instances.flat_map(|instance| instance.checks.iter());
     let wanted = checks
         .filter(|check| is_wanted(check) && filter.is_none_or(|it| it.matches(&CheckRow(check))));
-    Answer::Checks(wanted.map(Arc::clone).collect())
+    Rows::Checks(wanted.map(Arc::clone).collect())
 }
 
-fn nodes(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Answer {
+fn nodes(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Rows {
     let wanted = all(view, peer, meta).map(|instance| &instance.node);
     let wanted = wanted.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
     let by_name: BTreeMap<&str, _> =
         wanted.map(|node| (node.node.as_str(), Arc::clone(node))).collect();
-    Answer::Nodes(by_name.into_values().collect())
+    Rows::Nodes(by_name.into_values().collect())
 }
 
-fn services(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Answer {
+fn services(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Rows {
     let mut tags_by_name: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for instance in all(view, peer, meta) {
         if filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&catalog::flat(instance))))
@@ -152,7 +152,7 @@ fn services(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) ->
             tags.extend(instance.service.tags.iter().cloned());
         }
     }
-    Answer::Services(
+    Rows::Services(
         tags_by_name.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect(),
     )
 }

@@ -7,23 +7,23 @@ use acl::{Level, Resource};
 use model::{Key, KvChange, KvEntry, KvVerb, TimedKvEntry, format_duration};
 use state::View;
 
-use super::Leading;
+use super::WriteContext;
 use super::session::check_id;
 use crate::acl::Caller;
 use crate::limits::{KEY_TTL_MAX, KEY_TTL_MIN};
-use crate::request::{Answer, ErrorKind, Query, RequestError};
+use crate::request::{ErrorKind, Query, RequestError, Rows};
 
-pub(super) fn get(view: &View, key: &Key) -> Answer {
-    Answer::Kv(view.kv(key).map(Arc::clone).into_iter().collect())
+pub(super) fn get(view: &View, key: &Key) -> Rows {
+    Rows::Kv(view.kv(key).map(Arc::clone).into_iter().collect())
 }
 
-pub(super) fn list(view: &View, prefix: &Key) -> Answer {
-    Answer::Kv(view.kv_under(prefix).map(Arc::clone).collect())
+pub(super) fn list(view: &View, prefix: &Key) -> Rows {
+    Rows::Kv(view.kv_under(prefix).map(Arc::clone).collect())
 }
 
 /// Returns the visible keys under a prefix. Each key is truncated after the first separator that
 /// follows the prefix, and duplicates are removed.
-pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8]) -> Answer {
+pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8]) -> Rows {
     let mut keys: Vec<Key> = Vec::new();
     for entry in
         view.kv_under(prefix).filter(|entry| caller.allows(Resource::Key, &entry.key, Level::Read))
@@ -37,7 +37,7 @@ pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8])
             None => keys.push(key.clone()),
         }
     }
-    Answer::Keys(keys)
+    Rows::Keys(keys)
 }
 
 pub(super) fn wants_times(query: &Query) -> bool {
@@ -62,16 +62,16 @@ fn find(text: &[u8], part: &[u8]) -> Option<usize> {
 pub(super) fn prepare(
     view: &View,
     change: &KvChange,
-    leading: &Leading<'_>,
+    context: &WriteContext<'_>,
 ) -> Result<Option<KvChange>, RequestError> {
     if change.key.is_empty() && change.verb != KvVerb::DeleteTree {
         return Err(RequestError::failed("Must provide key"));
     }
-    let change = with_timestamp(change, leading)?;
+    let change = with_timestamp(change, context)?;
     if change.verb != KvVerb::Lock {
         return Ok(Some(change));
     }
-    if is_delayed(view, &change.key, leading) {
+    if is_delayed(view, &change.key, context) {
         return Ok(None);
     }
     if change.session.is_empty() {
@@ -86,7 +86,7 @@ pub(super) fn prepare(
 /// Returns the change with the current time, which determines when the entry expires.
 pub(super) fn with_timestamp(
     change: &KvChange,
-    leading: &Leading<'_>,
+    context: &WriteContext<'_>,
 ) -> Result<KvChange, RequestError> {
     let ttl = Duration::from_nanos(change.ttl);
     let refused = |text: String| Err(RequestError::new(ErrorKind::BadRequest, text));
@@ -97,11 +97,11 @@ pub(super) fn with_timestamp(
     if !ttl.is_zero() && !matches!(change.verb, KvVerb::Set | KvVerb::Cas) {
         return refused("A ttl goes together with a plain write or cas only".to_owned());
     }
-    Ok(KvChange { time: leading.time.whole_milliseconds(), ..change.clone() })
+    Ok(KvChange { time: context.time.whole_milliseconds(), ..change.clone() })
 }
 
 /// Returns whether the lock-delay of a key is active, because its last holder may not have noticed
 /// the loss.
-pub(super) fn is_delayed(view: &View, key: &Key, leading: &Leading<'_>) -> bool {
-    view.lock_delay(key).is_some_and(|delay| !leading.locks.is_over(leading.now, delay))
+pub(super) fn is_delayed(view: &View, key: &Key, context: &WriteContext<'_>) -> bool {
+    view.lock_delay(key).is_some_and(|delay| !context.locks.is_over(context.now, delay))
 }

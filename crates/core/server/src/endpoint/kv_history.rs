@@ -4,7 +4,7 @@ use model::{Key, KvVersion, TimedKvEntry, Timestamp};
 use serde::Serialize;
 use state::{HistoryError, View};
 
-use crate::request::{Answer, ErrorKind, RequestError};
+use crate::request::{ErrorKind, RequestError, Rows};
 
 /// Version in JSON format.
 #[derive(Serialize)]
@@ -25,8 +25,8 @@ fn is_unknown(time: &Timestamp) -> bool {
     *time == Timestamp::default()
 }
 
-pub(super) fn versions(view: &View, key: &Key) -> Result<Answer, RequestError> {
-    Ok(Answer::KvHistory(key.clone(), view.kv_history(key).map_err(refused)?))
+pub(super) fn versions(view: &View, key: &Key) -> Result<Rows, RequestError> {
+    Ok(Rows::KvHistory(key.clone(), view.kv_history(key).map_err(refused)?))
 }
 
 pub(super) fn at(
@@ -34,12 +34,12 @@ pub(super) fn at(
     key: &Key,
     index: u64,
     is_recurse: bool,
-) -> Result<Answer, RequestError> {
+) -> Result<Rows, RequestError> {
     let found = match is_recurse {
         true => view.kv_under_at(key, index),
         false => view.kv_at(key, index).map(|entry| entry.into_iter().collect()),
     };
-    found.map(Answer::Kv).map_err(refused)
+    found.map(Rows::Kv).map_err(refused)
 }
 
 pub(super) fn to_api<'a>(key: &'a Key, versions: &'a [KvVersion]) -> Vec<VersionJson<'a>> {

@@ -27,7 +27,7 @@ use crate::acl::{self, Caller, visibility};
 use crate::leader::lock_delays::LockClock;
 use crate::near::sorted;
 use crate::request::{
-    Answer, ErrorKind, MeshQuery, Page, Query, RequestError, Response, UiQuery, Write,
+    ErrorKind, MeshQuery, Page, Query, RequestError, Response, Rows, UiQuery, Write,
 };
 use crate::result_cache::QueryResult;
 use crate::{mesh, peering, replication};
@@ -218,7 +218,7 @@ pub fn evaluate(
     query: &Query,
     filter: Option<&Filter>,
     datacenter: &str,
-) -> Result<Answer, RequestError> {
+) -> Result<Rows, RequestError> {
     Ok(evaluate_visible(view, caller, query, filter, datacenter)?.0)
 }
 
@@ -229,7 +229,7 @@ fn evaluate_visible(
     query: &Query,
     filter: Option<&Filter>,
     datacenter: &str,
-) -> Result<(Answer, bool), RequestError> {
+) -> Result<(Rows, bool), RequestError> {
     acl::table::check_query(caller, query)?;
     let mut response = rows(view, caller, query, filter, datacenter)?;
     if caller.is_unrestricted() {
@@ -246,7 +246,7 @@ fn rows(
     query: &Query,
     filter: Option<&Filter>,
     datacenter: &str,
-) -> Result<Answer, RequestError> {
+) -> Result<Rows, RequestError> {
     let origin = |near| visibility::origin(view, caller, near);
     let instances = |near| sorted(view, origin(near), visibility::instances(view, caller, query));
     Ok(match query {
@@ -276,17 +276,17 @@ fn rows(
             &health::InstanceSelection { tags: &[], passing: *passing, meta, filter },
         ),
         Query::NodeChecks { node } => {
-            health::Rows { meta: &TextMap::new(), near: "", filter, caller }
+            health::CheckSelection { meta: &TextMap::new(), near: "", filter, caller }
                 .collect(view, view.checks_on(node))
         }
         Query::ServiceChecks { service, meta, near } => {
-            health::Rows { meta, near: origin(near), filter, caller }
+            health::CheckSelection { meta, near: origin(near), filter, caller }
                 .collect(view, view.checks_of(service))
         }
         Query::ChecksInState { state, meta, near } => health::checks_in_state(
             view,
             state,
-            &health::Rows { meta, near: origin(near), filter, caller },
+            &health::CheckSelection { meta, near: origin(near), filter, caller },
         ),
         Query::NodeDump { node } => catalog::node_dump(view, node),
         Query::NodesByAddress { address } => catalog::nodes_by_address(view, address),
@@ -294,22 +294,20 @@ fn rows(
         Query::Session { id } => session::one(view, id),
         Query::Sessions => session::all(view),
         Query::NodeSessions { node } => session::on_node(view, node),
-        Query::KvSince { prefix, since } => Answer::KvSince(view.kv_since(prefix, *since)),
+        Query::KvSince { prefix, since } => Rows::KvSince(view.kv_since(prefix, *since)),
         Query::AllHealth { tags, passing, meta } => health::rows(
             instances(""),
             &health::InstanceSelection { tags, passing: *passing, meta, filter },
         ),
         Query::Txn { operations } => match acl::check::txn_reads(caller, operations) {
             refused if refused.errors.is_empty() => txn::read_txn(view, caller, operations),
-            refused => Answer::Txn(refused),
+            refused => Rows::Txn(refused),
         },
-        Query::Ui(query) => {
-            Answer::Document(ui::evaluate(view, caller, query, filter, datacenter)?)
-        }
+        Query::Ui(query) => Rows::Document(ui::evaluate(view, caller, query, filter, datacenter)?),
         Query::Mesh(query) => {
-            Answer::Document(mesh::evaluate(view, caller, query, filter, datacenter)?)
+            Rows::Document(mesh::evaluate(view, caller, query, filter, datacenter)?)
         }
-        Query::Acl(query) => Answer::Acl(acl::query::evaluate(view, caller, query)?),
+        Query::Acl(query) => Rows::Acl(acl::query::evaluate(view, caller, query)?),
         Query::Coordinates { segment } => coordinate::all(view, segment.as_deref()),
         Query::NodeCoordinates { node, segment } => {
             coordinate::of_node(view, node, segment.as_deref())
@@ -320,9 +318,9 @@ fn rows(
         Query::ExecuteQuery(wanted) => prepared_query::execute(view, caller, wanted, datacenter)?,
         Query::ServeQuery(wanted) => prepared_query::serve(view, caller, wanted, datacenter),
         Query::Changes(asked) => {
-            Answer::SourceChanges(replication::answer(view, caller, asked, datacenter)?)
+            Rows::SourceChanges(replication::answer(view, caller, asked, datacenter)?)
         }
-        Query::Peering(query) => Answer::Document(peering::evaluate(view, query)),
+        Query::Peering(query) => Rows::Document(peering::evaluate(view, query)),
         Query::Imported { peer, query } => imported::rows(view, peer, query, filter)?,
     })
 }
@@ -338,7 +336,7 @@ pub fn evaluate_page(
     filter: Option<&Filter>,
     page: &Page,
     datacenter: &str,
-) -> Result<(Answer, bool), RequestError> {
+) -> Result<(Rows, bool), RequestError> {
     let (mut response, is_filtered) = evaluate_visible(view, caller, query, filter, datacenter)?;
     if page.merges_config {
         mesh::merge(view, caller, &mut response);
@@ -375,41 +373,41 @@ pub(crate) fn render(
 
 /// Returns the fencing token of a result with a single entry, evaluated on this view; 0 if the
 /// entry is not locked.
-pub(crate) fn fencing_token(view: &View, query: &Query, response: &Answer) -> u64 {
+pub(crate) fn fencing_token(view: &View, query: &Query, response: &Rows) -> u64 {
     match response {
         // A past state has no current lock holder.
         _ if matches!(query, Query::KvAt { .. }) => 0,
-        Answer::Kv(entries) => {
+        Rows::Kv(entries) => {
             entries.first().filter(|_| entries.len() == 1).map_or(0, |it| view.fencing_token(it))
         }
         _ => 0,
     }
 }
 
-fn encode(response: &Answer, query: &Query) -> Result<QueryResult, RequestError> {
+fn encode(response: &Rows, query: &Query) -> Result<QueryResult, RequestError> {
     let (found, json) = match response {
-        Answer::Kv(rows) if kv::wants_times(query) => (!rows.is_empty(), to_json(&kv::timed(rows))),
-        Answer::Kv(rows) => (!rows.is_empty(), to_json(rows)),
-        Answer::Keys(keys) => (!keys.is_empty(), to_json(keys)),
-        Answer::Nodes(rows) => (true, to_json(rows)),
-        Answer::Services(map) => (true, to_json(map)),
-        Answer::ServiceNodes(rows) => (true, to_json(rows)),
-        Answer::NodeServices(node) => (true, to_json(node)),
-        Answer::Health(rows) => (true, to_json(rows)),
-        Answer::Checks(rows) => (true, to_json(rows)),
-        Answer::Sessions(rows) => (true, to_json(rows)),
-        Answer::NodeDump(dump) => (true, to_json(dump)),
-        Answer::KvSince(changes) => (true, to_json(changes)),
-        Answer::KvHistory(key, versions) => {
+        Rows::Kv(rows) if kv::wants_times(query) => (!rows.is_empty(), to_json(&kv::timed(rows))),
+        Rows::Kv(rows) => (!rows.is_empty(), to_json(rows)),
+        Rows::Keys(keys) => (!keys.is_empty(), to_json(keys)),
+        Rows::Nodes(rows) => (true, to_json(rows)),
+        Rows::Services(map) => (true, to_json(map)),
+        Rows::ServiceNodes(rows) => (true, to_json(rows)),
+        Rows::NodeServices(node) => (true, to_json(node)),
+        Rows::Health(rows) => (true, to_json(rows)),
+        Rows::Checks(rows) => (true, to_json(rows)),
+        Rows::Sessions(rows) => (true, to_json(rows)),
+        Rows::NodeDump(dump) => (true, to_json(dump)),
+        Rows::KvSince(changes) => (true, to_json(changes)),
+        Rows::KvHistory(key, versions) => {
             (!versions.is_empty(), to_json(&kv_history::to_api(key, versions)))
         }
-        Answer::Txn(response) => (true, to_json(response)),
-        Answer::Acl(response) => response.encode(),
-        Answer::Document(document) => (document.is_some(), to_json(document)),
-        Answer::Coordinates(rows) => (!rows.is_empty(), to_json(rows)),
-        Answer::PreparedQueries(queries) => (true, to_json(queries)),
-        Answer::Execution(execution) => (true, to_json(execution)),
-        Answer::SourceChanges(originals) => (true, to_json(originals)),
+        Rows::Txn(response) => (true, to_json(response)),
+        Rows::Acl(response) => response.encode(),
+        Rows::Document(document) => (document.is_some(), to_json(document)),
+        Rows::Coordinates(rows) => (!rows.is_empty(), to_json(rows)),
+        Rows::PreparedQueries(queries) => (true, to_json(queries)),
+        Rows::Execution(execution) => (true, to_json(execution)),
+        Rows::SourceChanges(originals) => (true, to_json(originals)),
     };
     let json = json
         .map_err(|error| RequestError::failed(format!("failed to encode the response: {error}")))?;
@@ -434,7 +432,7 @@ fn join_json<'a>(rows: impl Iterator<Item = &'a Bytes>) -> Bytes {
 
 /// Context of the leader for validating writes, in addition to the state.
 #[derive(Clone, Copy, Debug)]
-pub struct Leading<'a> {
+pub struct WriteContext<'a> {
     /// Local datacenter.
     pub datacenter: &'a str,
     /// Minimum TTL of a session.
@@ -453,7 +451,7 @@ pub enum Prepared {
     /// Propose this command.
     Propose(Vec<u8>),
     /// Return this response without changing anything.
-    Answer(Response),
+    Respond(Response),
 }
 
 /// Authorizes and validates a write, and returns the command to propose.
@@ -464,10 +462,10 @@ pub fn prepare_write(
     view: &View,
     caller: &Caller,
     write: &Write,
-    leading: &Leading<'_>,
+    context: &WriteContext<'_>,
 ) -> Result<Prepared, RequestError> {
     acl::table::check_write(caller, write)?;
-    let datacenter = leading.datacenter;
+    let datacenter = context.datacenter;
     let command = match write {
         Write::Autopilot(change) => autopilot::prepare(change),
         Write::Register(registration) => {
@@ -476,12 +474,12 @@ pub fn prepare_write(
         Write::Deregister(deregistration) => {
             Command::Deregister(catalog::prepare_deregister(deregistration)?)
         }
-        Write::Kv(change) => match kv::prepare(view, change, leading)? {
+        Write::Kv(change) => match kv::prepare(view, change, context)? {
             Some(change) => Command::KvChange(change),
-            None => return Ok(Prepared::Answer(Response::Written(false))),
+            None => return Ok(Prepared::Respond(Response::Written(false))),
         },
         Write::SessionCreate(given) => {
-            Command::SessionCreate(session::prepare_create(given, leading.session_ttl_min)?)
+            Command::SessionCreate(session::prepare_create(given, context.session_ttl_min)?)
         }
         Write::SessionDestroy(id) => {
             check_session_id(id)?;
@@ -492,12 +490,12 @@ pub fn prepare_write(
             Command::RegisterAll(registrations.iter().map(prepare).collect::<Result<_, _>>()?)
         }
         Write::KvCopy(copy) => {
-            Command::KvCopy(KvCopy { time: leading.time.whole_milliseconds(), ..copy.clone() })
+            Command::KvCopy(KvCopy { time: context.time.whole_milliseconds(), ..copy.clone() })
         }
-        Write::Mesh(write) => mesh::prepare(view, write, leading.time)?,
-        Write::Txn(operations) => match txn::prepare(view, caller, operations, leading) {
+        Write::Mesh(write) => mesh::prepare(view, write, context.time)?,
+        Write::Txn(operations) => match txn::prepare(view, caller, operations, context) {
             Ok(operations) => Command::Txn(operations),
-            Err(response) => return Ok(Prepared::Answer(Response::Txn(response))),
+            Err(response) => return Ok(Prepared::Respond(Response::Txn(response))),
         },
         // ACL writes also need the caller, the time and random IDs.
         Write::Acl(_) => {
@@ -512,7 +510,7 @@ pub fn prepare_write(
     // A write that needs no permission changes nothing, and must not fill the log.
     let may_be_empty = matches!(command, Command::RegisterAll(_) | Command::SessionDestroy { .. });
     if may_be_empty && !caller.is_unrestricted() && view.write_set(&command).is_empty() {
-        return Ok(Prepared::Answer(Response::Written(true)));
+        return Ok(Prepared::Respond(Response::Written(true)));
     }
     acl::objects::encode_authorized(view, caller, &command).map(Prepared::Propose)
 }

@@ -7,24 +7,24 @@ use std::sync::Arc;
 
 use model::{HealthCheck, Key, NodeService};
 
-use crate::request::{Answer, Page, Query};
+use crate::request::{Page, Query, Rows};
 
 const SEPARATOR: u8 = b'/';
 
 /// Returns a page of a result. Results that are not lists are returned unchanged.
-pub(super) fn cut(response: Answer, query: &Query, page: &Page) -> Answer {
+pub(super) fn cut(response: Rows, query: &Query, page: &Page) -> Rows {
     let instance = |node: &str, service: &NodeService| {
         format!("{}/{node}/{}", service.service, service.id).into_bytes()
     };
     let of_check = |check: &HealthCheck| format!("{}/{}", check.node, check.check_id).into_bytes();
     match response {
-        Answer::Kv(mut entries) => {
+        Rows::Kv(mut entries) => {
             if let (Some(depth), Query::KvList { prefix, .. }) = (page.depth, query) {
                 entries.retain(|entry| cut_at(&entry.key, prefix.len(), depth).is_none());
             }
-            Answer::Kv(rows(entries, page, |entry| entry.key.to_vec()))
+            Rows::Kv(rows(entries, page, |entry| entry.key.to_vec()))
         }
-        Answer::Keys(mut keys) => {
+        Rows::Keys(mut keys) => {
             if let (Some(depth), Query::KvKeys { prefix, .. }) = (page.depth, query) {
                 let dir = |key: &Key| {
                     cut_at(key, prefix.len(), depth).map_or_else(|| key.clone(), Key::new)
@@ -32,26 +32,24 @@ pub(super) fn cut(response: Answer, query: &Query, page: &Page) -> Answer {
                 keys = keys.iter().map(dir).collect();
                 keys.dedup();
             }
-            Answer::Keys(rows(keys, page, |key| key.to_vec()))
+            Rows::Keys(rows(keys, page, |key| key.to_vec()))
         }
-        Answer::Nodes(nodes) => {
-            Answer::Nodes(rows(nodes, page, |node| node.node.as_bytes().to_vec()))
-        }
-        Answer::Services(services) => {
+        Rows::Nodes(nodes) => Rows::Nodes(rows(nodes, page, |node| node.node.as_bytes().to_vec())),
+        Rows::Services(services) => {
             let pairs =
                 rows(services.into_iter().collect(), page, |(name, _)| name.as_bytes().to_vec());
-            Answer::Services(pairs.into_iter().collect())
+            Rows::Services(pairs.into_iter().collect())
         }
-        Answer::ServiceNodes(instances) => Answer::ServiceNodes(rows(instances, page, |row| {
-            instance(&row.node.node, &row.service)
-        })),
-        Answer::Health(instances) => {
+        Rows::ServiceNodes(instances) => {
+            Rows::ServiceNodes(rows(instances, page, |row| instance(&row.node.node, &row.service)))
+        }
+        Rows::Health(instances) => {
             let instances = Arc::unwrap_or_clone(instances);
-            Answer::Health(Arc::new(rows(instances, page, |row| {
+            Rows::Health(Arc::new(rows(instances, page, |row| {
                 instance(&row.node.node, &row.service)
             })))
         }
-        Answer::Checks(checks) => Answer::Checks(rows(checks, page, |check| of_check(check))),
+        Rows::Checks(checks) => Rows::Checks(rows(checks, page, |check| of_check(check))),
         other => other,
     }
 }
@@ -80,8 +78,8 @@ fn cut_at(key: &[u8], prefix: usize, depth: u32) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    fn keys(texts: &[&str]) -> Answer {
-        Answer::Keys(texts.iter().map(|text| Key::from(*text)).collect())
+    fn keys(texts: &[&str]) -> Rows {
+        Rows::Keys(texts.iter().map(|text| Key::from(*text)).collect())
     }
 
     fn under(prefix: &str) -> Query {

@@ -7,20 +7,20 @@ use model::{NodeName, Session, SessionId, format_duration, parse_nanos};
 use state::View;
 
 use crate::limits::SESSION_TTL_MAX;
-use crate::request::{Answer, RequestError};
+use crate::request::{RequestError, Rows};
 
 const ID_LENGTH: usize = 36;
 
-pub(super) fn one(view: &View, id: &SessionId) -> Answer {
-    Answer::Sessions(view.session(id).map(Arc::clone).into_iter().collect())
+pub(super) fn one(view: &View, id: &SessionId) -> Rows {
+    Rows::Sessions(view.session(id).map(Arc::clone).into_iter().collect())
 }
 
-pub(super) fn all(view: &View) -> Answer {
-    Answer::Sessions(view.sessions().map(Arc::clone).collect())
+pub(super) fn all(view: &View) -> Rows {
+    Rows::Sessions(view.sessions().map(Arc::clone).collect())
 }
 
-pub(super) fn on_node(view: &View, node: &NodeName) -> Answer {
-    Answer::Sessions(view.sessions_on(node).map(Arc::clone).collect())
+pub(super) fn on_node(view: &View, node: &NodeName) -> Rows {
+    Rows::Sessions(view.sessions_on(node).map(Arc::clone).collect())
 }
 
 /// Validates a session ID.

@@ -3,11 +3,11 @@
 use model::{KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
-use super::{Leading, catalog, kv};
+use super::{WriteContext, catalog, kv};
 use crate::acl::{Caller, check, objects, rows};
-use crate::request::{Answer, RequestError};
+use crate::request::{RequestError, Rows};
 
-pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> Answer {
+pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> Rows {
     let mut response = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
         if let Err(error) = check_read(operation) {
@@ -21,7 +21,7 @@ pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> 
             operations.iter().cloned().map(TxnOp::Read),
         ));
     }
-    Answer::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
+    Rows::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
 }
 
 /// Returns the error of a transaction with several reads if its results would repeat too much.
@@ -39,13 +39,13 @@ pub(super) fn prepare(
     view: &View,
     caller: &Caller,
     operations: &[TxnOp],
-    leading: &Leading<'_>,
+    context: &WriteContext<'_>,
 ) -> Result<Vec<TxnOp>, TxnResponse> {
     let (mut prepared, mut positions) = (Vec::with_capacity(operations.len()), Vec::new());
     let mut refused = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
         match check::txn_keys(caller, operation)
-            .and_then(|()| prepare_operation(view, operation.clone(), leading))
+            .and_then(|()| prepare_operation(view, operation.clone(), context))
         {
             Ok(operation) => {
                 prepared.push(operation);
@@ -84,16 +84,16 @@ pub(super) fn prepare(
 fn prepare_operation(
     view: &View,
     mut operation: TxnOp,
-    leading: &Leading<'_>,
+    context: &WriteContext<'_>,
 ) -> Result<TxnOp, RequestError> {
     match &mut operation {
         TxnOp::Read(read) => check_read(read)?,
         TxnOp::Kv(change) if change.verb == KvVerb::DeleteTree => {}
         TxnOp::Kv(change) => {
             check_key(&change.key)?;
-            *change = kv::with_timestamp(change, leading)?;
+            *change = kv::with_timestamp(change, context)?;
             if change.verb == KvVerb::Lock {
-                if kv::is_delayed(view, &change.key, leading) {
+                if kv::is_delayed(view, &change.key, context) {
                     let key = model::quoted(change.key.as_bytes());
                     return Err(RequestError::failed(format!(
                         "failed to lock key {key} due to lock delay"
@@ -108,7 +108,7 @@ fn prepare_operation(
             }
             catalog::check_uuid(&node.id)?;
             if node.datacenter.is_empty() {
-                leading.datacenter.clone_into(&mut node.datacenter);
+                context.datacenter.clone_into(&mut node.datacenter);
             }
         }
         TxnOp::Service { service, .. } => catalog::prepare_instance(service)?,

@@ -7,17 +7,17 @@ use state::View;
 
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
-use crate::request::Answer;
+use crate::request::Rows;
 
 /// Adds the service defaults and the proxy defaults to the proxies and gateways in a result.
 /// Settings of an instance take precedence. The defaults of a service that the caller cannot read
 /// are left out.
-pub(crate) fn merge(view: &View, caller: &Caller, response: &mut Answer) {
+pub(crate) fn merge(view: &View, caller: &Caller, response: &mut Rows) {
     match response {
-        Answer::ServiceNodes(rows) => {
+        Rows::ServiceNodes(rows) => {
             rows.iter_mut().for_each(|row| merge_service(view, caller, &mut row.service));
         }
-        Answer::Health(rows) => {
+        Rows::Health(rows) => {
             Arc::make_mut(rows)
                 .iter_mut()
                 .for_each(|row| merge_service(view, caller, &mut row.service));

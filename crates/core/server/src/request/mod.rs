@@ -71,7 +71,7 @@ pub enum Consistency {
 /// Format of a result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Form {
-    /// [`Answer`]: typed rows, for internal use, DNS and `?raw`.
+    /// [`Rows`]: typed rows, for internal use, DNS and `?raw`.
     #[default]
     Rows,
     /// JSON body of the HTTP API. The server encodes it once, and all others forward it unchanged.
@@ -519,7 +519,7 @@ pub struct ReadMeta {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Body {
     /// Result for [`Form::Rows`].
-    Rows(Answer),
+    Rows(Rows),
     /// Result for [`Form::Json`]: minified JSON without a trailing line feed. If `found` is false,
     /// the HTTP status is 404 (no such key, or no key under the prefix).
     Json {
@@ -532,7 +532,7 @@ pub enum Body {
 
 /// Rows of a result. They share memory with the stored objects.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum Rows {
     /// KV entries; at most one for [`Query::KvGet`].
     Kv(Vec<Arc<KvEntry>>),
     /// Keys.

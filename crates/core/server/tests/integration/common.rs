@@ -11,10 +11,10 @@ use model::{Key, KvChange, KvVerb, Registration, Timestamp, Token};
 use server::Shared;
 use server::acl::{AclSettings, Caller, Guard};
 use server::blocking::{Reading, Requester, read};
-use server::endpoint::{self, Leading, Prepared, finish_write, prepare_write};
+use server::endpoint::{self, Prepared, WriteContext, finish_write, prepare_write};
 use server::leader::lock_delays::LockClock;
 use server::limits::SESSION_TTL_MIN;
-use server::request::{Answer, Body, Form, Query, ReadOptions, RequestError, Response, Write};
+use server::request::{Body, Form, Query, ReadOptions, RequestError, Response, Rows, Write};
 use state::{Outcome, Reader, Store};
 
 /// Returns a requester without access control.
@@ -87,20 +87,20 @@ impl Fixture {
     }
 
     pub fn prepare(&self, caller: &Caller, write: &Write) -> Result<Prepared, RequestError> {
-        let leading = Leading {
+        let context = WriteContext {
             datacenter: "dc1",
             session_ttl_min: SESSION_TTL_MIN,
             locks: &self.locks,
             now: self.now,
             time: self.time,
         };
-        prepare_write(&self.reader.load(), caller, write, &leading)
+        prepare_write(&self.reader.load(), caller, write, &context)
     }
 
     pub fn answer(&mut self, write: &Write) -> Result<Response, RequestError> {
         match self.prepare(&Caller::everything(), write)? {
             Prepared::Propose(command) => finish_write(self.apply(&command)),
-            Prepared::Answer(response) => Ok(response),
+            Prepared::Respond(response) => Ok(response),
         }
     }
 
@@ -141,7 +141,7 @@ impl Fixture {
         }
     }
 
-    pub fn rows(&self, query: &Query) -> Answer {
+    pub fn rows(&self, query: &Query) -> Rows {
         let view = self.reader.load();
         endpoint::evaluate(&view, &Caller::everything(), query, None, "dc1")
             .expect("everything is allowed")

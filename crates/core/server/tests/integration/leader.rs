@@ -8,7 +8,7 @@ use model::{AgentMember, Blob, KvVerb, MemberStatus, NodeName};
 use serde_json::json;
 use server::leader::reconcile::reconcile;
 use server::leader::tombstones::TombstoneReaper;
-use server::request::{Answer, Query};
+use server::request::{Query, Rows};
 
 const ID: &str = "11111111-2222-3333-4444-55555555555";
 
@@ -48,7 +48,7 @@ fn settle(fixture: &mut Fixture, members: &[AgentMember]) -> usize {
 
 fn dump(fixture: &Fixture, node: &str) -> Option<serde_json::Value> {
     match fixture.rows(&Query::NodeDump { node: node.into() }) {
-        Answer::NodeDump(dump) => dump.map(|dump| serde_json::to_value(dump).expect("it encodes")),
+        Rows::NodeDump(dump) => dump.map(|dump| serde_json::to_value(dump).expect("it encodes")),
         other => panic!("not a dump: {other:?}"),
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use server::acl::Caller;
 use server::endpoint::{self, FailoverDestination};
 use server::peering::{self, ImportedVersions};
-use server::request::{Answer, ExecuteQuery, Query};
+use server::request::{ExecuteQuery, Query, Rows};
 use state::{Command, PutConfigEntry};
 
 fn apply(fixture: &mut Fixture, command: &Command) {
@@ -71,9 +71,9 @@ fn of_peer(peer: &str, query: Query) -> Query {
     Query::Imported { peer: peer.to_owned(), query: Box::new(query) }
 }
 
-fn count(response: &Answer) -> usize {
+fn count(response: &Rows) -> usize {
     match response {
-        Answer::Health(rows) => rows.len(),
+        Rows::Health(rows) => rows.len(),
         other => panic!("not health: {other:?}"),
     }
 }
@@ -196,8 +196,8 @@ fn prepared_queries_find_imports() {
         id_or_name: id_or_name.to_owned(),
         ..ExecuteQuery::default()
     };
-    let execution = |response: Answer| match response {
-        Answer::Execution(found) => (found.nodes.len(), found.peer_name),
+    let execution = |response: Rows| match response {
+        Rows::Execution(found) => (found.nodes.len(), found.peer_name),
         other => panic!("no execution: {other:?}"),
     };
     let services = [

@@ -8,7 +8,7 @@ use server::acl::{AclQuery, Caller, table};
 use server::endpoint::{Prepared, evaluate, evaluate_page};
 use server::request::migration::MigrationRequest;
 use server::request::{
-    Answer, Cluster, ErrorKind, IntentionCheck, KeyOperation, MeshQuery, MeshWrite, Page,
+    Cluster, ErrorKind, IntentionCheck, KeyOperation, MeshQuery, MeshWrite, Page, Rows,
 };
 use server::request::{Query, QueryChange, RequestError, Response, Write};
 
@@ -183,10 +183,10 @@ fn writes_need_exactly_their_permissions() {
     let fixture = fixture();
     for (grants, write) in cases {
         needs(grants, &write, |caller| match fixture.prepare(caller, &write)? {
-            Prepared::Answer(Response::Txn(response)) if !response.errors.is_empty() => {
+            Prepared::Respond(Response::Txn(response)) if !response.errors.is_empty() => {
                 Err(server::acl::denied())
             }
-            Prepared::Answer(_) | Prepared::Propose(_) => Ok(()),
+            Prepared::Respond(_) | Prepared::Propose(_) => Ok(()),
         });
     }
 }
@@ -263,7 +263,7 @@ fn a_list_reports_hidden_rows_only_if_it_has_some() {
     for (grants, query) in cases {
         let read =
             |caller: &Caller| evaluate_page(&view, caller, &query, None, &Page::default(), "dc1");
-        let everything: Answer = read(&Caller::everything()).expect("permitted").0;
+        let everything: Rows = read(&Caller::everything()).expect("permitted").0;
         needs(grants, &query, |caller| {
             let (rows, is_filtered) = read(caller)?;
             assert!(is_filtered || rows == everything, "{query:?}");

@@ -10,7 +10,7 @@ use serde_json::json;
 use server::acl::Caller;
 use server::endpoint;
 use server::replication::{Changes, Progress, ReplicatedKind, SourceChanges, progress_of, steps};
-use server::request::{Answer, Query};
+use server::request::{Query, Rows};
 use state::{AclCommand, Command, DeleteConfigEntry, DeleteIntention, Outcome, PutConfigEntry};
 
 use crate::common::Fixture;
@@ -136,7 +136,7 @@ fn source_changes(
 ) -> SourceChanges {
     let query = Query::Changes(Changes { of: of.clone(), after, bytes_max });
     match endpoint::evaluate(&source.reader.load(), &Caller::everything(), &query, None, SOURCE) {
-        Ok(Answer::SourceChanges(source_changes)) => source_changes,
+        Ok(Rows::SourceChanges(source_changes)) => source_changes,
         other => panic!("not what has changed: {other:?}"),
     }
 }

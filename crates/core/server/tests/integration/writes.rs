@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::common::Fixture;
 use model::{Deregistration, TextMap};
 use serde_json::{Value, json};
-use server::request::{Answer, Query, Write};
+use server::request::{Query, Rows, Write};
 
 const A: &str = "11111111-2222-3333-4444-555555555555";
 const B: &str = "11111111-2222-3333-4444-555555555556";
@@ -16,7 +16,7 @@ fn refusal(fixture: &mut Fixture, registration: Value) -> String {
 
 fn names(fixture: &Fixture) -> Vec<(String, String, u64)> {
     match fixture.rows(&Query::Nodes { near: "".into(), meta: TextMap::new() }) {
-        Answer::Nodes(nodes) => nodes
+        Rows::Nodes(nodes) => nodes
             .iter()
             .map(|node| (node.node.to_string(), node.id.to_string(), node.create_index))
             .collect(),
@@ -105,7 +105,7 @@ fn a_node_with_an_id_can_be_renamed_and_loses_its_services() {
     fixture.register(registration).expect("accepted");
     fixture.register(json!({"Node": "y2", "ID": A, "Address": "1"})).expect("accepted");
     assert_eq!(names(&fixture), [("y2".to_owned(), A.to_owned(), 1)]);
-    assert_eq!(fixture.rows(&crate::common::health("web", false)), Answer::Health(Arc::default()));
+    assert_eq!(fixture.rows(&crate::common::health("web", false)), Rows::Health(Arc::default()));
     fixture.register(json!({"Node": "y2", "Address": "1"})).expect("accepted");
     assert_eq!(names(&fixture), [("y2".to_owned(), String::new(), 1)]);
 }

@@ -9,7 +9,7 @@ pub mod intentions;
 pub mod proxies;
 
 use model::Json;
-use server::request::{Answer as Rows, Body, Form, MeshQuery, Query, ReadMeta};
+use server::request::{Body, Form, MeshQuery, Query, ReadMeta, Rows};
 
 use super::extract::Call;
 use super::reply::{Failure, Reply};

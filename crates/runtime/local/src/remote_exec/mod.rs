@@ -11,9 +11,7 @@ use backend::Backend;
 use backend::tokens::Tokens;
 use model::{Blob, Key, KvChange, KvVerb, NodeName, SessionId};
 use serde::Deserialize;
-use server::request::{
-    Action, Answer as Rows, Body, Form, Query, ReadOptions, Request, Response, Write,
-};
+use server::request::{Action, Body, Form, Query, ReadOptions, Request, Response, Rows, Write};
 use tokio::sync::Semaphore;
 
 use self::program::{Program, ProgramEvent};

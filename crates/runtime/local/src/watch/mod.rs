@@ -5,7 +5,7 @@ pub mod handler;
 pub mod run;
 mod shape;
 
-use client::{Answer, Client, Error, QueryOptions};
+use client::{Client, Error, QueryOptions, QueryResponse};
 use serde_json::{Map, Value};
 
 /// Watched query.
@@ -148,7 +148,7 @@ impl Watch {
                 if !self.filter.is_empty() {
                     pairs.push(("filter", &self.filter));
                 }
-                let found: Answer<Option<Value>> =
+                let found: QueryResponse<Option<Value>> =
                     client.read(path, name, &pairs, &options).await?;
                 Ok((found.index, shape(&found.rows.unwrap_or_default())))
             };

@@ -6,11 +6,10 @@
 
 use backend::tokens::now;
 use futures::StreamExt as _;
-use raft::node::ProposeError;
 use rpc::limits;
 use server::replication::{self, Changes, Progress, ReplicatedKind, SourceChanges};
 use server::request::{
-    Action, Answer, Body, Consistency, Form, Query, ReadOptions, RequestError, Response,
+    Action, Body, Consistency, Form, Query, ReadOptions, RequestError, Response, Rows,
 };
 use state::{Command, Outcome};
 use tokio::time::{Instant, sleep};
@@ -52,7 +51,7 @@ impl ReplicationState {
 /// leadership.
 pub(super) async fn copy_all(context: &LeaderContext) {
     let copies = context.local.replicator();
-    let _leading = copies.begin();
+    let _guard = copies.begin();
     if copies.all.is_empty() {
         return std::future::pending().await;
     }
@@ -150,7 +149,7 @@ async fn fetch(
         ReadOptions { min_index: state.seen, wait_ms, form: Form::Rows, ..ReadOptions::default() };
     let action = Action::Read(options, Query::Changes(asked));
     match context.local.call_datacenter(source, context.tokens.replication(), action).await? {
-        Response::Read(meta, Body::Rows(Answer::SourceChanges(source_changes))) => {
+        Response::Read(meta, Body::Rows(Rows::SourceChanges(source_changes))) => {
             Ok((meta.index, source_changes))
         }
         _ => Err(RequestError::failed("unexpected response to a replication request")),

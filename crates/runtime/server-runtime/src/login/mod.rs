@@ -33,7 +33,7 @@ pub enum LoginResult {
     /// Identity with metadata for its token.
     Identity(Identity, BTreeMap<String, String>),
     /// Response for a login that is not complete yet.
-    Answer(Json),
+    Respond(Json),
 }
 
 /// Login handler of a server.
@@ -105,7 +105,7 @@ impl Logins {
                         meta,
                     };
                     let url = oidc::url(&self.issuers, oidc, &asked, secret, now).await?;
-                    Ok(LoginResult::Answer(json!({"AuthURL": url})))
+                    Ok(LoginResult::Respond(json!({"AuthURL": url})))
                 }
                 (Login::OidcCallback { state, code, client_nonce, .. }, Method::Oidc(oidc)) => {
                     let back = oidc::CallbackRequest {

@@ -10,7 +10,7 @@ use budget::limits::GRPC_NEWCOMERS;
 use budget::{MemoryBudget, Newcomer, Newcomers};
 use bytes::Bytes;
 use config::Config;
-use rpc::calls::{self, Answer, Client, Handler, Verdict, serve_calls};
+use rpc::calls::{self, Client, Handler, ResponseFuture, Verdict, serve_calls};
 use rpc::connection::tune;
 use rpc::frame::ConnectionKind;
 use rpc::limits::HOLD_RETRY;
@@ -261,7 +261,7 @@ impl Handler for PeerHandler {
         }
     }
 
-    fn handle(&self, _: ConnectionKind, method: u8, payload: Bytes) -> Answer {
+    fn handle(&self, _: ConnectionKind, method: u8, payload: Bytes) -> ResponseFuture {
         let local = Arc::clone(&self.server);
         Box::pin(async move {
             let reply = match message::decode::<PeerCall>(&payload) {

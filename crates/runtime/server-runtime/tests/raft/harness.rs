@@ -15,8 +15,8 @@ use rpc::frame::ConnectionKind;
 use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use server::request::{
-    Action, Answer, Body, Consistency, KvChange, KvVerb, Query, ReadOptions, Request, RequestError,
-    Response, Write,
+    Action, Body, Consistency, KvChange, KvVerb, Query, ReadOptions, Request, RequestError,
+    Response, Rows, Write,
 };
 use server_runtime::RpcHandler;
 use server_runtime::server::Server;
@@ -77,7 +77,7 @@ impl Handler for LossyHandler {
         kind: ConnectionKind,
         method: u8,
         payload: bytes::Bytes,
-    ) -> rpc::calls::Answer {
+    ) -> rpc::calls::ResponseFuture {
         if self.1.as_ref().is_some_and(|loses| loses(method)) {
             return Box::pin(std::future::ready(bytes::Bytes::new()));
         }
@@ -198,7 +198,7 @@ pub async fn get_with(
         .call(request(Action::Read(options, Query::KvGet { key: Key::from(key), times: false })))
         .await?
     {
-        Response::Read(meta, Body::Rows(Answer::Kv(rows))) => {
+        Response::Read(meta, Body::Rows(Rows::Kv(rows))) => {
             let value = rows.first().map(|row| String::from_utf8(row.value.0.to_vec()).unwrap());
             Ok((meta.index, value))
         }

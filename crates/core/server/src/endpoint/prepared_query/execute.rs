@@ -15,7 +15,7 @@ use crate::endpoint::has_meta;
 use crate::limits::NEAREST_SEARCHED_MAX;
 use crate::mesh::sameness;
 use crate::near::Near;
-use crate::request::{Answer, ExecuteQuery, QuerySource, RequestError, ServeQuery};
+use crate::request::{ExecuteQuery, QuerySource, RequestError, Rows, ServeQuery};
 
 /// Executes the query with this ID or name. The instances are shuffled with `seed`, and then sorted
 /// by distance if requested.
@@ -24,7 +24,7 @@ pub(in crate::endpoint) fn execute(
     caller: &Caller,
     wanted: &ExecuteQuery,
     datacenter: &str,
-) -> Result<Answer, RequestError> {
+) -> Result<Rows, RequestError> {
     let PreparedQuery { mut service, dns, .. } = resolve(view, &wanted.id_or_name)?;
     if let Some(first) = sameness::members(view, &service.sameness_group).into_iter().next() {
         service.peer = first;
@@ -45,14 +45,7 @@ pub(in crate::endpoint) fn execute(
     }
     let ServiceQuery { service, peer: peer_name, .. } = service;
     let datacenter = datacenter.to_owned();
-    Ok(Answer::Execution(QueryExecution {
-        service,
-        nodes,
-        dns,
-        datacenter,
-        peer_name,
-        failovers: 0,
-    }))
+    Ok(Rows::Execution(QueryExecution { service, nodes, dns, datacenter, peer_name, failovers: 0 }))
 }
 
 /// Executes a query that failed over to this datacenter or to one of its peers. The instances are
@@ -62,7 +55,7 @@ pub(in crate::endpoint) fn serve(
     caller: &Caller,
     wanted: &ServeQuery,
     datacenter: &str,
-) -> Answer {
+) -> Rows {
     let found = instances(view, caller, &wanted.service, wanted.service.connect);
     let mut nodes: Vec<CheckServiceNode> =
         found.into_iter().map(|instance| instance.row()).collect();
@@ -72,7 +65,7 @@ pub(in crate::endpoint) fn serve(
     }
     let ServiceQuery { service, peer: peer_name, .. } = wanted.service.clone();
     let datacenter = datacenter.to_owned();
-    Answer::Execution(QueryExecution {
+    Rows::Execution(QueryExecution {
         service,
         nodes,
         datacenter,

@@ -14,7 +14,7 @@ use state::{Command, View};
 
 use crate::acl::Caller;
 use crate::limits::{QUERY_META_KEY_MAX, QUERY_META_PAIRS_MAX, QUERY_META_VALUE_MAX};
-use crate::request::{Answer, ErrorKind, QueryChange, RequestError};
+use crate::request::{ErrorKind, QueryChange, RequestError, Rows};
 
 pub(super) use execute::{execute, serve};
 pub use failover::{FailOver, FailoverDestination, fail_over};
@@ -25,13 +25,13 @@ const HIDDEN: &str = "<hidden>";
 
 /// Returns the queries that the caller can read. Queries without a name are only visible with
 /// `acl:write`.
-pub(super) fn list(view: &View, caller: &Caller) -> Answer {
+pub(super) fn list(view: &View, caller: &Caller) -> Rows {
     let is_listed = |query: &&Arc<PreparedQuery>| {
         let is_named = !query.name.is_empty() || query.is_template();
         can_read_tokens(caller)
             || (is_named && caller.allows(Resource::Query, &*query.name, Level::Read))
     };
-    Answer::PreparedQueries(
+    Rows::PreparedQueries(
         view.prepared_queries().filter(is_listed).map(|query| redacted(caller, query)).collect(),
     )
 }
@@ -56,14 +56,14 @@ fn authorize_read(caller: &Caller, query: &PreparedQuery) -> Result<(), RequestE
     if is_named { caller.require(Resource::Query, &*query.name, Level::Read) } else { Ok(()) }
 }
 
-pub(super) fn get(view: &View, caller: &Caller, id: &str) -> Result<Answer, RequestError> {
+pub(super) fn get(view: &View, caller: &Caller, id: &str) -> Result<Rows, RequestError> {
     check_id(id).map_err(|reason| {
         RequestError::failed(format!("failed prepared query lookup: {reason}"))
     })?;
     match view.prepared_query(id) {
         Some(query) => {
             authorize_read(caller, query)?;
-            Ok(Answer::PreparedQueries(vec![redacted(caller, query)]))
+            Ok(Rows::PreparedQueries(vec![redacted(caller, query)]))
         }
         None => Err(not_found()),
     }
@@ -73,10 +73,10 @@ pub(super) fn explain(
     view: &View,
     caller: &Caller,
     id_or_name: &str,
-) -> Result<Answer, RequestError> {
+) -> Result<Rows, RequestError> {
     let query = Arc::new(resolve(view, id_or_name)?);
     authorize_read(caller, &query)?;
-    Ok(Answer::PreparedQueries(vec![redacted(caller, &query)]))
+    Ok(Rows::PreparedQueries(vec![redacted(caller, &query)]))
 }
 
 fn not_found() -> RequestError {

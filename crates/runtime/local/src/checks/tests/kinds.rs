@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use model::{HealthCheck, Node};
-use server::request::{Action, Answer, Body, ErrorKind, Query, ReadMeta, RequestError, Response};
+use server::request::{Action, Body, ErrorKind, Query, ReadMeta, RequestError, Response, Rows};
 use tokio::net::{UdpSocket, UnixListener};
 use tokio_rustls::TlsAcceptor;
 
@@ -330,10 +330,10 @@ fn servers(remote: &Arc<Remote>) -> ServerCall {
                         .expect("lives");
                     return Ok(Response::Read(
                         ReadMeta { index: found.0, ..ReadMeta::default() },
-                        Body::Rows(Answer::Checks(found.1.clone())),
+                        Body::Rows(Rows::Checks(found.1.clone())),
                     ));
                 }
-                _ => Answer::NodeServices(None),
+                _ => Rows::NodeServices(None),
             };
             Ok(Response::Read(ReadMeta::default(), Body::Rows(response)))
         })
