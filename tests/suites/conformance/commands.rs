@@ -244,7 +244,7 @@ fn debug_archives_have_everything_but_tokens() {
                     all.push_str(&read(&format!("{name}/{file}")));
                 }
                 assert!(json(&format!("{name}/metrics.json"))["Gauges"].is_array());
-                for file in ["heap.prof", "goroutine.prof", "../profile.prof", "../trace.out"] {
+                for file in ["heap.prof", "../profile.prof"] {
                     let size = std::fs::metadata(dir.path().join("bundle").join(&name).join(file))
                         .unwrap()
                         .len();

@@ -10,13 +10,9 @@ use super::reply::{Failure, HttpResult, Reply};
 
 /// Default duration of a CPU profile in seconds.
 const CPU_SECONDS: u64 = 30;
-/// Default duration of a timeline in seconds.
-const TIMELINE_SECONDS: u64 = 1;
 
 const INDEX: &str = "profile    CPU time by thread (?seconds=30)
 heap       resident memory by mapping
-goroutine  threads and their states (?debug=1 for text)
-trace      CPU time by thread over time (?seconds=1), for https://ui.perfetto.dev
 cmdline    flags of the agent, without their values
 
 The profiles have no call stacks. For those, use perf or heaptrack.
@@ -35,9 +31,9 @@ fn command_line(words: impl Iterator<Item = String>) -> String {
     words.enumerate().map(shown).collect::<Vec<_>>().join("\0")
 }
 
-fn seconds(call: &Call<'_>, default: u64) -> Result<Duration, Failure> {
+fn seconds(call: &Call<'_>) -> Result<Duration, Failure> {
     let seconds = match call.query.text("seconds") {
-        "" => default,
+        "" => CPU_SECONDS,
         text => parse_u64(text)
             .map_err(|error| Failure::bad_request(format!("Invalid seconds: {error}")))?,
     };
@@ -56,19 +52,14 @@ pub async fn handle(call: &Call<'_>) -> HttpResult {
         let text = "Profiles need enable_debug = true, or ACLs and a token with operator:read";
         return Err(Failure::new(StatusCode::UNAUTHORIZED, text));
     }
-    let (bytes, kind) = match call.path_suffix {
+    let bytes = match call.path_suffix {
         b"" => return Ok(Reply::text(StatusCode::OK, INDEX)),
         b"cmdline" => {
             let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
             return Ok(Reply::text(StatusCode::OK, command_line(words)));
         }
-        b"goroutine" if !matches!(call.query.text("debug"), "" | "0") => {
-            (profile::threads_as_text().map(String::into_bytes), "text/plain; charset=utf-8")
-        }
-        b"profile" => (profile::cpu(seconds(call, CPU_SECONDS)?).await, "application/octet-stream"),
-        b"heap" => (profile::memory(), "application/octet-stream"),
-        b"goroutine" => (profile::threads(), "application/octet-stream"),
-        b"trace" => (profile::timeline(seconds(call, TIMELINE_SECONDS)?).await, "application/json"),
+        b"profile" => profile::cpu(seconds(call)?).await,
+        b"heap" => profile::memory(),
         _ => {
             return Err(Failure::new(
                 StatusCode::NOT_FOUND,
@@ -80,5 +71,8 @@ pub async fn handle(call: &Call<'_>) -> HttpResult {
         Failure::internal(format!("cannot read /proc for the profile: {error}"))
     })?;
     let reply = Reply::text(StatusCode::OK, bytes);
-    Ok(reply.with_header(http::header::CONTENT_TYPE, HeaderValue::from_static(kind)))
+    Ok(reply.with_header(
+        http::header::CONTENT_TYPE,
+        HeaderValue::from_static("application/octet-stream"),
+    ))
 }

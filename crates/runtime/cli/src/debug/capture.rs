@@ -5,7 +5,6 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use client::{Client, SaveError};
-use futures::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Job;
@@ -15,14 +14,6 @@ use super::bundle::Bundle;
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Longest time that an agent may need to send a profile after it was recorded.
 const RECORDING_REST_MAX: Duration = Duration::from_secs(30);
-/// Profiles of one moment, with their files.
-const SNAPSHOTS: [(&str, &str); 2] = [
-    ("/debug/pprof/heap?debug=0", "heap.prof"),
-    ("/debug/pprof/goroutine?debug=0", "goroutine.prof"),
-];
-/// Profiles of the whole time, with their files.
-const RECORDINGS: [(&str, &str); 2] =
-    [("/debug/pprof/profile", "profile.prof"), ("/debug/pprof/trace", "trace.out")];
 
 /// Captures all targets of the job for its duration.
 pub(super) async fn capture_all(job: &Job, client: &Client, bundle: &mut Bundle) -> io::Result<()> {
@@ -39,16 +30,14 @@ pub(super) async fn capture_all(job: &Job, client: &Client, bundle: &mut Bundle)
         return Ok(());
     }
     let end = Instant::now() + job.duration;
-    let recordings = RECORDINGS.iter().filter(|_| job.wants("pprof"));
-    let recordings =
-        recordings.map(async |(path, file)| (file, recording(client, path, end).await));
-    let (captured, recorded) =
-        tokio::join!(intervals(job, client, bundle, end), join_all(recordings));
-    for (file, recorded) in recorded {
-        match recorded {
-            Ok(bytes) => bundle.add(file, &bytes)?,
-            Err(error) => bundle.miss(file, &error),
-        }
+    if !job.wants("pprof") {
+        return intervals(job, client, bundle, end).await;
+    }
+    let (captured, profile) =
+        tokio::join!(intervals(job, client, bundle, end), cpu_profile(client, end));
+    match profile {
+        Ok(bytes) => bundle.add("profile.prof", &bytes)?,
+        Err(error) => bundle.miss("profile.prof", &error),
     }
     captured
 }
@@ -100,23 +89,24 @@ async fn interval(
     Ok(())
 }
 
-/// Records a profile until the end of the capture.
-async fn recording(client: &Client, path: &str, until: Instant) -> Result<Vec<u8>, client::Error> {
+/// Records the CPU profile until the end of the capture.
+async fn cpu_profile(client: &Client, until: Instant) -> Result<Vec<u8>, client::Error> {
     let duration = until.saturating_duration_since(Instant::now());
     let seconds = duration.as_secs().max(1);
     let client = client.clone().with_timeout(duration + RECORDING_REST_MAX);
-    Ok(client.fetch(&format!("{path}?seconds={seconds}")).await?.to_vec())
+    Ok(client.fetch(&format!("/debug/pprof/profile?seconds={seconds}")).await?.to_vec())
 }
 
-/// Profiles of this moment, and the agent's statistics, which an agent without profiles has as
-/// well.
+/// Captures the memory profile, and the agent's statistics, which are also available without
+/// profiles.
 async fn profiles(client: &Client, bundle: &mut Bundle, dir: &str) -> io::Result<()> {
-    for (path, file) in SNAPSHOTS {
-        match client.fetch(path).await {
-            Ok(bytes) => bundle.add(&format!("{dir}/{file}"), &bytes)?,
-            Err(error) => {
-                bundle.miss(file, &format!("the agent gives no profile ({error}); see stats.json"));
-            }
+    match client.fetch("/debug/pprof/heap?debug=0").await {
+        Ok(bytes) => bundle.add(&format!("{dir}/heap.prof"), &bytes)?,
+        Err(error) => {
+            bundle.miss(
+                "heap.prof",
+                &format!("the agent gives no profile ({error}); see stats.json"),
+            );
         }
     }
     match client.agent_self().await {

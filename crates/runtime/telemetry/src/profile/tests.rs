@@ -13,14 +13,7 @@ fn unzipped(profile: &[u8]) -> String {
 #[test]
 fn the_files_of_the_kernel_are_parsed() {
     let thread = usage::parse_thread("7 (a) b) D 1 7 7 0 -1 4194560 100 0 0 0 30 12 0 0 20 0 1");
-    assert_eq!(
-        thread,
-        Some(Thread {
-            name: "a) b".to_owned(),
-            state: "waiting for the disk",
-            cpu_nanos: 420_000_000
-        })
-    );
+    assert_eq!(thread, Some(usage::Thread { name: "a) b".to_owned(), cpu_nanos: 420_000_000 }));
     let smaps = "1-2 r-xp 0 08:01 5 /bin/consul\nRss: 8 kB\n2-3 rw-p 0 00:00 0\nRss: 4 kB\n3-4 rw-p 0 00:00 0\nRss: 4 kB";
     assert_eq!(
         usage::parse_memory(smaps),
@@ -37,12 +30,8 @@ async fn profiles_name_the_threads_and_mappings() {
         stopped.recv().is_err()
     });
     is_running.recv().expect("the thread starts");
-    let (cpu, timeline) = tokio::join!(cpu(Duration::ZERO), timeline(Duration::ZERO));
-    let timeline = String::from_utf8(timeline.expect("a timeline")).expect("JSON");
-    let (threads, text) = (threads().expect("a profile"), threads_as_text().expect("the threads"));
-    for text in [unzipped(&cpu.expect("a profile")), timeline, unzipped(&threads), text] {
-        assert!(text.contains("profiled"), "{text}");
-    }
+    let text = unzipped(&cpu(INTERVAL_MIN).await.expect("a profile"));
+    assert!(text.contains("profiled"), "{text}");
     assert!(unzipped(&memory().expect("a profile")).contains("[anonymous]"));
     drop(stop);
     assert!(waiting.expect("a thread").join().expect("it ends"));

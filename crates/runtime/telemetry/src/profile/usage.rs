@@ -6,13 +6,11 @@ use std::{fs, io};
 /// Unit of CPU times in `/proc`, in nanoseconds.
 pub const TICK_NANOS: u64 = 10_000_000;
 
-/// State of a thread.
+/// CPU usage of a thread.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Thread {
     /// Name, which all threads of a pool share.
     pub name: String,
-    /// State: running, sleeping or waiting for the disk.
-    pub state: &'static str,
     /// CPU time since its start, in nanoseconds.
     pub cpu_nanos: u64,
 }
@@ -31,12 +29,7 @@ pub(super) fn parse_thread(stat: &str) -> Option<Thread> {
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let ticks = |at: usize| fields.get(at)?.parse::<u64>().ok();
-    let state = match *fields.first()? {
-        "R" => "running",
-        "D" => "waiting for the disk",
-        _ => "sleeping",
-    };
-    Some(Thread { name: name.to_owned(), state, cpu_nanos: (ticks(11)? + ticks(12)?) * TICK_NANOS })
+    Some(Thread { name: name.to_owned(), cpu_nanos: (ticks(11)? + ticks(12)?) * TICK_NANOS })
 }
 
 /// Returns the resident bytes by mapped file.
