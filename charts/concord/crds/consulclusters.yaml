@@ -1524,9 +1524,6 @@ spec:
                 description: Current target number of servers. It approaches `spec.server.replicas` in safe steps.
                 format: int32
                 type: integer
-              restartedBy:
-                description: ID of the last request that restarted all servers.
-                type: string
               selector:
                 default: ''
                 description: Label selector of the server pods.

@@ -9,7 +9,7 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use model::{RaftConfiguration, Token};
 use operator_api::DatacenterStatus;
-use operator_api::names::{Names, RESTARTED_BY};
+use operator_api::names::Names;
 
 use crate::cluster::consul;
 
@@ -29,8 +29,6 @@ pub struct Observed {
     pub mesh: Workload,
     /// Name of the latest pod revision of the servers.
     pub revision: Option<String>,
-    /// ID of the last restart request in the servers' pod template.
-    pub restarted_by: String,
     /// The server pods, by name.
     pub pods: Vec<ServerPod>,
     /// Size of new volumes in the StatefulSet.
@@ -190,7 +188,6 @@ pub async fn fetch(
     Ok(Observed {
         revision: statefulset.as_ref().and_then(|set| set.status.as_ref()?.update_revision.clone()),
         volume_size: statefulset.as_ref().and_then(volume_size),
-        restarted_by: statefulset.as_ref().and_then(restarted_by).unwrap_or_default(),
         servers: statefulset.as_ref().map(servers).unwrap_or_default(),
         clients: daemonset.as_ref().map(clients).unwrap_or_default(),
         mesh: mesh.as_ref().map(clients).unwrap_or_default(),
@@ -227,10 +224,6 @@ fn volume_size(set: &StatefulSet) -> Option<String> {
 
 fn requested(claim: &PersistentVolumeClaim) -> Option<String> {
     Some(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?.0.clone())
-}
-
-fn restarted_by(set: &StatefulSet) -> Option<String> {
-    set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(RESTARTED_BY).cloned()
 }
 
 fn servers(set: &StatefulSet) -> Workload {

@@ -1,14 +1,10 @@
-//! One-time operations on a cluster. A `ConsulOperation`, the kubectl plug-in or `kubectl annotate`
+//! Requests that change the keys or the Raft configuration of a managed cluster. `kubectl annotate`
 //! writes a request to an annotation. The cluster's reconciliation executes it, and the status
-//! contains the result.
-//!
-//! This way, only one controller acts on a cluster, and another operator can complete a request
-//! that was started.
+//! contains the result. Restarts and leadership transfers are a `ConsulOperation` instead.
 
 use kube::ResourceExt;
 use operator_api::ConsulCluster;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
 use thiserror::Error;
 
 /// The annotation of a `ConsulCluster` that holds a request as JSON.
@@ -17,7 +13,7 @@ pub const ANNOTATION: &str = "concord.dev/request";
 const ID_LENGTH_MAX: usize = 63;
 
 /// Type of a one-time operation.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(tag = "type", rename_all_fields = "camelCase", deny_unknown_fields)]
 pub enum Act {
     /// Replace the gossip key on all agents.
@@ -28,18 +24,6 @@ pub enum Act {
         #[serde(default)]
         authority: bool,
     },
-    /// Transfer leadership to the server of a pod, or to the best one.
-    TransferLeader {
-        /// Name of the pod.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        to: Option<String>,
-    },
-    /// Restart one server, or all of them, one at a time and the leader last.
-    Restart {
-        /// Name of the pod.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pod: Option<String>,
-    },
     /// Continue with the remaining servers after a permanent loss of the majority. Data that only
     /// the lost servers had is lost.
     RecoverQuorum {
@@ -49,9 +33,9 @@ pub enum Act {
 }
 
 /// A request with an ID that identifies its result.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, PartialEq)]
 pub struct Request {
-    /// Unique ID, for example the UID of a `ConsulOperation`.
+    /// Unique ID, chosen by the author.
     pub id: String,
     /// Requested operation.
     #[serde(flatten)]
@@ -63,7 +47,7 @@ pub struct Request {
 pub enum RequestError {
     /// The annotation is malformed.
     #[error(
-        "the annotation {ANNOTATION} is not a valid request: {0}; example: {{\"id\": \"1\", \"type\": \"Restart\"}}"
+        "the annotation {ANNOTATION} is not a valid request: {0}; example: {{\"id\": \"1\", \"type\": \"RotateGossipKey\"}}"
     )]
     Malformed(String),
     /// The ID is invalid.
@@ -72,28 +56,23 @@ pub enum RequestError {
 }
 
 impl Request {
-    /// Returns the merge patch of a `ConsulCluster` that submits the request.
-    ///
-    /// The request has ended when `status.lastRequest.id` is its ID.
-    pub fn patch(&self) -> Value {
-        let text = serde_json::to_string(self).unwrap_or_default();
-        json!({"metadata": {"annotations": {ANNOTATION: text}}})
-    }
-
-    /// Returns the pending request of a cluster.
+    /// Returns the pending request of a cluster. A request has ended when `status.lastRequest.id` is
+    /// its ID.
     ///
     /// # Errors
     /// Fails when the request is invalid; the message is for its author.
     pub fn of(cluster: &ConsulCluster) -> Result<Option<Self>, RequestError> {
         let Some(text) = cluster.annotations().get(ANNOTATION) else { return Ok(None) };
-        let request: Self = serde_json::from_str(text)
-            .map_err(|error| RequestError::Malformed(error.to_string()))?;
+        let malformed = |error: serde_json::Error| RequestError::Malformed(error.to_string());
+        let request: serde_json::Value = serde_json::from_str(text).map_err(malformed)?;
+        // The annotation stays after its end, and may have a type that only older versions know.
+        let last = cluster.status.as_ref().and_then(|status| status.last_request.as_ref());
+        if last.is_some_and(|last| request["id"] == last.id) {
+            return Ok(None);
+        }
+        let request = Self::deserialize(request).map_err(malformed)?;
         if request.id.is_empty() || request.id.len() > ID_LENGTH_MAX {
             return Err(RequestError::Id);
-        }
-        let last = cluster.status.as_ref().and_then(|status| status.last_request.as_ref());
-        if last.is_some_and(|last| last.id == request.id) {
-            return Ok(None);
         }
         Ok(Some(request))
     }
@@ -113,13 +92,15 @@ mod tests {
 
     #[test]
     fn a_request_is_pending_until_it_has_ended() {
-        let request = Request { id: "7".to_owned(), act: Act::Restart { pod: None } };
-        let patch = request.patch();
-        let mut cluster = cluster(patch["metadata"]["annotations"][ANNOTATION].as_str().unwrap());
+        let request = Request { id: "7".to_owned(), act: Act::RotateGossipKey {} };
+        let mut cluster = cluster(r#"{"id": "7", "type": "RotateGossipKey"}"#);
         assert_eq!(Request::of(&cluster), Ok(Some(request)));
         let last_request = Some(RequestResult { id: "7".to_owned(), ..RequestResult::default() });
         cluster.status =
             Some(ConsulClusterStatus { last_request, ..ConsulClusterStatus::default() });
+        assert_eq!(Request::of(&cluster), Ok(None));
+        let of_older_version = r#"{"id": "7", "type": "Restart"}"#;
+        cluster.annotations_mut().insert(ANNOTATION.to_owned(), of_older_version.to_owned());
         assert_eq!(Request::of(&cluster), Ok(None));
     }
 
@@ -128,6 +109,6 @@ mod tests {
         let problem = |text: &str| Request::of(&cluster(text)).expect_err("no request").to_string();
         assert!(problem("{}").contains("id"), "{}", problem("{}"));
         assert!(problem(r#"{"id": "1", "type": "Explode"}"#).contains("Explode"));
-        assert!(problem(r#"{"id": "", "type": "Restart"}"#).contains("1 to 63"));
+        assert!(problem(r#"{"id": "", "type": "RotateGossipKey"}"#).contains("1 to 63"));
     }
 }

@@ -34,7 +34,7 @@ pub enum Strategy {
     /// Updates all servers.
     #[default]
     Unsupervised,
-    /// Updates all servers except the leader, which waits for a `Restart` request.
+    /// Updates all servers except the leader, which waits for a ConsulOperation that restarts it.
     Supervised,
 }
 

@@ -11,9 +11,6 @@ pub const SECRET_FILE: &str = "secret.json";
 pub use crate::MANAGER;
 /// Annotation of a pod template with the hash of the settings that require a restart.
 pub const CONFIG_HASH: &str = "concord.dev/config-hash";
-/// Annotation of the servers' pod template with the ID of the last request that restarted all
-/// servers.
-pub const RESTARTED_BY: &str = "concord.dev/restarted-by";
 /// Node metadata key of a client agent with the cluster that runs it, see [`Names::mark`].
 pub const CLUSTER_META: &str = "concord-cluster";
 /// Port of an agent's HTTP API.

@@ -30,9 +30,6 @@ pub struct ConsulClusterStatus {
     /// IDs of the voting servers when there last was a leader.
     #[serde(rename = "voterIDs", skip_serializing_if = "Vec::is_empty")]
     pub voter_ids: Vec<String>,
-    /// ID of the last request that restarted all servers.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub restarted_by: String,
     /// Servers that remain after a lost majority.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RaftRecovery>,

@@ -1,8 +1,6 @@
 //! Pod templates of the servers and client agents.
 
-use operator_api::names::{
-    CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, RESTARTED_BY, USER,
-};
+use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, USER};
 use operator_api::{
     ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, PodTemplate,
     Resources, Server, Spread, TlsMode,
@@ -44,9 +42,6 @@ pub fn server(input: &Input<'_>, settings: &Value) -> Value {
         push(&mut pod["volumes"], json!({"name": "data", "emptyDir": {}}));
     }
     let mut template = template(names, "server", settings, &pod);
-    if !input.plan_state.restart.is_empty() {
-        template["metadata"]["annotations"][RESTARTED_BY] = input.plan_state.restart.clone().into();
-    }
     changed(template, &spec.server.pod_template)
 }
 

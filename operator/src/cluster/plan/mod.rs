@@ -44,7 +44,7 @@ pub struct PlanSpec {
     pub replace_after: Option<i64>,
     /// Delete the volume of a removed server.
     pub deletes_volumes: bool,
-    /// Only restart the leader on request.
+    /// Leave the restart of the leader to a `ConsulOperation`.
     pub supervised: bool,
     /// Healthy servers can be restarted now.
     pub window_open: bool,
@@ -87,7 +87,6 @@ impl PlanState {
             bootstrapped: status.bootstrapped,
             voters: status.voter_ids,
             operation: status.operation,
-            restart: status.restarted_by,
             recovery: status.recovery,
         }
     }
@@ -110,8 +109,6 @@ pub struct PlanState {
     pub voters: Vec<String>,
     /// Operation in progress.
     pub operation: Option<Operation>,
-    /// ID of the last request that restarted all servers; part of their pod template.
-    pub restart: String,
     /// Servers that remain after the majority was lost.
     pub recovery: Option<RaftRecovery>,
 }
@@ -301,12 +298,8 @@ pub fn plan(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState, now
         }
         _ => plan_state.recovery.clone().filter(|_| observed.raft.is_none()),
     };
-    let restart = request::restart_of_all(&inputs);
     let old = plan_state.operation.clone();
     next.recovery = recovery;
-    if let Some(restart) = restart {
-        next.restart = restart;
-    }
     next.operation =
         step.as_ref().map(|step| operation(step.type_, step.step, &step.target, old.as_ref(), now));
     next.size = step.as_ref().and_then(|step| step.size).unwrap_or(next.size);
@@ -329,10 +322,7 @@ fn with_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>
         .or_else(|| scale::resize(inputs));
     match step {
         Some(step) => (Some(step), None),
-        None => {
-            let (step, finished) = request::next(inputs);
-            (step.or_else(|| update::next(inputs)), finished)
-        }
+        None => (update::next(inputs), request::outcome(inputs)),
     }
 }
 

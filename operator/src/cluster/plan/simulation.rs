@@ -10,7 +10,6 @@ use proptest::prelude::{Just, ProptestConfig, Strategy, prop, prop_oneof, propte
 
 use super::*;
 use crate::cluster::fetch::{Claim, Workload};
-use crate::cluster::request::Act;
 
 /// Seconds between two reconciliations.
 const PASS: i64 = 2;
@@ -309,7 +308,6 @@ enum Event {
     NewTemplate,
     KillPod(usize),
     LoseVolume(usize),
-    Restart,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -318,7 +316,6 @@ fn event() -> impl Strategy<Value = Event> {
         Just(Event::NewTemplate),
         (0..7_usize).prop_map(Event::KillPod),
         (0..7_usize).prop_map(Event::LoseVolume),
-        Just(Event::Restart),
     ]
 }
 
@@ -334,17 +331,14 @@ fn run(events: &[(Event, usize)]) {
         ..PlanSpec::default()
     };
     let mut plan_state = PlanState::default();
-    let mut reconcile_once = |world: &mut World, desired: &mut PlanSpec| {
+    let mut reconcile_once = |world: &mut World, desired: &PlanSpec| {
         world.reconcile_once();
         let plan = plan(desired, &world.observed(), &plan_state, world.now);
         plan_state = plan.plan_state.clone();
-        if plan.finished.is_some() {
-            desired.request = None;
-        }
         world.act(&plan.action);
         world.size = plan_state.size;
     };
-    for (number, (event, passes)) in events.iter().enumerate() {
+    for (event, passes) in events {
         // Only faults that the cluster can tolerate are injected. The recovery tests cover the
         // others.
         let is_whole = world.has_majority()
@@ -352,12 +346,6 @@ fn run(events: &[(Event, usize)]) {
         match event {
             Event::Resize(size) => desired.replicas = *size,
             Event::NewTemplate => world.revision += 1,
-            Event::Restart => {
-                desired.request = Some(Request {
-                    id: number.to_string(),
-                    act: Act::Restart { pod: Some("s-0".to_owned()) },
-                });
-            }
             Event::KillPod(ordinal) if is_whole && world.peers.len() > 2 => {
                 if let Some(pod) = world.pods.get_mut(*ordinal) {
                     *pod = None;
@@ -374,14 +362,14 @@ fn run(events: &[(Event, usize)]) {
             Event::KillPod(_) | Event::LoseVolume(_) => {}
         }
         for _ in 0..*passes {
-            reconcile_once(&mut world, &mut desired);
+            reconcile_once(&mut world, &desired);
         }
     }
     for _ in 0..PASSES_MAX {
         if world.is_settled(&desired) {
             return;
         }
-        reconcile_once(&mut world, &mut desired);
+        reconcile_once(&mut world, &desired);
     }
     panic!("no end: {world:#?}\n{plan_state:#?}");
 }

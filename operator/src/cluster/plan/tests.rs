@@ -158,9 +158,8 @@ fn supervised_updates_wait_before_the_leader_and_windows_before_all_servers() {
     let last = observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2));
     let supervised = PlanSpec { supervised: true, ..desired(3) };
     assert_eq!(act(&supervised, &last, 3), Action::None);
-    let asked =
-        PlanSpec { request: request(Act::Restart { pod: Some("s-2".to_owned()) }), ..supervised };
-    assert_eq!(act(&asked, &last, 3), transfer(0));
+    // An operation restarts the leader, which then has the new template.
+    assert_eq!(act(&supervised, &observed(&[(true, "new"); 3], Some(0)), 3), Action::None);
     let closed = PlanSpec { window_open: false, ..desired(3) };
     assert_eq!(act(&closed, &observed(&[(true, "old"); 3], Some(0)), 3), Action::None);
     assert_eq!(
@@ -278,30 +277,6 @@ fn stopped_servers_are_not_treated_as_lost() {
     hibernated.claims[1].lost = true;
     hibernated.pods[2].id = Some("id-new".to_owned());
     assert!(is_lost(&hibernated, &plan_state(3).voters, 3));
-}
-
-#[test]
-fn requests_end_when_they_are_done() {
-    let well = observed(&[(true, "new"); 3], Some(0));
-    let asked = |act| PlanSpec { request: request(act), ..desired(3) };
-    let to = |pod: &str| asked(Act::TransferLeader { to: Some(pod.to_owned()) });
-    assert_eq!(act(&to("s-1"), &well, 3), transfer(1));
-    assert!(plan(&to("s-0"), &well, &plan_state(3), NOW).finished.expect("it ends").succeeded);
-    assert!(!plan(&to("s-9"), &well, &plan_state(3), NOW).finished.expect("it ends").succeeded);
-
-    let again = asked(Act::Restart { pod: Some("s-1".to_owned()) });
-    let begun = plan(&again, &well, &plan_state(3), NOW);
-    assert_eq!((begun.action, begun.finished), (restart(1), None));
-    let mut new = well.clone();
-    new.pods[1].created = NOW + 1;
-    assert!(plan(&again, &new, &begun.plan_state, NOW + 5).finished.expect("it ends").succeeded);
-
-    let all = asked(Act::Restart { pod: None });
-    let begun = plan(&all, &well, &plan_state(3), NOW);
-    assert_eq!((begun.plan_state.restart.as_str(), begun.finished.clone()), ("r", None));
-    let mut applied = well;
-    applied.restarted_by = "r".to_owned();
-    assert!(plan(&all, &applied, &begun.plan_state, NOW + 1).finished.expect("it ends").succeeded);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! followers. The leader is last and transfers leadership first. A healthy server is only restarted
 //! while all others are healthy.
 
-use super::request::restart_of_all;
 use super::{Action, PlanInputs, Step};
 use crate::cluster::fetch::ServerPod;
 
@@ -29,10 +28,10 @@ pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
         return Some(restart(follower));
     }
     let last = outdated.first()?;
-    if inputs.desired.supervised && restart_of_all(inputs).is_none() {
+    if inputs.desired.supervised {
         return Some(Step::wait(UPDATE, "AwaitRequest", &last.name));
     }
-    Some(replace_leader(inputs, UPDATE, last))
+    Some(replace_leader(inputs, last))
 }
 
 /// Returns the pods that do not have the current template, once the StatefulSet controller has
@@ -49,12 +48,12 @@ pub fn outdated<'a>(inputs: &PlanInputs<'a>) -> Vec<&'a ServerPod> {
 }
 
 /// Restarts the leader after it has transferred leadership, if there is a successor.
-pub fn replace_leader(inputs: &PlanInputs<'_>, type_: &'static str, pod: &ServerPod) -> Step {
+fn replace_leader(inputs: &PlanInputs<'_>, pod: &ServerPod) -> Step {
     match inputs.successor(&pod.name) {
         Some(id) => {
-            Step::new(type_, "TransferLeader", &pod.name, Action::TransferLeader { to: Some(id) })
+            Step::new(UPDATE, "TransferLeader", &pod.name, Action::TransferLeader { to: Some(id) })
         }
-        None => Step { type_, ..restart(pod) },
+        None => restart(pod),
     }
 }
 
