@@ -134,7 +134,11 @@ pub async fn run(
             is_new
         });
         let addresses = Arc::new(pods.destinations());
-        *shared.pods.write().unwrap_or_else(PoisonError::into_inner) = pods;
+        let before = std::mem::replace(
+            &mut *shared.pods.write().unwrap_or_else(PoisonError::into_inner),
+            Arc::clone(&pods),
+        );
+        pods.report_invalid_ports(&before);
         shared.destinations.send_if_modified(|known| {
             std::mem::replace(&mut known.addresses, addresses) != known.addresses
         });

@@ -134,7 +134,8 @@ impl PodProxy {
     /// Returns the address in the pod that a caller asks for with a server name.
     fn target(&self, caller: IpAddr, server_name: &str) -> Result<SocketAddr, &'static str> {
         let pod = self.pod.read().unwrap_or_else(PoisonError::into_inner);
-        let port = port_of(server_name).unwrap_or(pod.port);
+        let port =
+            port_of(server_name).or(pod.port).ok_or("the service of the pod has no valid port")?;
         if pod.is_envoys(port) {
             return Err("calls to this port must go through Envoy");
         }

@@ -1,4 +1,4 @@
-//! The pods of the mesh, as the operator has registered them in the catalog. Pure.
+//! The pods of the mesh, as the operator has registered them in the catalog.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
@@ -53,8 +53,8 @@ pub(crate) struct Pod {
     pub addresses: Vec<IpAddr>,
     /// Service that it represents.
     pub service: String,
-    /// Port of the service; 0 for none.
-    pub port: u16,
+    /// Port of the service; `None` if it has none, or one that is out of range.
+    pub port: Option<u16>,
     /// Kubernetes considers it ready.
     is_ready: bool,
     datacenter: String,
@@ -77,7 +77,7 @@ impl Pod {
     /// Returns whether Envoy handles the calls to a port. It does so only for the port of the
     /// service.
     pub(crate) fn is_envoys(&self, port: u16) -> bool {
-        self.ports.envoy.is_some() && self.port == port
+        self.ports.envoy.is_some() && self.port == Some(port)
     }
 
     /// Returns the proxy for a port of the pod, if it has one. `dialed` is the address that the
@@ -122,6 +122,9 @@ pub(crate) struct Pods {
     pub all: BTreeMap<String, Pod>,
     /// Namespaces whose pods wait for the network plugin.
     pub namespaces: BTreeSet<String>,
+    /// Values of `LocalServicePort` that are out of range, by the UID of the pod. These pods stay in
+    /// the mesh, so that they remain protected.
+    invalid_ports: BTreeMap<String, i64>,
     /// Tags of [`mesh_pod::MEMBERS`], if the catalog has it.
     members: Option<BTreeSet<String>>,
     /// UIDs by the address of the pod.
@@ -151,6 +154,10 @@ impl Pods {
                 continue;
             }
             let Some((uid, pod, services)) = read_row(&row) else { continue };
+            let port = row.service.proxy.local_service_port;
+            if u16::try_from(port).is_err() {
+                pods.invalid_ports.insert(uid.clone(), port);
+            }
             pods.addresses.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
             let tagged = row.service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG);
             if let Some(address) = tagged.and_then(|tagged| tagged.address.parse().ok()) {
@@ -162,6 +169,15 @@ impl Pods {
             pods.all.insert(uid, pod);
         }
         pods
+    }
+
+    /// Logs the ports that are out of range, except those that were `before`.
+    pub(crate) fn report_invalid_ports(&self, before: &Self) {
+        for (pod, port) in &self.invalid_ports {
+            if before.invalid_ports.get(pod) != Some(port) {
+                tracing::warn!(target: "agent::proxy", pod, port, "LocalServicePort is out of range; calls that name no port fail");
+            }
+        }
     }
 
     /// Returns whether the catalog says that a pod is outside of the mesh. A missing registration
@@ -203,7 +219,7 @@ impl Pods {
             let ready =
                 behind.iter().filter_map(|uid| self.all.get(uid)).filter(|pod| pod.is_ready);
             let mut instances: Vec<_> =
-                ready.filter_map(|pod| pod.instance(dialed, pod.port)).collect();
+                ready.filter_map(|pod| pod.instance(dialed, pod.port?)).collect();
             let random = RandomState::new();
             instances.sort_by_cached_key(|instance| random.hash_one(&instance.address));
             return Some(instances);
@@ -272,7 +288,7 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
         },
         addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
         service: service.mesh_destination()?.to_string(),
-        port: service.proxy.local_service_port.try_into().unwrap_or_default(),
+        port: service.proxy.local_service_port.try_into().ok().filter(|port| *port != 0),
         is_ready: row.checks.iter().all(passing),
         datacenter: row.node.datacenter.clone(),
     };
@@ -317,6 +333,17 @@ mod tests {
     }
 
     #[test]
+    fn a_port_out_of_range_is_reported_and_never_called() {
+        let mut row = row("a", "10.0.0.1", "passing");
+        row["Service"]["Proxy"]["LocalServicePort"] = 70_000.into();
+        row["Service"]["TaggedAddresses"] = json!({VIRTUAL_ADDRESS_TAG: {"Address": "240.0.0.1"}});
+        let pods = Pods::read(&json!([row]));
+        assert_eq!(pods.invalid_ports, [("a".to_owned(), 70_000)].into());
+        assert_eq!(pods.all["a"].port, None);
+        assert_eq!(pods.find("a", ([240, 0, 0, 1], 80).into()), Some(Vec::new()));
+    }
+
+    #[test]
     fn addresses_of_services_and_pods_lead_into_the_mesh() {
         let pods = Pods::read(&json!([
             row("a", "10.0.0.1", "passing"),
@@ -338,7 +365,7 @@ mod tests {
         assert_eq!(port_of(&name(5000)), Some(5000));
         assert_eq!(port_of("web.default.dc1.internal.x"), None);
         let pod = &pods.all["a"];
-        assert_eq!((pod.node.as_str(), pod.service.as_str(), pod.port), ("n1", "web", 8080));
+        assert_eq!((pod.node.as_str(), pod.service.as_str(), pod.port), ("n1", "web", Some(8080)));
         assert!(pod.continues_as(&Pod { is_ready: false, ..pod.clone() }));
         assert!(
             Pod { addresses: Vec::new(), ..pod.clone() }.continues_as(pod),
