@@ -36,25 +36,28 @@ const PACKAGES: &[(&str, &str)] = &[
 const PARALLEL: &str = "-test.parallel=4";
 /// Timeout of the test programs, which take up to four minutes on a busy machine.
 const TIMEOUT: &str = "-test.timeout=600s";
-/// Tests that require a response within a second or less. They cannot be changed, and fail if the
-/// machine stalls.
-const WITH_TIME_LIMIT: &[&str] = &[
-    "TestAPI_AgentService",
-    "TestAPI_LockForceInvalidate",
-    "TestAPI_LockLockUnlock",
-    "TestAPI_LockMonitorRetry",
-    "TestAPI_LockOneShot",
-    "TestAPI_LockReclaimLock",
-    "TestAPI_SemaphoreAcquireRelease",
-    "TestAPI_SemaphoreDeleteKey",
-    "TestAPI_SemaphoreForceInvalidate",
-    "TestAPI_SemaphoreMonitorRetry",
-    "TestAPI_SemaphoreOneShot",
-    "TestAPI_SessionCreateDestroyRenewPeriodic",
-    "TestAPI_SessionRenewPeriodic_Cancel",
+/// Tests that require a response within a second or less, with their message when it is late. They
+/// cannot be changed, and fail if the machine stalls.
+const TIME_LIMITS: &[(&str, &str)] = &[
+    ("TestAPI_LockForceInvalidate", "should not be leader"),
+    ("TestAPI_LockLockUnlock", "should not be leader"),
+    ("TestAPI_LockMonitorRetry", "should not be leader"),
+    ("TestAPI_LockOneShot", OUT_OF_BOUNDS),
+    ("TestAPI_LockReclaimLock", "should have locked"),
+    ("TestAPI_LockReclaimLock", "should not be leader"),
+    ("TestAPI_SemaphoreAcquireRelease", "should not be held"),
+    ("TestAPI_SemaphoreDeleteKey", "should not be locked"),
+    ("TestAPI_SemaphoreForceInvalidate", "should not be locked"),
+    ("TestAPI_SemaphoreMonitorRetry", "should not have the semaphore"),
+    ("TestAPI_SemaphoreOneShot", OUT_OF_BOUNDS),
+    ("TestAPI_SessionCreateDestroyRenewPeriodic", "did not terminate renewal loop"),
+    ("TestAPI_SessionRenewPeriodic_Cancel", "renewal loop didn't terminate"),
 ];
-/// Maximum number of repetitions of a failed test of [`WITH_TIME_LIMIT`]. No other test is
-/// repeated.
+/// Message for a response that was too early or too late. The time in seconds follows.
+const OUT_OF_BOUNDS: &str = "time out of bounds:";
+/// Time in seconds from which [`OUT_OF_BOUNDS`] means too late.
+const LATE_SECONDS: f64 = 0.5;
+/// Maximum number of repetitions of a test that missed its time limit. No other failure is repeated.
 const REPETITIONS_MAX: usize = 3;
 /// Environment variable with a regular expression. If it is set, only matching tests run, including
 /// exceptions.
@@ -182,12 +185,35 @@ fn tests_with(result: &str, output: &str) -> Vec<String> {
     names.filter_map(|rest| rest.split(' ').next()).map(str::to_owned).collect()
 }
 
-/// Returns the failed tests with a time limit as a regular expression. A test that hung has no
-/// result and is not included.
+/// Returns the tests that failed because they missed their time limit, as a regular expression. A
+/// test that hung has no result and is not included.
 fn to_repeat(output: &str) -> Option<String> {
+    let mut late = BTreeSet::new();
+    let mut test = "";
+    for line in output.lines() {
+        // `=== RUN NAME`, `=== CONT NAME` and `=== NAME NAME` precede the output of a test.
+        if let Some(heading) = line.strip_prefix("=== ") {
+            test = heading
+                .split([' ', '/'])
+                .filter(|word| !word.is_empty())
+                .nth(1)
+                .unwrap_or_default();
+        } else if reports_late_response(test, line) {
+            late.insert(test);
+        }
+    }
     let mut names = tests_with("FAIL", output);
-    names.retain(|name| WITH_TIME_LIMIT.contains(&name.as_str()));
+    names.retain(|name| late.contains(name.as_str()));
     (!names.is_empty()).then(|| names.join("|"))
+}
+
+fn reports_late_response(test: &str, line: &str) -> bool {
+    TIME_LIMITS.iter().filter(|(name, _)| *name == test).any(|(_, message)| {
+        line.split_once(message).is_some_and(|(_, rest)| {
+            *message != OUT_OF_BOUNDS
+                || rest.trim().parse().is_ok_and(|took: f64| took >= LATE_SECONDS)
+        })
+    })
 }
 
 /// Reads `exceptions.txt`. Returns the reason for each test.
@@ -250,15 +276,23 @@ mod tests {
     }
 
     #[test]
-    fn only_failed_tests_with_a_time_limit_are_repeated() {
-        let others = "--- FAIL: TestAPI_KV (1s)\n--- PASS: TestAPI_AgentService (1s)\n=== RUN   TestAPI_LockReclaimLock\n";
-        assert_eq!(to_repeat(others), None);
-        let output = format!(
-            "{others}--- FAIL: TestAPI_LockOneShot (5s)\n--- FAIL: TestAPI_SemaphoreOneShot (5s)\n"
-        );
+    fn only_tests_that_missed_their_time_limit_are_repeated() {
+        let failure = |name: &str, message: &str| {
+            format!("=== NAME  {name}/part\n    a_test.go:1: {message}\n--- FAIL: {name} (1s)\n")
+        };
+        let others = [
+            failure("TestAPI_KV", "should not be leader"),
+            failure("TestAPI_LockLockUnlock", "err: 500"),
+            failure("TestAPI_SemaphoreOneShot", "time out of bounds:  0.100000"),
+        ]
+        .concat();
+        assert_eq!(to_repeat(&others), None);
+        let output = others
+            + &failure("TestAPI_LockOneShot", "time out of bounds:  0.533000")
+            + &failure("TestAPI_LockReclaimLock", "should have locked");
         assert_eq!(
             to_repeat(&output).as_deref(),
-            Some("TestAPI_LockOneShot|TestAPI_SemaphoreOneShot")
+            Some("TestAPI_LockOneShot|TestAPI_LockReclaimLock")
         );
     }
 
