@@ -176,7 +176,8 @@ impl Agent {
     }
 
     /// Sends a request, which must return status 200, and repeats it if an election or the loss of
-    /// a server made it fail. The request may be applied more than once.
+    /// a server made it fail. The request may be applied more than once. Retries are printed, and
+    /// `cargo xtask test` shows their sum for each stage.
     ///
     /// # Panics
     /// Panics after any other error, or after the timeout.
@@ -184,7 +185,9 @@ impl Agent {
         let is_failover = |text: &str| {
             text.contains("leader") || text.contains("outcome of the request is unknown")
         };
+        let mut attempts = 0;
         let response = eventually(&format!("{method} {path}"), TIMEOUT, || {
+            attempts += 1;
             match self.request(method, path, body)? {
                 response if response.status == 500 && is_failover(&response.text()) => {
                     Err(response.text())
@@ -192,6 +195,9 @@ impl Agent {
                 response => Ok(response),
             }
         });
+        if attempts > 1 {
+            println!("retries: {} of {method} {path}", attempts - 1);
+        }
         assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
         response
     }

@@ -82,6 +82,15 @@ impl Log {
     }
 }
 
+/// Returns the number of requests that the harness has retried, and the sum of their retries.
+fn count_retries(log: &str) -> (u64, u64) {
+    let retries =
+        |line: &str| line.strip_prefix("retries: ")?.split(' ').next()?.parse::<u64>().ok();
+    log.lines()
+        .filter_map(retries)
+        .fold((0, 0), |(requests, sum), count| (requests + 1, sum + count))
+}
+
 /// Runs a stage and prints its result. After a failure, it also prints the end of the log.
 pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<Outcome> {
     let started = Instant::now();
@@ -99,6 +108,11 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
     let lines = text.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
     for line in lines.filter(|line| PRINTED_NOTES.iter().any(|prefix| line.starts_with(prefix))) {
         println!("    {line}");
+    }
+    if let (requests @ 1.., retries) = count_retries(&text) {
+        println!(
+            "    retried after elections or lost servers: {requests} requests, {retries} retries"
+        );
     }
     match &result {
         Ok(()) => {
@@ -160,6 +174,11 @@ fn number_before(line: &str, word: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retries_are_added() {
+        assert_eq!(count_retries("retries: 2 of PUT /a\nother\nretries: 5 of PUT /b\n"), (2, 7));
+    }
 
     #[test]
     fn counts_the_closing_lines_of_cargo_test() {

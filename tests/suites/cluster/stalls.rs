@@ -1,4 +1,5 @@
-//! Test of servers that are paused again and again, as by a CPU limit or on a busy virtual machine.
+//! Tests of elections: none on a healthy cluster, and recovery if servers are paused again and again,
+//! as by a CPU limit or on a busy virtual machine.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
@@ -38,6 +39,33 @@ fn write(server: &Agent, stop: &AtomicBool) -> (u64, u64) {
         sleep(Duration::from_millis(20));
     }
     (done, failed)
+}
+
+/// Other tests retry their requests after elections, and would not notice one without a cause.
+#[test]
+fn a_healthy_cluster_keeps_its_term() {
+    let cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let leader = &cluster.servers[cluster.leader()];
+    leader.put_with_retry("/v1/kv/idle", "x");
+    let before = term(leader);
+
+    // Nothing changes the key, so the cluster is idle for several election timeouts.
+    let index = &leader.get_json("/v1/kv/idle")[0]["ModifyIndex"];
+    let after_waiting = leader.get_json(&format!("/v1/kv/idle?index={index}&wait=3s"));
+    assert_eq!(after_waiting[0]["ModifyIndex"], *index);
+    assert_eq!(term(leader), before, "an idle cluster held an election");
+
+    std::thread::scope(|scope| {
+        for server in cluster.servers.iter().cycle().take(6) {
+            scope.spawn(move || {
+                for number in 0..100 {
+                    server.put(&format!("/v1/kv/load/{number}"), "x");
+                }
+            });
+        }
+    });
+    let after: Vec<u64> = cluster.servers.iter().map(term).collect();
+    assert_eq!(after, [before; 3], "a cluster under load held an election");
 }
 
 /// The numbers depend on the machine, so they are only printed. `STALL_SECONDS` sets the duration
