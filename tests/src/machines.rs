@@ -44,7 +44,7 @@ pub fn enter(test: &str) -> bool {
         .args(["--pdeathsig", "KILL", "unshare"])
         .args(flags)
         .arg(program)
-        .args([test, "--exact", "--nocapture", "--test-threads=1"])
+        .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(INSIDE, "1");
     let status = command.status().expect("unshare starts");
     assert!(status.success(), "{test} failed inside of its namespaces");

@@ -169,11 +169,16 @@ fn process_tests(log: &Log, program: &str) -> Result<()> {
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&[program]);
     command.env("CONCORD_ORACLE", tools::oracle()?);
-    log.run(command.args([
+    command.args([
         "--",
         "--include-ignored",
         "--show-output",
         "--test-threads",
         PROCESS_TESTS_AT_ONCE,
-    ]))
+    ]);
+    if program == "conformance" && !std::path::Path::new("/usr/bin/serf").exists() {
+        log.note("skipped: the tests of gossip with Serf need /usr/bin/serf")?;
+        command.args(["--skip", "gossip_interop::serf_"]);
+    }
+    log.run(&mut command)
 }

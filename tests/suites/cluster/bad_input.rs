@@ -454,21 +454,15 @@ fn kill_9_loses_nothing_acknowledged() {
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// Mounts the file system. Prints a message and returns `None` if this process lacks the
-    /// permission.
-    fn mount() -> Option<Self> {
+    fn mount() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let output = Command::new("mount")
             .args(["-t", "tmpfs", "-o", "size=40m", "tmpfs"])
             .arg(dir.path())
-            .output();
-        match output {
-            Ok(output) if output.status.success() => Some(Self(dir)),
-            _ => {
-                println!("skipped: a small disk cannot be mounted here, so no disk gets full");
-                None
-            }
-        }
+            .output()
+            .expect("mount starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Self(dir)
     }
 
     fn path(&self) -> PathBuf {
@@ -484,8 +478,9 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_loses_nothing_acknowledged() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let disk = SmallDisk::mount();
     let data_dir = argument("data-dir", &disk.path().join("data"));
     let mut agent = Agent::server(&Program::ours(), &[&data_dir]);
     // Fills most of the disk, so that the agent soon uses up the rest.

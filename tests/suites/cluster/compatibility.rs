@@ -390,6 +390,7 @@ fn watches_run_without_a_plain_http_port() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn wildcard_addresses_serve_both_families() {
     if !tests::machines::enter("compatibility::wildcard_addresses_serve_both_families") {
         return;

@@ -59,6 +59,7 @@ fn write_when_possible(agent: &Agent, value: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_single_server_answers_reads_and_continues_when_there_is_room() {
     let disk = Disk::mount();
     let mut agent = Agent::server(&Program::ours(), &[&disk.flag()]);
@@ -81,6 +82,7 @@ fn a_single_server_answers_reads_and_continues_when_there_is_room() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
     let (disk, program) = (Disk::mount(), Program::ours());
     let mut cluster = Cluster { servers: Vec::new() };
@@ -110,6 +112,7 @@ fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_server_starts_on_a_full_disk_and_answers_stale_reads() {
     let disk = Disk::mount();
     let pid_file = format!("-pid-file={}/pid", disk.0.path().display());

@@ -190,6 +190,7 @@ fn handshake(server: &Value, client: &Value, root: &Value) -> Result<(), rustls:
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn others_take_the_certificates_through_a_rotation_and_a_restart() {
     let mut agent = Agent::server(&Program::ours(), &["-node=n1", MESH]);
     let first = root(&agent);
@@ -222,6 +223,7 @@ fn others_take_the_certificates_through_a_rotation_and_a_restart() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_new_leader_signs_with_the_same_root() {
     let program = Program::ours();
     let first = Agent::start(&program, &["-server", "-node=n1", "-bootstrap-expect=3", MESH]);

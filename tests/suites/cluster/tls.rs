@@ -118,19 +118,9 @@ fn tls_server(authority: &TestCa, rendered: &str, more: &str) -> (Agent, tempfil
     (Agent::server(&Program::ours(), &[&format!("-config-file={}", config.display())]), dir)
 }
 
-fn has_openssl() -> bool {
-    let found = Command::new("openssl").arg("version").output().is_ok();
-    if !found {
-        println!("no openssl: nothing scanned");
-    }
-    found
-}
-
 #[test]
+#[ignore = "needs openssl"]
 fn only_secure_versions_and_cipher_suites_are_accepted() {
-    if !has_openssl() {
-        return;
-    }
     let authority = TestCa::new("scanned");
     authority.issue("server", &["server.dc1.consul", "localhost"], 2090);
     let (agent, _dir) = tls_server(&authority, "server", "");
@@ -187,10 +177,8 @@ fn only_secure_versions_and_cipher_suites_are_accepted() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn clients_need_a_valid_certificate_and_get_an_error_otherwise() {
-    if !has_openssl() {
-        return;
-    }
     let (authority, outsider) = (TestCa::new("scanned"), TestCa::new("a stranger"));
     authority.issue("server", &["server.dc1.consul"], 2090);
     authority.issue("good", &["client.dc1.consul"], 2090);
@@ -254,10 +242,8 @@ fn shows(address: SocketAddr, ca: &Path, name: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn new_certificates_are_taken_without_a_restart_and_bad_ones_are_not() {
-    if !has_openssl() {
-        return;
-    }
     let authority = TestCa::new("renewing");
     for name in ["first", "second", "third"] {
         authority.issue(name, &["localhost", &format!("{name}.test")], 2090);
@@ -322,11 +308,9 @@ fn asks(
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn our_commands_and_consuls_reach_each_others_https() {
-    let Some(oracle) = Program::oracle() else {
-        println!("no oracle: nothing compared");
-        return;
-    };
+    let oracle = Program::required_oracle();
     let (authority, outsider) = (TestCa::new("of both"), TestCa::new("of nobody"));
     outsider.issue("client", &["client"], 2090);
     outsider.issue("server", &["localhost"], 2090);

@@ -57,6 +57,7 @@ fn fill(wan: &Wan, servers: &[Agent]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cut_links_are_reported_and_recover() {
     let wan = Wan::new(3, ONE_WAY);
     let mut servers: Vec<Agent> = (1..=3).map(|site| start(&wan, &Program::ours(), site)).collect();
@@ -90,6 +91,7 @@ fn cut_links_are_reported_and_recover() {
 
 /// A write whose response is lost must not be retried, because it may have been applied.
 #[test]
+#[ignore = "needs root"]
 fn a_write_is_applied_once_or_reported() {
     let wan = Wan::new(2, ONE_WAY);
     let servers: Vec<Agent> = (1..=2).map(|site| start(&wan, &Program::ours(), site)).collect();
@@ -113,6 +115,7 @@ fn a_write_is_applied_once_or_reported() {
 
 /// The programs are tested alternately, so that other load on the machine affects both.
 #[test]
+#[ignore = "needs root"]
 fn a_forwarded_read_takes_one_round_trip() {
     let wan = Wan::new(2, ONE_WAY);
     let programs: Vec<Program> =

@@ -388,10 +388,11 @@ fn certificates_are_refused_as_by_consul() {
 
 /// Checks that Concord supports every flag of every Consul command.
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn flags_are_those_of_consul() {
     /// Mesh commands that are not compared.
     const WITHOUT: &[&str] = &["connect envoy", "connect envoy pipe-bootstrap", "connect proxy"];
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let mut wrong = String::new();
     let mut groups = vec![String::new()];
     let mut count = 0;

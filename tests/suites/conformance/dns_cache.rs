@@ -68,8 +68,7 @@ fn ours_follows_services_and_keeps_executions() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_real_consul_passes_the_same_test() {
-    if let Some(program) = Program::oracle() {
-        follows_services_and_keeps_executions(&program);
-    }
+    follows_services_and_keeps_executions(&Program::required_oracle());
 }

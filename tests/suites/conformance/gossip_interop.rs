@@ -17,27 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 const TIMEOUT: Duration = Duration::from_secs(40);
 const SERF: &str = "/usr/bin/serf";
 
-/// Returns the path of the real Consul after checking it; `None` if the tests should be skipped.
-async fn consul() -> Option<String> {
-    let Ok(path) = std::env::var("CONCORD_ORACLE") else {
-        println!("skipped: CONCORD_ORACLE names no consul binary");
-        return None;
-    };
-    let output = Command::new(&path).arg("version").output().await;
-    let output = output.unwrap_or_else(|e| panic!("CONCORD_ORACLE={path} cannot be run: {e}"));
-    let version = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(version.starts_with("Consul v1."), "CONCORD_ORACLE={path} is no Consul: {version:?}");
-    Some(path)
-}
-
-fn serf() -> Option<&'static str> {
-    if std::path::Path::new(SERF).exists() {
-        return Some(SERF);
-    }
-    println!("skipped: {SERF} is not installed");
-    None
-}
-
 /// Returns a loopback port that is currently free for TCP and UDP.
 fn free_port() -> u16 {
     loop {
@@ -172,10 +151,8 @@ impl Serf {
 }
 
 #[tokio::test]
+#[ignore = "needs serf"]
 async fn serf_joins_through_concord_and_events_reach_all_members() {
-    if serf().is_none() {
-        return;
-    }
     let ours = pool("ours", &[("role", "node")], Timing::local()).await;
     let mut events = ours.events();
     let real = Serf::start("real", &[format!("-join={}", ours.local().addr)]);
@@ -214,10 +191,8 @@ async fn serf_joins_through_concord_and_events_reach_all_members() {
 }
 
 #[tokio::test]
-async fn concord_joins_serf_and_observes_its_failure_return_and_leave() {
-    if serf().is_none() {
-        return;
-    }
+#[ignore = "needs serf"]
+async fn serf_is_joined_by_concord_which_observes_its_failure_return_and_leave() {
     let ours = pool("ours", &[], Timing::local()).await;
     let mut real = Serf::start("real", &[]);
     until("we join", || async { (ours.join(&[real.gossip]).await.0 == 1).then_some(()) }).await;
@@ -236,10 +211,8 @@ async fn concord_joins_serf_and_observes_its_failure_return_and_leave() {
 }
 
 #[tokio::test]
+#[ignore = "needs serf"]
 async fn serf_detects_a_failure_and_a_return_at_another_address() {
-    if serf().is_none() {
-        return;
-    }
     let tags = [("id", "5c8b4a3e-0000-4000-8000-000000000001")];
     let timing = Timing::local();
     let first = pool("ours", &tags, timing.clone()).await;
@@ -359,8 +332,9 @@ fn consul_tags(id: &str) -> [(&str, &str); 8] {
 }
 
 #[tokio::test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 async fn consul_keeps_our_health_in_its_catalog() {
-    let Some(program) = consul().await else { return };
+    let program = tests::Program::required_oracle().path().display().to_string();
     let server = Consul::start(&program, "server", &["-dev".to_owned()]);
     let tags = consul_tags("5c8b4a3e-0000-4000-8000-000000000002");
     let ours = pool("ours", &tags, Timing::local()).await;

@@ -26,8 +26,7 @@ fn ours_answers_as_recorded() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_real_consul_answers_as_recorded() {
-    if let Some(program) = Program::oracle() {
-        check(&program);
-    }
+    check(&Program::required_oracle());
 }

@@ -73,8 +73,12 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
     if !text.starts_with("//!") && !text.starts_with("#!") {
         violations.push(format!("{path}: starts without a `//!` that says what it is"));
     }
-    // `cargo xtask test` runs the tests that are ignored for this reason.
-    let unexcused = text.replace("ignore = \"needs Consul in CONCORD_ORACLE\"", "");
+    // `cargo xtask test` runs the tests that are ignored for these reasons.
+    let unexcused = ["Consul in CONCORD_ORACLE", "root", "openssl", "serf"]
+        .iter()
+        .fold(text.to_owned(), |text, need| {
+            text.replace(&format!("ignore = \"needs {need}\""), "")
+        });
     for (head, tail, reason) in BANNED {
         if unexcused.contains(&format!("{head}{tail}")) {
             violations.push(format!("{path}: `{head}{tail}`: {reason}"));

@@ -179,6 +179,7 @@ fn call_in_mesh(pod: &Pod, address: &str) -> Result<TcpStream, String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_call_each_other_through_the_mesh_without_a_change() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let [web, api] = pair();
@@ -223,6 +224,7 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_mesh_entry_can_forbid_destinations_outside_of_the_mesh() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let [web, outside] = pair();
@@ -248,6 +250,7 @@ fn the_mesh_entry_can_forbid_destinations_outside_of_the_mesh() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_from_outside_of_the_mesh_can_be_refused() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     // The first one is not in the mesh.
@@ -390,6 +393,7 @@ fn open_paths(node: &Pod, outside: &Pod) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_path_into_a_pod_accepts_plain_callers() {
     let [node, outside, api] = node_with_pods();
     // The rules of kube-proxy for a node port.
@@ -442,6 +446,7 @@ fn no_path_into_a_pod_accepts_plain_callers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_with_envoy_neither_accept_nor_make_plain_calls() {
     let [node, web, api] = node_with_pods();
     for (pod, port) in [(&web, 8080), (&web, 9090), (&web, 20000), (&api, 8080)] {
@@ -463,6 +468,7 @@ fn pods_with_envoy_neither_accept_nor_make_plain_calls() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_that_starts_before_its_registration_refuses_plain_callers() {
     let [node, outside, api] = node_with_pods();
     serve(&api, 8080);
@@ -484,6 +490,7 @@ fn a_pod_that_starts_before_its_registration_refuses_plain_callers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_does_not_start_before_the_operator_has_registered_it() {
     let [node, web, api] = node_with_pods();
     serve(&api, 8080);
@@ -523,6 +530,7 @@ fn start_plugin(pod: &Pod, socket: &str) -> Child {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_starts_when_its_connections_are_redirected() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let [web, api] = pair();
@@ -621,6 +629,7 @@ fn logins(agent: &Agent) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     let (server, agent) = with_acls();
     let signer = Signer::new();
@@ -699,6 +708,7 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_that_uses_the_port_of_the_proxy_accepts_callers_again_when_it_leaves() {
     let [node, _web, api] = node_with_pods();
     serve(&api, 8080);

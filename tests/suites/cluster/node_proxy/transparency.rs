@@ -132,6 +132,7 @@ fn observe(web: &Pod, api: &Pod, listener: &TcpListener, is_proxied: bool) -> Ve
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sockets_behave_the_same_with_and_without_the_mesh() {
     let [node, web, api] = dual_stack();
     let listener = listen(&api, 8080);
@@ -170,6 +171,7 @@ fn sockets_behave_the_same_with_and_without_the_mesh() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_that_leave_the_mesh_do_not_depend_on_the_proxy() {
     let [node, web, api] = dual_stack();
     serve(&node, 8080);
@@ -210,6 +212,7 @@ fn connections_that_leave_the_mesh_do_not_depend_on_the_proxy() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn callers_are_checked_while_the_servers_are_down() {
     let [_node, web, api] = node_with_pods();
     serve(&api, 8080);
@@ -247,6 +250,7 @@ fn callers_are_checked_while_the_servers_are_down() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_can_accept_plain_callers_or_stay_outside_of_the_mesh() {
     let [node, web, api] = dual_stack();
     serve(&api, 8080);
