@@ -14,8 +14,7 @@ use serde_json::json;
 
 use crate::cluster::act::act;
 use crate::cluster::apply::apply;
-use crate::cluster::build::config::client_settings;
-use crate::cluster::build::{Input, build, display_name, pods};
+use crate::cluster::build::{Input, build, display_name, workloads};
 use crate::cluster::context::{Context, FAILURE_GRACE, ReconcileError};
 use crate::cluster::dns;
 use crate::cluster::fetch::{Observed, fetch};
@@ -178,9 +177,9 @@ async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), 
         return None;
     }
     if spec.client.data == ClientData::Auto && context.is_due(KEY, cluster, CLIENT_DATA_INTERVAL) {
-        let settings = client_settings(&input.names, spec);
         let template = |allows_host_path| {
-            pods::client(&Input { allows_host_path, ..input.clone() }, &settings)
+            workloads::clients(&Input { allows_host_path, ..input.clone() })["spec"]["template"]
+                .take()
         };
         let namespace = &input.names.namespace;
         match host_path::refusal(&context.client, namespace, &template(true), &template(false))

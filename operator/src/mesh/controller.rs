@@ -119,11 +119,8 @@ impl Context {
 fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a Pod> + use<'a> {
     let (namespace, labels) = (names.namespace.clone(), names.component_selector("mesh"));
     pods.iter().map(|pod| &**pod).filter(move |pod| {
-        let has = |(key, value): (&String, &serde_json::Value)| {
-            pod.labels().get(key).is_some_and(|it| value == it)
-        };
-        pod.namespace().as_ref() == Some(&namespace)
-            && labels.as_object().into_iter().flatten().all(has)
+        let has = |(key, value)| pod.labels().get::<String>(key) == Some(value);
+        pod.namespace().as_ref() == Some(&namespace) && labels.iter().all(has)
     })
 }
 

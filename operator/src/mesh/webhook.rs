@@ -120,7 +120,7 @@ async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, St
     Ok(InjectorSettings {
         agent_image: pods::image(spec, &scope.defaults),
         envoy_image: spec.mesh.envoy_image.clone(),
-        pull_policy: json!(spec.image.pull_policy).as_str().unwrap_or_default().to_owned(),
+        pull_policy: spec.image.pull_policy.as_str().to_owned(),
         agent: format!("http://{agent}:{PORT_HTTP}"),
         agent_grpc: format!("{agent}:{PORT_GRPC}"),
         has_acl: spec.acl.enabled,
@@ -158,13 +158,10 @@ async fn ensure_authority(client: &Client, namespace: &str) -> Result<()> {
         Some(old) => old.next(NAME, AUTHORITY_LIFE, None, SPREAD_SECONDS, now())?,
     };
     if let Some(next) = &next {
-        let secret = json!({
-            "apiVersion": "v1",
-            "kind": "Secret",
-            // Deleted together with the configuration.
-            "metadata": {"name": NAME, "ownerReferences": [configuration.owner_ref(&())]},
-            "stringData": next.data(),
-        });
+        let mut secret = Secret { string_data: Some(next.data()), ..Secret::default() };
+        secret.metadata.name = Some(NAME.to_owned());
+        // Deleted together with the configuration.
+        secret.metadata.owner_references = configuration.owner_ref(&()).map(|owner| vec![owner]);
         let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
         secrets.patch(NAME, &PatchParams::apply(MANAGER).force(), &Patch::Apply(&secret)).await?;
     }

@@ -6,8 +6,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
-use operator_api::{SecretKey, ValueFrom};
-use serde_json::json;
+use operator_api::objects::labels;
+use operator_api::{MANAGER, SecretKey, ValueFrom};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -121,10 +121,7 @@ async fn pair<K: NamespacedResource>(
     };
     new.metadata.name = Some(name.to_owned());
     new.metadata.owner_references = object.controller_owner_ref(&()).map(|owner| vec![owner]);
-    new.metadata.labels = serde_json::from_value(
-        json!({"app.kubernetes.io/managed-by": operator_api::names::MANAGER}),
-    )
-    .ok();
+    new.metadata.labels = Some(labels(&[("app.kubernetes.io/managed-by", MANAGER)]));
     api.create(&PostParams::default(), &new).await?;
     Ok(Input::Pair { accessor, secret })
 }

@@ -421,10 +421,9 @@ impl<'a> Store<'a> {
     }
 
     fn secret(&self, name: &str, data: &Data) -> Secret {
-        let labels = self.names.labels("secret");
         let mut secret = Secret { type_: Some("Opaque".to_owned()), ..Secret::default() };
         secret.metadata.name = Some(name.to_owned());
-        secret.metadata.labels = serde_json::from_value(labels).ok();
+        secret.metadata.labels = Some(self.names.labels("secret"));
         secret.metadata.owner_references = self.owner.clone().map(|owner| vec![owner]);
         let bytes =
             |(key, text): (&String, &String)| (key.clone(), ByteString(text.clone().into_bytes()));

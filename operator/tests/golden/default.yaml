@@ -1,13 +1,14 @@
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -15,24 +16,9 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-server
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
-    app.kubernetes.io/managed-by: concord-operator
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   agent.json: |
     {
@@ -84,16 +70,32 @@ data:
     {
       "bootstrap_expect": 3
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: v1
 kind: Secret
+data:
+  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdCn0K
 metadata:
-  name: consul-server-settings
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server-settings
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -102,18 +104,16 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
-data:
-  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdCn0K
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -123,38 +123,38 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: rpc
     port: 8300
-    targetPort: 8300
     protocol: TCP
+    targetPort: 8300
   - name: serf-lan-tcp
     port: 8301
-    targetPort: 8301
     protocol: TCP
+    targetPort: 8301
   - name: serf-lan-udp
     port: 8301
-    targetPort: 8301
     protocol: UDP
+    targetPort: 8301
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -163,26 +163,26 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  type: ClusterIP
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
+  type: ClusterIP
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-dns
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: dns
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-dns
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -191,28 +191,28 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
   ports:
   - name: dns
     port: 53
-    targetPort: dns
     protocol: UDP
+    targetPort: dns
   - name: dns-tcp
     port: 53
-    targetPort: dns-tcp
     protocol: TCP
+    targetPort: dns-tcp
+  selector:
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-agent
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-agent
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -222,37 +222,38 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   internalTrafficPolicy: Local
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: client
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: grpc
     port: 8502
-    targetPort: 8502
     protocol: TCP
+    targetPort: 8502
   - name: dns
     port: 8600
-    targetPort: 8600
     protocol: UDP
+    targetPort: 8600
   - name: dns-tcp
     port: 8600
-    targetPort: 8600
     protocol: TCP
+    targetPort: 8600
+  selector:
+    app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-client
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-client
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -260,24 +261,9 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-client
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: client
-    app.kubernetes.io/managed-by: concord-operator
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   agent.json: |
     {
@@ -324,16 +310,32 @@ data:
         "concord-cluster": "prod/consul"
       }
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-client
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: v1
 kind: Secret
+data:
+  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdCn0K
 metadata:
-  name: consul-client-settings
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-client-settings
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -342,18 +344,16 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
-data:
-  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdCn0K
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -363,22 +363,22 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  unhealthyPodEvictionPolicy: AlwaysAllow
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -387,43 +387,41 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  serviceName: consul-server
-  replicas: 3
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
   podManagementPolicy: Parallel
-  updateStrategy:
-    type: OnDelete
+  replicas: 3
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  serviceName: consul-server
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
-        app.kubernetes.io/component: server
-        app.kubernetes.io/managed-by: concord-operator
       annotations:
         concord.dev/config-hash: f92e2c6518fd497f
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
     spec:
-      serviceAccountName: consul-server
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: server
+                  app.kubernetes.io/instance: consul
+                  app.kubernetes.io/name: concord
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: consul
-        image: concord:0.1.0
-        imagePullPolicy: IfNotPresent
-        args:
+      - args:
         - agent
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
@@ -437,65 +435,88 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        ports:
-        - name: http
-          containerPort: 8500
-          protocol: TCP
-        - name: dns
-          containerPort: 8600
-          protocol: UDP
-        - name: dns-tcp
-          containerPort: 8600
-          protocol: TCP
-        - name: serf-lan-tcp
-          containerPort: 8301
-          protocol: TCP
-        - name: serf-lan-udp
-          containerPort: 8301
-          protocol: UDP
-        - name: rpc
-          containerPort: 8300
-          protocol: TCP
-        readinessProbe:
-          httpGet:
-            path: /v1/agent/ready
-            port: http
-          periodSeconds: 1
-          timeoutSeconds: 1
-          failureThreshold: 5
+        image: concord:0.1.0
+        imagePullPolicy: IfNotPresent
+        lifecycle:
+          preStop:
+            sleep:
+              seconds: 2
         livenessProbe:
+          failureThreshold: 6
           httpGet:
             path: /v1/agent/version
             port: http
           periodSeconds: 10
           timeoutSeconds: 5
-          failureThreshold: 6
-        terminationMessagePolicy: FallbackToLogsOnError
+        name: consul
+        ports:
+        - containerPort: 8500
+          name: http
+          protocol: TCP
+        - containerPort: 8600
+          name: dns
+          protocol: UDP
+        - containerPort: 8600
+          name: dns-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-udp
+          protocol: UDP
+        - containerPort: 8300
+          name: rpc
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 5
+          httpGet:
+            path: /v1/agent/ready
+            port: http
+          periodSeconds: 1
+          timeoutSeconds: 1
         resources:
+          limits:
+            memory: 512Mi
           requests:
             cpu: 100m
             memory: 128Mi
-          limits:
-            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: config
-          mountPath: /consul/config
+        - mountPath: /consul/config
+          name: config
           readOnly: true
-        - name: data
-          mountPath: /consul/data
-        - name: tls
-          mountPath: /consul/tls
+        - mountPath: /consul/data
+          name: data
+        - mountPath: /consul/tls
+          name: tls
           readOnly: true
-        lifecycle:
-          preStop:
-            sleep:
-              seconds: 2
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-server
+      terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: consul
+            app.kubernetes.io/name: concord
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
       - name: config
         projected:
@@ -506,7 +527,6 @@ spec:
               name: consul-server-settings
       - name: tls
         secret:
-          secretName: consul-server-tls
           items:
           - key: ca.crt
             path: ca.crt
@@ -514,54 +534,34 @@ spec:
             path: tls.crt
           - key: tls.key
             path: tls.key
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: concord
-                  app.kubernetes.io/instance: consul
-                  app.kubernetes.io/component: server
-      topologySpreadConstraints:
-      - maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
-        labelSelector:
-          matchLabels:
-            app.kubernetes.io/name: concord
-            app.kubernetes.io/instance: consul
-            app.kubernetes.io/component: server
+          secretName: consul-server-tls
+  updateStrategy:
+    type: OnDelete
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim
     metadata:
-      name: data
       labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
         app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/name: concord
+      name: data
     spec:
       accessModes:
       - ReadWriteOnce
       resources:
         requests:
           storage: 10Gi
-  persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Retain
-    whenScaled: Retain
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: consul-client
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-client
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -572,40 +572,22 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: client
-  updateStrategy:
-    type: RollingUpdate
-    rollingUpdate:
-      maxUnavailable: 10%
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
-        app.kubernetes.io/component: client
-        app.kubernetes.io/managed-by: concord-operator
       annotations:
         concord.dev/config-hash: 2b93efd4f34bf4f8
+      labels:
+        app.kubernetes.io/component: client
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
     spec:
-      serviceAccountName: consul-client
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: consul
-        image: concord:0.1.0
-        imagePullPolicy: IfNotPresent
-        args:
+      - args:
         - agent
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
@@ -619,89 +601,68 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        ports:
-        - name: http
-          containerPort: 8500
-          protocol: TCP
-        - name: dns
-          containerPort: 8600
-          protocol: UDP
-        - name: dns-tcp
-          containerPort: 8600
-          protocol: TCP
-        - name: serf-lan-tcp
-          containerPort: 8301
-          protocol: TCP
-        - name: serf-lan-udp
-          containerPort: 8301
-          protocol: UDP
-        - name: rpc
-          containerPort: 8300
-          protocol: TCP
-        readinessProbe:
-          httpGet:
-            path: /v1/agent/ready
-            port: http
-          periodSeconds: 1
-          timeoutSeconds: 1
-          failureThreshold: 5
+        image: concord:0.1.0
+        imagePullPolicy: IfNotPresent
         livenessProbe:
+          failureThreshold: 6
           httpGet:
             path: /v1/agent/version
             port: http
           periodSeconds: 10
           timeoutSeconds: 5
-          failureThreshold: 6
-        terminationMessagePolicy: FallbackToLogsOnError
+        name: consul
+        ports:
+        - containerPort: 8500
+          name: http
+          protocol: TCP
+        - containerPort: 8600
+          name: dns
+          protocol: UDP
+        - containerPort: 8600
+          name: dns-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-udp
+          protocol: UDP
+        - containerPort: 8300
+          name: rpc
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 5
+          httpGet:
+            path: /v1/agent/ready
+            port: http
+          periodSeconds: 1
+          timeoutSeconds: 1
         resources:
+          limits:
+            memory: 256Mi
           requests:
             cpu: 20m
             memory: 32Mi
-          limits:
-            memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: config
-          mountPath: /consul/config
+        - mountPath: /consul/config
+          name: config
           readOnly: true
-        - name: data
-          mountPath: /consul/data
+        - mountPath: /consul/data
+          name: data
           subPathExpr: $(NODE_NAME)
-        - name: tls
-          mountPath: /consul/tls
+        - mountPath: /consul/tls
+          name: tls
           readOnly: true
-      volumes:
-      - name: config
-        projected:
-          sources:
-          - configMap:
-              name: consul-client
-          - secret:
-              name: consul-client-settings
-      - name: tls
-        secret:
-          secretName: consul-client-tls
-          items:
-          - key: ca.crt
-            path: ca.crt
-          - key: tls.crt
-            path: tls.crt
-          - key: tls.key
-            path: tls.key
-      - name: data
-        hostPath:
-          path: /var/lib/concord/prod-consul
-          type: DirectoryOrCreate
+      enableServiceLinks: false
       initContainers:
-      - name: give-data
-        image: concord:0.1.0
-        imagePullPolicy: IfNotPresent
-        command:
+      - command:
         - /bin/consul-operator
         - give
         - /consul/data
@@ -712,47 +673,72 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
-        terminationMessagePolicy: FallbackToLogsOnError
+        image: concord:0.1.0
+        imagePullPolicy: IfNotPresent
+        name: give-data
         resources:
+          limits:
+            memory: 64Mi
           requests:
             cpu: 10m
             memory: 16Mi
-          limits:
-            memory: 64Mi
         securityContext:
-          runAsUser: 0
-          runAsNonRoot: false
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
-            drop:
-            - ALL
             add:
             - CHOWN
             - DAC_OVERRIDE
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+          runAsNonRoot: false
+          runAsUser: 0
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: data
-          mountPath: /consul/data
+        - mountPath: /consul/data
+          name: data
           subPathExpr: $(NODE_NAME)
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-client
+      terminationGracePeriodSeconds: 30
       tolerations:
       - operator: Exists
+      volumes:
+      - name: config
+        projected:
+          sources:
+          - configMap:
+              name: consul-client
+          - secret:
+              name: consul-client-settings
+      - name: tls
+        secret:
+          items:
+          - key: ca.crt
+            path: ca.crt
+          - key: tls.crt
+            path: tls.crt
+          - key: tls.key
+            path: tls.key
+          secretName: consul-client-tls
+      - hostPath:
+          path: /var/lib/concord/prod-consul
+          type: DirectoryOrCreate
+        name: data
+  updateStrategy:
+    rollingUpdate:
+      maxUnavailable: 10%
+    type: RollingUpdate
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-coredns-snippet
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: dns
-    app.kubernetes.io/managed-by: concord-operator
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   Corefile: |
     consul:53 {
@@ -760,6 +746,20 @@ data:
         cache 1
         forward . 10.96.0.53
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: dns
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-coredns-snippet
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 # must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh

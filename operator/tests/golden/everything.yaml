@@ -1,14 +1,15 @@
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-server
   annotations:
     example.test/owner: b
   namespace: prod
@@ -18,27 +19,9 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-server
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
-    app.kubernetes.io/managed-by: concord-operator
-    team: a
-  annotations:
-    example.test/owner: b
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   agent.json: |
     {
@@ -103,17 +86,36 @@ data:
     {
       "bootstrap_expect": 5
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul-server
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: v1
 kind: Secret
+data:
+  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdLAogICJhY2wiOiB7CiAgICAidG9rZW5zIjogewogICAgICAiYWdlbnQiOiAiYWdlbnQiLAogICAgICAiaW5pdGlhbF9tYW5hZ2VtZW50IjogIm1hbmFnZW1lbnQiCiAgICB9CiAgfQp9Cg==
 metadata:
-  name: consul-server-settings
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-server-settings
   annotations:
     example.test/owner: b
   namespace: prod
@@ -124,19 +126,17 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
-data:
-  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdLAogICJhY2wiOiB7CiAgICAidG9rZW5zIjogewogICAgICAiYWdlbnQiOiAiYWdlbnQiLAogICAgICAiaW5pdGlhbF9tYW5hZ2VtZW50IjogIm1hbmFnZW1lbnQiCiAgICB9CiAgfQp9Cg==
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-server
   annotations:
     example.test/owner: b
   namespace: prod
@@ -148,46 +148,46 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: https
     port: 8501
-    targetPort: 8501
     protocol: TCP
+    targetPort: 8501
   - name: rpc
     port: 8300
-    targetPort: 8300
     protocol: TCP
+    targetPort: 8300
   - name: serf-lan-tcp
     port: 8301
-    targetPort: 8301
     protocol: TCP
+    targetPort: 8301
   - name: serf-lan-udp
     port: 8301
-    targetPort: 8301
     protocol: UDP
+    targetPort: 8301
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
-    app.kubernetes.io/managed-by: concord-operator
-    team: a
   annotations:
     example.test/internal: 'true'
     example.test/owner: b
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -196,31 +196,31 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  type: LoadBalancer
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: https
     port: 8501
-    targetPort: 8501
     protocol: TCP
+    targetPort: 8501
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
+  type: LoadBalancer
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-dns
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: dns
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-dns
   annotations:
     example.test/owner: b
   namespace: prod
@@ -231,30 +231,30 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
+  clusterIP: 10.96.0.53
   ports:
   - name: dns
     port: 53
-    targetPort: dns
     protocol: UDP
+    targetPort: dns
   - name: dns-tcp
     port: 53
-    targetPort: dns-tcp
     protocol: TCP
-  clusterIP: 10.96.0.53
+    targetPort: dns-tcp
+  selector:
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-agent
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-agent
   annotations:
     example.test/owner: b
   namespace: prod
@@ -266,42 +266,43 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   internalTrafficPolicy: Local
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: client
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: https
     port: 8501
-    targetPort: 8501
     protocol: TCP
+    targetPort: 8501
   - name: grpc
     port: 8502
-    targetPort: 8502
     protocol: TCP
+    targetPort: 8502
   - name: dns
     port: 8600
-    targetPort: 8600
     protocol: UDP
+    targetPort: 8600
   - name: dns-tcp
     port: 8600
-    targetPort: 8600
     protocol: TCP
+    targetPort: 8600
+  selector:
+    app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-client
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-client
   annotations:
     example.test/owner: b
   namespace: prod
@@ -311,27 +312,9 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-client
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: client
-    app.kubernetes.io/managed-by: concord-operator
-    team: a
-  annotations:
-    example.test/owner: b
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   agent.json: |
     {
@@ -389,17 +372,36 @@ data:
         "concord-cluster": "prod/consul"
       }
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+    team: a
+  name: consul-client
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: v1
 kind: Secret
+data:
+  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdLAogICJhY2wiOiB7CiAgICAidG9rZW5zIjogewogICAgICAiYWdlbnQiOiAiYWdlbnQiCiAgICB9CiAgfQp9Cg==
 metadata:
-  name: consul-client-settings
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-client-settings
   annotations:
     example.test/owner: b
   namespace: prod
@@ -410,18 +412,16 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
-data:
-  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdLAogICJhY2wiOiB7CiAgICAidG9rZW5zIjogewogICAgICAiYWdlbnQiOiAiYWdlbnQiCiAgICB9CiAgfQp9Cg==
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: consul-server-tls
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
   annotations:
     example.test/owner: b
@@ -464,10 +464,10 @@ kind: Certificate
 metadata:
   name: consul-client-tls
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
   annotations:
     example.test/owner: b
@@ -507,13 +507,13 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-server
   annotations:
     example.test/owner: b
   namespace: prod
@@ -525,23 +525,23 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   maxUnavailable: 2
-  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  unhealthyPodEvictionPolicy: AlwaysAllow
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-server
   annotations:
     example.test/owner: b
   namespace: prod
@@ -552,45 +552,41 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  serviceName: consul-server
-  replicas: 5
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
   podManagementPolicy: Parallel
-  updateStrategy:
-    type: OnDelete
+  replicas: 5
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  serviceName: consul-server
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
-        app.kubernetes.io/component: server
-        app.kubernetes.io/managed-by: concord-operator
-        team: a
       annotations:
         concord.dev/config-hash: 32e19ceaa3977524
         example.test/owner: b
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
+        team: a
     spec:
-      serviceAccountName: consul-server
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/component: server
+                app.kubernetes.io/instance: consul
+                app.kubernetes.io/name: concord
+            topologyKey: kubernetes.io/hostname
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: consul
-        image: registry.test/concord:1.2.3
-        imagePullPolicy: Always
-        args:
+      - args:
         - agent
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
@@ -604,65 +600,90 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        ports:
-        - name: http
-          containerPort: 8500
-          protocol: TCP
-        - name: dns
-          containerPort: 8600
-          protocol: UDP
-        - name: dns-tcp
-          containerPort: 8600
-          protocol: TCP
-        - name: serf-lan-tcp
-          containerPort: 8301
-          protocol: TCP
-        - name: serf-lan-udp
-          containerPort: 8301
-          protocol: UDP
-        - name: rpc
-          containerPort: 8300
-          protocol: TCP
-        readinessProbe:
-          httpGet:
-            path: /v1/agent/ready
-            port: http
-          periodSeconds: 1
-          timeoutSeconds: 1
-          failureThreshold: 5
+        image: registry.test/concord:1.2.3
+        imagePullPolicy: Always
+        lifecycle:
+          preStop:
+            sleep:
+              seconds: 2
         livenessProbe:
+          failureThreshold: 6
           httpGet:
             path: /v1/agent/version
             port: http
           periodSeconds: 10
           timeoutSeconds: 5
-          failureThreshold: 6
-        terminationMessagePolicy: FallbackToLogsOnError
+        name: consul
+        ports:
+        - containerPort: 8500
+          name: http
+          protocol: TCP
+        - containerPort: 8600
+          name: dns
+          protocol: UDP
+        - containerPort: 8600
+          name: dns-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-udp
+          protocol: UDP
+        - containerPort: 8300
+          name: rpc
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 5
+          httpGet:
+            path: /v1/agent/ready
+            port: http
+          periodSeconds: 1
+          timeoutSeconds: 1
         resources:
+          limits:
+            memory: 512Mi
           requests:
             cpu: '2'
             memory: 128Mi
-          limits:
-            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: config
-          mountPath: /consul/config
+        - mountPath: /consul/config
+          name: config
           readOnly: true
-        - name: data
-          mountPath: /consul/data
-        - name: tls
-          mountPath: /consul/tls
+        - mountPath: /consul/data
+          name: data
+        - mountPath: /consul/tls
+          name: tls
           readOnly: true
-        lifecycle:
-          preStop:
-            sleep:
-              seconds: 2
+      enableServiceLinks: false
+      imagePullSecrets:
+      - name: login
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-server
+      terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: consul
+            app.kubernetes.io/name: concord
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
       - name: config
         projected:
@@ -673,7 +694,6 @@ spec:
               name: consul-server-settings
       - name: tls
         secret:
-          secretName: consul-server-tls
           items:
           - key: ca.crt
             path: ca.crt
@@ -681,36 +701,19 @@ spec:
             path: tls.crt
           - key: tls.key
             path: tls.key
-      imagePullSecrets:
-      - name: login
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-          - topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels:
-                app.kubernetes.io/name: concord
-                app.kubernetes.io/instance: consul
-                app.kubernetes.io/component: server
-      topologySpreadConstraints:
-      - maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
-        labelSelector:
-          matchLabels:
-            app.kubernetes.io/name: concord
-            app.kubernetes.io/instance: consul
-            app.kubernetes.io/component: server
+          secretName: consul-server-tls
       priorityClassName: high
+  updateStrategy:
+    type: OnDelete
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim
     metadata:
-      name: data
       labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
         app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/name: concord
+      name: data
     spec:
       accessModes:
       - ReadWriteOnce
@@ -718,20 +721,17 @@ spec:
         requests:
           storage: 20Gi
       storageClassName: fast
-  persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Retain
-    whenScaled: Retain
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: consul-client
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-client
   annotations:
     example.test/owner: b
   namespace: prod
@@ -744,42 +744,24 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: client
-  updateStrategy:
-    type: RollingUpdate
-    rollingUpdate:
-      maxUnavailable: 3
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
-        app.kubernetes.io/component: client
-        app.kubernetes.io/managed-by: concord-operator
-        team: a
       annotations:
         concord.dev/config-hash: c056ebcd14a2aa76
         example.test/owner: b
+      labels:
+        app.kubernetes.io/component: client
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
+        team: a
     spec:
-      serviceAccountName: consul-client
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: consul
-        image: registry.test/concord:1.2.3
-        imagePullPolicy: Always
-        args:
+      - args:
         - agent
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
@@ -793,94 +775,73 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        ports:
-        - name: http
-          containerPort: 8500
-          protocol: TCP
-          hostPort: 8500
-        - name: dns
-          containerPort: 8600
-          protocol: UDP
-          hostPort: 8600
-        - name: dns-tcp
-          containerPort: 8600
-          protocol: TCP
-          hostPort: 8600
-        - name: serf-lan-tcp
-          containerPort: 8301
-          protocol: TCP
-        - name: serf-lan-udp
-          containerPort: 8301
-          protocol: UDP
-        - name: rpc
-          containerPort: 8300
-          protocol: TCP
-        readinessProbe:
-          httpGet:
-            path: /v1/agent/ready
-            port: http
-          periodSeconds: 1
-          timeoutSeconds: 1
-          failureThreshold: 5
+        image: registry.test/concord:1.2.3
+        imagePullPolicy: Always
         livenessProbe:
+          failureThreshold: 6
           httpGet:
             path: /v1/agent/version
             port: http
           periodSeconds: 10
           timeoutSeconds: 5
-          failureThreshold: 6
-        terminationMessagePolicy: FallbackToLogsOnError
+        name: consul
+        ports:
+        - containerPort: 8500
+          hostPort: 8500
+          name: http
+          protocol: TCP
+        - containerPort: 8600
+          hostPort: 8600
+          name: dns
+          protocol: UDP
+        - containerPort: 8600
+          hostPort: 8600
+          name: dns-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-udp
+          protocol: UDP
+        - containerPort: 8300
+          name: rpc
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 5
+          httpGet:
+            path: /v1/agent/ready
+            port: http
+          periodSeconds: 1
+          timeoutSeconds: 1
         resources:
+          limits:
+            memory: 256Mi
           requests:
             cpu: 20m
             memory: 32Mi
-          limits:
-            memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: config
-          mountPath: /consul/config
+        - mountPath: /consul/config
+          name: config
           readOnly: true
-        - name: data
-          mountPath: /consul/data
+        - mountPath: /consul/data
+          name: data
           subPathExpr: $(NODE_NAME)
-        - name: tls
-          mountPath: /consul/tls
+        - mountPath: /consul/tls
+          name: tls
           readOnly: true
-      volumes:
-      - name: config
-        projected:
-          sources:
-          - configMap:
-              name: consul-client
-          - secret:
-              name: consul-client-settings
-      - name: tls
-        secret:
-          secretName: consul-client-tls
-          items:
-          - key: ca.crt
-            path: ca.crt
-          - key: tls.crt
-            path: tls.crt
-          - key: tls.key
-            path: tls.key
-      - name: data
-        hostPath:
-          path: /var/lib/concord/prod-consul
-          type: DirectoryOrCreate
+      enableServiceLinks: false
       imagePullSecrets:
       - name: login
       initContainers:
-      - name: give-data
-        image: concord:0.1.0
-        imagePullPolicy: Always
-        command:
+      - command:
         - /bin/consul-operator
         - give
         - /consul/data
@@ -891,43 +852,82 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
-        terminationMessagePolicy: FallbackToLogsOnError
+        image: concord:0.1.0
+        imagePullPolicy: Always
+        name: give-data
         resources:
+          limits:
+            memory: 64Mi
           requests:
             cpu: 10m
             memory: 16Mi
-          limits:
-            memory: 64Mi
         securityContext:
-          runAsUser: 0
-          runAsNonRoot: false
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
-            drop:
-            - ALL
             add:
             - CHOWN
             - DAC_OVERRIDE
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+          runAsNonRoot: false
+          runAsUser: 0
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: data
-          mountPath: /consul/data
+        - mountPath: /consul/data
+          name: data
           subPathExpr: $(NODE_NAME)
       nodeSelector:
         agents: yes
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-client
+      terminationGracePeriodSeconds: 30
       tolerations:
       - operator: Exists
+      volumes:
+      - name: config
+        projected:
+          sources:
+          - configMap:
+              name: consul-client
+          - secret:
+              name: consul-client-settings
+      - name: tls
+        secret:
+          items:
+          - key: ca.crt
+            path: ca.crt
+          - key: tls.crt
+            path: tls.crt
+          - key: tls.key
+            path: tls.key
+          secretName: consul-client-tls
+      - hostPath:
+          path: /var/lib/concord/prod-consul
+          type: DirectoryOrCreate
+        name: data
+  updateStrategy:
+    rollingUpdate:
+      maxUnavailable: 3
+    type: RollingUpdate
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-mesh
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: mesh
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-mesh
   annotations:
     example.test/owner: b
   namespace: prod
@@ -938,26 +938,27 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: mesh
   ports:
   - name: metrics
     port: 9102
-    targetPort: 9102
     protocol: TCP
+    targetPort: 9102
+  selector:
+    app.kubernetes.io/component: mesh
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-mesh
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: mesh
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-mesh
   annotations:
     example.test/owner: b
   namespace: prod
@@ -967,18 +968,17 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: consul-mesh
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: mesh
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
+  name: consul-mesh
   annotations:
     example.test/owner: b
   namespace: prod
@@ -991,110 +991,29 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: mesh
-  updateStrategy:
-    type: RollingUpdate
-    rollingUpdate:
-      maxSurge: 1
-      maxUnavailable: 0
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
         app.kubernetes.io/component: mesh
+        app.kubernetes.io/instance: consul
         app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
         team: a
       annotations:
         example.test/owner: b
     spec:
-      serviceAccountName: consul-mesh
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      hostPID: true
-      terminationGracePeriodSeconds: 40
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      initContainers:
-      - name: helper
-        image: registry.test/concord:1.2.3
-        imagePullPolicy: Always
-        args:
-        - connect
-        - node-proxy
-        - -helper
-        - -node-address=$(NODE_ADDRESS)
-        - -refuse-plaintext
-        - -cluster=prod/consul
-        - -cni-bin-dir=/host/cni/bin
-        - -cni-net-dir=/host/cni/net.d
-        terminationMessagePolicy: FallbackToLogsOnError
-        securityContext:
-          runAsNonRoot: false
-          runAsUser: 0
-          readOnlyRootFilesystem: true
-          capabilities:
-            drop:
-            - ALL
-            add:
-            - NET_ADMIN
-            - SYS_ADMIN
-            - SYS_PTRACE
-          appArmorProfile:
-            type: Unconfined
-        volumeMounts:
-        - name: sockets
-          mountPath: /run/concord
-        - name: cni-bin
-          mountPath: /host/cni/bin
-        - name: cni-net
-          mountPath: /host/cni/net.d
-        - name: cni-socket
-          mountPath: /run/concord-mesh
-        resources:
-          requests:
-            cpu: 10m
-            memory: 16Mi
-        env:
-        - name: NODE_ADDRESS
-          valueFrom:
-            fieldRef:
-              fieldPath: status.hostIP
-        restartPolicy: Always
       containers:
-      - name: proxy
-        image: registry.test/concord:1.2.3
-        imagePullPolicy: Always
-        args:
+      - args:
         - connect
         - node-proxy
         - -node=$(NODE_NAME)
         - -metrics-addr=0.0.0.0:9102
         - -login-method=concord-mesh
         - -bearer-token-file=/var/run/secrets/kubernetes.io/serviceaccount/consul
-        terminationMessagePolicy: FallbackToLogsOnError
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities:
-            drop:
-            - ALL
-        volumeMounts:
-        - name: sockets
-          mountPath: /run/concord
-        - name: credentials
-          mountPath: /var/run/secrets/kubernetes.io/serviceaccount
-          readOnly: true
-        resources:
-          requests:
-            cpu: 10m
-            memory: 16Mi
         env:
         - name: NODE_NAME
           valueFrom:
@@ -1104,62 +1023,143 @@ spec:
           value: http://consul-agent.prod.svc:8500
         - name: CONCORD_MESH_SERVICE
           value: consul-mesh.prod.svc
+        image: registry.test/concord:1.2.3
+        imagePullPolicy: Always
+        name: proxy
         ports:
-        - name: metrics
-          containerPort: 9102
+        - containerPort: 9102
+          name: metrics
           protocol: TCP
         readinessProbe:
           httpGet:
             path: /metrics
             port: metrics
           periodSeconds: 2
+        resources:
+          requests:
+            cpu: 10m
+            memory: 16Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
+        volumeMounts:
+        - mountPath: /run/concord
+          name: sockets
+        - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+          name: credentials
+          readOnly: true
+      enableServiceLinks: false
+      hostPID: true
+      imagePullSecrets:
+      - name: login
+      initContainers:
+      - args:
+        - connect
+        - node-proxy
+        - -helper
+        - -node-address=$(NODE_ADDRESS)
+        - -refuse-plaintext
+        - -cluster=prod/consul
+        - -cni-bin-dir=/host/cni/bin
+        - -cni-net-dir=/host/cni/net.d
+        env:
+        - name: NODE_ADDRESS
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
+        image: registry.test/concord:1.2.3
+        imagePullPolicy: Always
+        name: helper
+        resources:
+          requests:
+            cpu: 10m
+            memory: 16Mi
+        restartPolicy: Always
+        securityContext:
+          appArmorProfile:
+            type: Unconfined
+          capabilities:
+            add:
+            - NET_ADMIN
+            - SYS_ADMIN
+            - SYS_PTRACE
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+          runAsNonRoot: false
+          runAsUser: 0
+        terminationMessagePolicy: FallbackToLogsOnError
+        volumeMounts:
+        - mountPath: /run/concord
+          name: sockets
+        - mountPath: /host/cni/bin
+          name: cni-bin
+        - mountPath: /host/cni/net.d
+          name: cni-net
+        - mountPath: /run/concord-mesh
+          name: cni-socket
+      nodeSelector:
+        agents: yes
+      priorityClassName: system-node-critical
+      securityContext:
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-mesh
+      terminationGracePeriodSeconds: 40
+      tolerations:
+      - operator: Exists
       volumes:
-      - name: sockets
-        emptyDir:
+      - emptyDir:
           medium: Memory
+        name: sockets
       - name: credentials
         projected:
           sources:
           - serviceAccountToken:
               path: token
           - configMap:
-              name: kube-root-ca.crt
               items:
               - key: ca.crt
                 path: ca.crt
+              name: kube-root-ca.crt
           - serviceAccountToken:
               audience: concord/prod/consul
               expirationSeconds: 600
               path: consul
-      - name: cni-bin
-        hostPath:
+      - hostPath:
           path: /opt/cni/bin
           type: DirectoryOrCreate
-      - name: cni-net
-        hostPath:
+        name: cni-bin
+      - hostPath:
           path: /etc/cni/net.d
           type: DirectoryOrCreate
-      - name: cni-socket
-        hostPath:
+        name: cni-net
+      - hostPath:
           path: /run/concord-mesh
           type: DirectoryOrCreate
-      priorityClassName: system-node-critical
-      nodeSelector:
-        agents: yes
-      tolerations:
-      - operator: Exists
-      imagePullSecrets:
-      - name: login
+        name: cni-socket
+  updateStrategy:
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
+    type: RollingUpdate
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
   annotations:
     example.test/owner: b
@@ -1173,9 +1173,9 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
   endpoints:
   - port: http
     path: /v1/agent/metrics
@@ -1194,10 +1194,10 @@ kind: PrometheusRule
 metadata:
   name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
     team: a
   annotations:
     example.test/owner: b

@@ -1,13 +1,14 @@
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -15,24 +16,9 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-server
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
-    app.kubernetes.io/managed-by: concord-operator
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   agent.json: |
     {
@@ -96,16 +82,32 @@ data:
     {
       "bootstrap_expect": 1
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: v1
 kind: Secret
+data:
+  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdLAogICJhY2wiOiB7CiAgICAidG9rZW5zIjogewogICAgICAiYWdlbnQiOiAiYWdlbnQiLAogICAgICAicmVwbGljYXRpb24iOiAibWFuYWdlbWVudCIKICAgIH0KICB9Cn0K
 metadata:
-  name: consul-server-settings
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server-settings
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -114,18 +116,16 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
-data:
-  secret.json: ewogICJlbmNyeXB0IjogImEyVjUiLAogICJlbmNyeXB0X2Fsc28iOiBbCiAgICAiYjJ4ayIKICBdLAogICJhY2wiOiB7CiAgICAidG9rZW5zIjogewogICAgICAiYWdlbnQiOiAiYWdlbnQiLAogICAgICAicmVwbGljYXRpb24iOiAibWFuYWdlbWVudCIKICAgIH0KICB9Cn0K
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -135,38 +135,38 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: rpc
     port: 8300
-    targetPort: 8300
     protocol: TCP
+    targetPort: 8300
   - name: serf-lan-tcp
     port: 8301
-    targetPort: 8301
     protocol: TCP
+    targetPort: 8301
   - name: serf-lan-udp
     port: 8301
-    targetPort: 8301
     protocol: UDP
+    targetPort: 8301
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -175,26 +175,26 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  type: ClusterIP
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
+  type: ClusterIP
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-dns
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: dns
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-dns
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -203,28 +203,28 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
   ports:
   - name: dns
     port: 53
-    targetPort: dns
     protocol: UDP
+    targetPort: dns
   - name: dns-tcp
     port: 53
-    targetPort: dns-tcp
     protocol: TCP
+    targetPort: dns-tcp
+  selector:
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -233,43 +233,41 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  serviceName: consul-server
-  replicas: 1
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
   podManagementPolicy: Parallel
-  updateStrategy:
-    type: OnDelete
+  replicas: 1
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  serviceName: consul-server
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
-        app.kubernetes.io/component: server
-        app.kubernetes.io/managed-by: concord-operator
       annotations:
         concord.dev/config-hash: ed895c016152e372
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
     spec:
-      serviceAccountName: consul-server
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: server
+                  app.kubernetes.io/instance: consul
+                  app.kubernetes.io/name: concord
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: consul
-        image: concord:0.1.0
-        imagePullPolicy: IfNotPresent
-        args:
+      - args:
         - agent
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
@@ -283,65 +281,88 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        ports:
-        - name: http
-          containerPort: 8500
-          protocol: TCP
-        - name: dns
-          containerPort: 8600
-          protocol: UDP
-        - name: dns-tcp
-          containerPort: 8600
-          protocol: TCP
-        - name: serf-lan-tcp
-          containerPort: 8301
-          protocol: TCP
-        - name: serf-lan-udp
-          containerPort: 8301
-          protocol: UDP
-        - name: rpc
-          containerPort: 8300
-          protocol: TCP
-        readinessProbe:
-          httpGet:
-            path: /v1/agent/ready
-            port: http
-          periodSeconds: 1
-          timeoutSeconds: 1
-          failureThreshold: 5
+        image: concord:0.1.0
+        imagePullPolicy: IfNotPresent
+        lifecycle:
+          preStop:
+            sleep:
+              seconds: 2
         livenessProbe:
+          failureThreshold: 6
           httpGet:
             path: /v1/agent/version
             port: http
           periodSeconds: 10
           timeoutSeconds: 5
-          failureThreshold: 6
-        terminationMessagePolicy: FallbackToLogsOnError
+        name: consul
+        ports:
+        - containerPort: 8500
+          name: http
+          protocol: TCP
+        - containerPort: 8600
+          name: dns
+          protocol: UDP
+        - containerPort: 8600
+          name: dns-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-udp
+          protocol: UDP
+        - containerPort: 8300
+          name: rpc
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 5
+          httpGet:
+            path: /v1/agent/ready
+            port: http
+          periodSeconds: 1
+          timeoutSeconds: 1
         resources:
+          limits:
+            memory: 512Mi
           requests:
             cpu: 100m
             memory: 128Mi
-          limits:
-            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: config
-          mountPath: /consul/config
+        - mountPath: /consul/config
+          name: config
           readOnly: true
-        - name: data
-          mountPath: /consul/data
-        - name: tls
-          mountPath: /consul/tls
+        - mountPath: /consul/data
+          name: data
+        - mountPath: /consul/tls
+          name: tls
           readOnly: true
-        lifecycle:
-          preStop:
-            sleep:
-              seconds: 2
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-server
+      terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: consul
+            app.kubernetes.io/name: concord
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
       - name: config
         projected:
@@ -352,7 +373,6 @@ spec:
               name: consul-server-settings
       - name: tls
         secret:
-          secretName: consul-server-tls
           items:
           - key: ca.crt
             path: ca.crt
@@ -360,54 +380,34 @@ spec:
             path: tls.crt
           - key: tls.key
             path: tls.key
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: concord
-                  app.kubernetes.io/instance: consul
-                  app.kubernetes.io/component: server
-      topologySpreadConstraints:
-      - maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
-        labelSelector:
-          matchLabels:
-            app.kubernetes.io/name: concord
-            app.kubernetes.io/instance: consul
-            app.kubernetes.io/component: server
+          secretName: consul-server-tls
+  updateStrategy:
+    type: OnDelete
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim
     metadata:
-      name: data
       labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
         app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/name: concord
+      name: data
     spec:
       accessModes:
       - ReadWriteOnce
       resources:
         requests:
           storage: 10Gi
-  persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Retain
-    whenScaled: Retain
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -418,9 +418,9 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
   endpoints:
   - port: http
     path: /v1/agent/metrics
@@ -439,10 +439,10 @@ kind: PrometheusRule
 metadata:
   name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1

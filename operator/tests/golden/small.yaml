@@ -1,13 +1,14 @@
 ---
 apiVersion: v1
 kind: ServiceAccount
+automountServiceAccountToken: false
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -15,24 +16,9 @@ metadata:
     kind: ConsulCluster
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
-automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: consul-server
-  labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
-    app.kubernetes.io/managed-by: concord-operator
-  namespace: prod
-  ownerReferences:
-  - apiVersion: concord.dev/v1alpha1
-    controller: true
-    kind: ConsulCluster
-    name: consul
-    uid: 2f7c0a52-0000-4000-8000-000000000001
 data:
   agent.json: |
     {
@@ -72,16 +58,32 @@ data:
     {
       "bootstrap_expect": 1
     }
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
 ---
 apiVersion: v1
 kind: Secret
+data:
+  secret.json: e30K
 metadata:
-  name: consul-server-settings
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server-settings
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -90,18 +92,16 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 type: Opaque
-data:
-  secret.json: e30K
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -111,38 +111,38 @@ metadata:
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
   - name: rpc
     port: 8300
-    targetPort: 8300
     protocol: TCP
+    targetPort: 8300
   - name: serf-lan-tcp
     port: 8301
-    targetPort: 8301
     protocol: TCP
+    targetPort: 8301
   - name: serf-lan-udp
     port: 8301
-    targetPort: 8301
     protocol: UDP
+    targetPort: 8301
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: consul
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -151,26 +151,26 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  type: ClusterIP
-  selector:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
-    app.kubernetes.io/component: server
   ports:
   - name: http
     port: 8500
-    targetPort: 8500
     protocol: TCP
+    targetPort: 8500
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/name: concord
+  type: ClusterIP
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: consul-server
   labels:
-    app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: consul
     app.kubernetes.io/component: server
+    app.kubernetes.io/instance: consul
     app.kubernetes.io/managed-by: concord-operator
+    app.kubernetes.io/name: concord
+  name: consul-server
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -179,43 +179,27 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  serviceName: consul-server
-  replicas: 1
   podManagementPolicy: Parallel
-  updateStrategy:
-    type: OnDelete
+  replicas: 1
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
-      app.kubernetes.io/instance: consul
       app.kubernetes.io/component: server
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/name: concord
+  serviceName: consul-server
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: concord
-        app.kubernetes.io/instance: consul
-        app.kubernetes.io/component: server
-        app.kubernetes.io/managed-by: concord-operator
       annotations:
         concord.dev/config-hash: f7136cf5b7e0cdcd
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/managed-by: concord-operator
+        app.kubernetes.io/name: concord
     spec:
-      serviceAccountName: consul-server
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: consul
-        image: concord:0.1.0
-        imagePullPolicy: IfNotPresent
-        args:
+      - args:
         - agent
         - -config-dir=/consul/config
         - -node=$(NODE_NAME)
@@ -229,62 +213,76 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        ports:
-        - name: http
-          containerPort: 8500
-          protocol: TCP
-        - name: dns
-          containerPort: 8600
-          protocol: UDP
-        - name: dns-tcp
-          containerPort: 8600
-          protocol: TCP
-        - name: serf-lan-tcp
-          containerPort: 8301
-          protocol: TCP
-        - name: serf-lan-udp
-          containerPort: 8301
-          protocol: UDP
-        - name: rpc
-          containerPort: 8300
-          protocol: TCP
-        readinessProbe:
-          httpGet:
-            path: /v1/agent/ready
-            port: http
-          periodSeconds: 1
-          timeoutSeconds: 1
-          failureThreshold: 5
+        image: concord:0.1.0
+        imagePullPolicy: IfNotPresent
+        lifecycle:
+          preStop:
+            sleep:
+              seconds: 2
         livenessProbe:
+          failureThreshold: 6
           httpGet:
             path: /v1/agent/version
             port: http
           periodSeconds: 10
           timeoutSeconds: 5
-          failureThreshold: 6
-        terminationMessagePolicy: FallbackToLogsOnError
+        name: consul
+        ports:
+        - containerPort: 8500
+          name: http
+          protocol: TCP
+        - containerPort: 8600
+          name: dns
+          protocol: UDP
+        - containerPort: 8600
+          name: dns-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-tcp
+          protocol: TCP
+        - containerPort: 8301
+          name: serf-lan-udp
+          protocol: UDP
+        - containerPort: 8300
+          name: rpc
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 5
+          httpGet:
+            path: /v1/agent/ready
+            port: http
+          periodSeconds: 1
+          timeoutSeconds: 1
         resources:
+          limits:
+            memory: 512Mi
           requests:
             cpu: 100m
             memory: 128Mi
-          limits:
-            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
-        - name: config
-          mountPath: /consul/config
+        - mountPath: /consul/config
+          name: config
           readOnly: true
-        - name: data
-          mountPath: /consul/data
-        lifecycle:
-          preStop:
-            sleep:
-              seconds: 2
+        - mountPath: /consul/data
+          name: data
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: consul-server
+      terminationGracePeriodSeconds: 30
       volumes:
       - name: config
         projected:
@@ -293,8 +291,10 @@ spec:
               name: consul-server
           - secret:
               name: consul-server-settings
-      - name: data
-        emptyDir: {}
+      - emptyDir: {}
+        name: data
+  updateStrategy:
+    type: OnDelete
 # must not exist: v1 Service consul-dns
 # must not exist: v1 Service consul-agent
 # must not exist: v1 ServiceAccount consul-client

@@ -3,9 +3,6 @@
 
 use std::path::Path;
 
-use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
-use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use model::Token;
 use operator::cluster::build::{Defaults, Input, Objects, build};
 use operator::cluster::plan::PlanState;
@@ -14,8 +11,6 @@ use operator::secrets::SecretValues;
 use operator::secrets::gossip::Keys;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 const CASES: &[(&str, &str, Option<&str>)] = &[
@@ -99,58 +94,6 @@ fn the_objects_are_those_of_the_golden_files() {
         }
         let golden = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(golden == text, "{} differs; UPDATE_GOLDEN=1 writes it again", path.display());
-    }
-}
-
-/// Checks that each field exists in the typed Kubernetes object, which would silently drop a
-/// misspelled one.
-#[test]
-fn every_field_is_one_that_kubernetes_knows() {
-    fn round_trip<T: DeserializeOwned + Serialize>(object: &Value) -> Value {
-        let typed: T = serde_json::from_value(object.clone()).expect("the type fits");
-        serde_json::to_value(typed).expect("an object is JSON")
-    }
-    for (_, spec, dns_address) in CASES {
-        for object in &built(spec, *dns_address).desired {
-            let typed = match object["kind"].as_str().expect("objects have a kind") {
-                "StatefulSet" => round_trip::<StatefulSet>(object),
-                "DaemonSet" => round_trip::<DaemonSet>(object),
-                "Service" => round_trip::<Service>(object),
-                "ServiceAccount" => round_trip::<ServiceAccount>(object),
-                "PodDisruptionBudget" => round_trip::<PodDisruptionBudget>(object),
-                "ConfigMap" => round_trip::<ConfigMap>(object),
-                "Secret" => round_trip::<Secret>(object),
-                // Kinds of other projects, for which there are no types here.
-                "Certificate" | "ServiceMonitor" | "PrometheusRule" => continue,
-                other => panic!("no type for {other}"),
-            };
-            assert_same(&typed, object, "");
-        }
-    }
-}
-
-/// Compares two objects. Quantities can be written as numbers.
-fn assert_same(typed: &Value, built: &Value, path: &str) {
-    match (typed, built) {
-        (Value::Object(typed), Value::Object(built)) => {
-            for (key, value) in built {
-                assert_same(
-                    typed.get(key).unwrap_or(&Value::Null),
-                    value,
-                    &format!("{path}.{key}"),
-                );
-            }
-        }
-        (Value::Array(typed), Value::Array(built)) => {
-            assert_eq!(typed.len(), built.len(), "{path}");
-            for (index, (typed, built)) in typed.iter().zip(built).enumerate() {
-                assert_same(typed, built, &format!("{path}[{index}]"));
-            }
-        }
-        (Value::String(typed), Value::Number(built)) => {
-            assert_eq!(*typed, built.to_string(), "{path}");
-        }
-        _ => assert_eq!(typed, built, "{path}"),
     }
 }
 

@@ -24,6 +24,7 @@ pub mod login;
 pub mod mesh;
 pub mod migration;
 pub mod names;
+pub mod objects;
 pub mod operation;
 pub mod pod_template;
 pub mod resources;
@@ -206,6 +207,17 @@ pub enum PullPolicy {
     Always,
     /// Never; the image must be on the node.
     Never,
+}
+
+impl PullPolicy {
+    /// Returns the name that Kubernetes uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::IfNotPresent => "IfNotPresent",
+            Self::Always => "Always",
+            Self::Never => "Never",
+        }
+    }
 }
 
 /// Log level.

@@ -1,8 +1,8 @@
 //! Names, labels and ports of everything that belongs to a cluster.
 
 use kube::ResourceExt;
-use serde_json::{Value, json};
 
+use crate::objects::{Labels, labels};
 use crate::{ConsulCluster, OtherCluster};
 
 /// File with keys and tokens in the settings of a server or client.
@@ -136,21 +136,24 @@ impl Names {
     }
 
     /// Returns the labels that select all pods of the cluster.
-    pub fn selector(&self) -> Value {
-        json!({"app.kubernetes.io/name": "concord", "app.kubernetes.io/instance": self.cluster})
+    pub fn selector(&self) -> Labels {
+        labels(&[
+            ("app.kubernetes.io/name", "concord"),
+            ("app.kubernetes.io/instance", &self.cluster),
+        ])
     }
 
     /// Returns the labels that select the pods of one component: `server` or `client`.
-    pub fn component_selector(&self, component: &str) -> Value {
+    pub fn component_selector(&self, component: &str) -> Labels {
         let mut labels = self.selector();
-        labels["app.kubernetes.io/component"] = component.into();
+        labels.insert("app.kubernetes.io/component".into(), component.into());
         labels
     }
 
     /// Returns the labels of an object that belongs to a component.
-    pub fn labels(&self, component: &str) -> Value {
+    pub fn labels(&self, component: &str) -> Labels {
         let mut labels = self.component_selector(component);
-        labels["app.kubernetes.io/managed-by"] = MANAGER.into();
+        labels.insert("app.kubernetes.io/managed-by".into(), MANAGER.into());
         labels
     }
 

@@ -3,8 +3,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::apimachinery::pkg::api::resource;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::objects::unless_empty;
 
 /// Resource requests and limits of a container. Missing values have defaults.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -64,6 +69,16 @@ impl Resources {
     }
 }
 
+impl From<Resources> for core::ResourceRequirements {
+    fn from(Resources { requests, limits }: Resources) -> Self {
+        let [requests, limits] = [requests, limits].map(|values| {
+            let values = values.into_iter().map(|(name, it)| (name, resource::Quantity(it.0)));
+            unless_empty(values.collect())
+        });
+        Self { requests, limits, claims: None }
+    }
+}
+
 /// A Kubernetes quantity: `100m`, `128Mi`, `0.5` or a bare number.
 ///
 /// The schema takes any value and the operator checks it: a schema that takes `0.5` with and
@@ -101,14 +116,15 @@ pub enum Amount {
     Text(String),
 }
 
-impl Amount {
+impl From<&Amount> for IntOrString {
     /// Converts a count or a percentage to the form that Kubernetes requires, where a number is
-    /// never a string.
-    pub fn plain(&self) -> Self {
-        match self {
-            Self::Text(text) => text.parse().map_or_else(|_| self.clone(), Self::Number),
-            Self::Number(_) => self.clone(),
-        }
+    /// never a string. A number that is too large stays text, which the API server refuses.
+    fn from(amount: &Amount) -> Self {
+        let text = match amount {
+            Amount::Number(number) => number.to_string(),
+            Amount::Text(text) => text.clone(),
+        };
+        text.parse().map_or(Self::String(text), Self::Int)
     }
 }
 
@@ -141,6 +157,12 @@ pub struct Toleration {
     /// Time in seconds for which a `NoExecute` taint is tolerated. Defaults to no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub toleration_seconds: Option<i64>,
+}
+
+impl From<Toleration> for core::Toleration {
+    fn from(Toleration { key, operator, value, effect, toleration_seconds }: Toleration) -> Self {
+        Self { effect, key, operator, toleration_seconds, value }
+    }
 }
 
 /// Returns the number behind a quantity such as `10Gi`, `500m` or `1e3`; `None` for other text.

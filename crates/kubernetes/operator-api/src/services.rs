@@ -36,3 +36,14 @@ pub enum ServiceType {
     /// Accessible through a cloud load balancer.
     LoadBalancer,
 }
+
+impl ServiceType {
+    /// Returns the name that Kubernetes uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::ClusterIP => "ClusterIP",
+            Self::NodePort => "NodePort",
+            Self::LoadBalancer => "LoadBalancer",
+        }
+    }
+}

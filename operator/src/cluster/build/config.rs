@@ -2,8 +2,11 @@
 //! mounts both in one directory.
 
 use config::{Format, Host, Inputs, Source};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use operator_access::coredns;
 use operator_api::names::SECRET_FILE;
+use operator_api::objects::{metadata, some};
 use operator_api::{AclPolicy, ConsulClusterSpec, ExtraConfig, HttpMode, TlsMode};
 use serde_json::{Map, Value, json};
 
@@ -21,7 +24,7 @@ const BOOTSTRAP_FILE: &str = "bootstrap.json";
 pub const TLS_DIR: &str = "/consul/tls";
 
 /// Returns the servers' ConfigMap.
-pub fn server(input: &Input<'_>) -> Value {
+pub fn server(input: &Input<'_>) -> ConfigMap {
     let plan_state = input.plan_state;
     // After the cluster was bootstrapped, a server without data may only join. Otherwise, empty
     // servers could bootstrap a second cluster.
@@ -37,7 +40,7 @@ pub fn server(input: &Input<'_>) -> Value {
 }
 
 /// Returns the client agents' ConfigMap.
-pub fn client(input: &Input<'_>) -> Value {
+pub fn client(input: &Input<'_>) -> ConfigMap {
     config_map(
         &input.names,
         "client",
@@ -46,7 +49,7 @@ pub fn client(input: &Input<'_>) -> Value {
 }
 
 /// Returns the Secret with the keys and tokens of the agents of a component.
-pub fn secret(input: &Input<'_>, component: &str) -> Value {
+pub fn secret(input: &Input<'_>, component: &str) -> Secret {
     let secret_values = input.secret_values;
     let mut settings = Map::new();
     if let Some(keys) = &secret_values.gossip {
@@ -71,13 +74,13 @@ pub fn secret(input: &Input<'_>, component: &str) -> Value {
         }
         settings.insert("acl".to_owned(), json!({"tokens": tokens}));
     }
-    json!({
-        "apiVersion": "v1",
-        "kind": "Secret",
-        "metadata": {"name": input.names.settings_secret(component), "labels": input.names.labels(component)},
-        "type": "Opaque",
-        "data": {SECRET_FILE: model::encode_base64(pretty(&Value::Object(settings)).as_bytes())},
-    })
+    let file = ByteString(pretty(&Value::Object(settings)).into_bytes());
+    Secret {
+        metadata: metadata(input.names.settings_secret(component), input.names.labels(component)),
+        type_: some("Opaque"),
+        data: some([(SECRET_FILE.to_owned(), file)]),
+        ..Default::default()
+    }
 }
 
 /// Returns the servers' settings.
@@ -158,13 +161,12 @@ pub fn load(name: &str, settings: &Value) -> Result<config::Loaded, config::Prob
 }
 
 /// Returns the ConfigMap with a server block that users can add to CoreDNS's configuration.
-pub fn snippet(names: &Names, domain: &str, address: &str) -> Value {
-    json!({
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": {"name": names.snippet(), "labels": names.labels("dns")},
-        "data": {"Corefile": coredns::server_block(domain, address)},
-    })
+pub fn snippet(names: &Names, domain: &str, address: &str) -> ConfigMap {
+    ConfigMap {
+        metadata: metadata(names.snippet(), names.labels("dns")),
+        data: some([("Corefile".to_owned(), coredns::server_block(domain, address))]),
+        ..Default::default()
+    }
 }
 
 fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
@@ -246,15 +248,12 @@ fn merged(mut settings: Map<String, Value>, extra: &ExtraConfig) -> Value {
     Value::Object(settings)
 }
 
-fn config_map(names: &Names, component: &str, files: &[(&str, &Value)]) -> Value {
-    let data: Map<String, Value> =
-        files.iter().map(|(name, value)| ((*name).to_owned(), pretty(value).into())).collect();
-    json!({
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": {"name": format!("{}-{component}", names.cluster), "labels": names.labels(component)},
-        "data": data,
-    })
+fn config_map(names: &Names, component: &str, files: &[(&str, &Value)]) -> ConfigMap {
+    ConfigMap {
+        metadata: metadata(format!("{}-{component}", names.cluster), names.labels(component)),
+        data: Some(files.iter().map(|(name, value)| ((*name).to_owned(), pretty(value))).collect()),
+        ..Default::default()
+    }
 }
 
 fn pretty(value: &Value) -> String {

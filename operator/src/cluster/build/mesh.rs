@@ -1,12 +1,21 @@
 //! DaemonSet of the node proxies, which connect the pods of each node with the service mesh.
 
+use k8s_openapi::api::apps::v1::{DaemonSet, RollingUpdateDaemonSet};
+use k8s_openapi::api::core::v1::{
+    AppArmorProfile, ConfigMapProjection, Container, PodSpec, Probe, SecurityContext,
+    ServiceAccountTokenProjection, Volume, VolumeProjection,
+};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubernetes_catalog::node_access::METHOD;
 use model::mesh_pod::{METRICS_PORT, SERVICE_VARIABLE};
-use operator_api::names::{PORT_HTTP, USER};
+use operator_api::names::PORT_HTTP;
+use operator_api::objects::{
+    container_port, empty_dir, env, env_from_field, host_dir, http_probe, mount, named_port,
+    read_only_mount, root_with, some, strings, unless_empty,
+};
 use operator_api::{Cni, Plaintext, Resources};
-use serde_json::{Value, json};
 
-use super::{Input, pods};
+use super::{Input, pods, workloads};
 
 /// Directory with the socket between a proxy and its helper.
 const SOCKETS: &str = "/run/concord";
@@ -25,154 +34,147 @@ const GRACE_SECONDS: i64 = 40;
 
 /// Returns the DaemonSet. A new proxy starts before the old one stops, so that no connection is
 /// refused.
-pub fn node_proxies(input: &Input<'_>) -> Value {
+pub fn node_proxies(input: &Input<'_>) -> DaemonSet {
     let names = &input.names;
-    json!({
-        "apiVersion": "apps/v1",
-        "kind": "DaemonSet",
-        "metadata": {"name": names.mesh(), "labels": names.labels("mesh")},
-        "spec": {
-            "selector": {"matchLabels": names.component_selector("mesh")},
-            "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}},
-            "template": {"metadata": {"labels": names.labels("mesh")}, "spec": pod(input)},
-        },
-    })
+    let update = RollingUpdateDaemonSet {
+        max_surge: Some(IntOrString::Int(1)),
+        max_unavailable: Some(IntOrString::Int(0)),
+    };
+    let template = pods::template(names, "mesh", None, pod(input));
+    workloads::daemon_set(names, &names.mesh(), "mesh", update, template)
 }
 
 fn container(
     input: &Input<'_>,
     name: &str,
     arguments: &[&str],
-    security: &Value,
     resources: &Resources,
-) -> Value {
+) -> Container {
     // Without a default limit: it would end the connections of all pods on a busy node.
     let defaults =
         Resources { requests: Resources::new("10m", "16Mi", "").requests, ..Resources::default() };
-    let arguments = [&["connect", "node-proxy"], arguments].concat();
-    json!({
-        "name": name,
-        "image": pods::image(input.spec(), input.defaults),
-        "imagePullPolicy": input.spec().image.pull_policy,
-        "args": arguments,
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        "securityContext": security,
-        "volumeMounts": [{"name": "sockets", "mountPath": SOCKETS}],
-        "resources": resources.or(&defaults),
-    })
+    Container {
+        args: Some(strings(&[&["connect", "node-proxy"], arguments].concat())),
+        ..pods::base_container(input, name, resources.or(&defaults))
+    }
 }
 
 /// Returns the container that enters the network namespaces of pods. It reads nothing from the
 /// network.
-fn helper(input: &Input<'_>) -> Value {
+fn helper(input: &Input<'_>) -> Container {
     let (names, mesh) = (&input.names, &input.spec().mesh);
     let cluster = format!("-cluster={}/{}", names.namespace, names.cluster);
     let plugins = PLUGINS.map(|(name, path)| format!("-{name}-dir={path}"));
     let mut arguments = vec!["-helper", "-node-address=$(NODE_ADDRESS)"];
+    let mut mounts = vec![mount("sockets", SOCKETS)];
+    let mut security = SecurityContext {
+        // Kubernetes always allows privilege escalation with `SYS_ADMIN`.
+        allow_privilege_escalation: None,
+        ..root_with(&["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"])
+    };
     if mesh.plaintext == Plaintext::Refused {
         arguments.push("-refuse-plaintext");
+        // The default profile does not let it open the network namespace of the node.
+        security.app_armor_profile =
+            Some(AppArmorProfile { type_: "Unconfined".into(), localhost_profile: None });
     }
     if mesh.cni.enabled {
         arguments.push(&cluster);
         arguments.extend(plugins.iter().map(String::as_str));
+        mounts.extend(PLUGINS.map(|(name, path)| mount(name, path)));
+        mounts.push(mount("cni-socket", PLUGIN_SOCKETS));
     }
-    let security = json!({
-        "runAsNonRoot": false,
-        "runAsUser": 0,
-        "readOnlyRootFilesystem": true,
-        "capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"]},
-    });
-    let mut helper = container(input, "helper", &arguments, &security, &mesh.helper_resources);
-    if mesh.plaintext == Plaintext::Refused {
-        // The default profile does not let it open the network namespace of the node.
-        helper["securityContext"]["appArmorProfile"] = json!({"type": "Unconfined"});
+    Container {
+        security_context: Some(security),
+        env: Some(vec![env_from_field("NODE_ADDRESS", "status.hostIP")]),
+        volume_mounts: Some(mounts),
+        // It starts before the proxy and ends after it.
+        restart_policy: some("Always"),
+        ..container(input, "helper", &arguments, &mesh.helper_resources)
     }
-    helper["env"] = json!([{"name": "NODE_ADDRESS", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}}]);
-    if mesh.cni.enabled {
-        for (name, path) in PLUGINS.into_iter().chain([("cni-socket", PLUGIN_SOCKETS)]) {
-            pods::push(&mut helper["volumeMounts"], json!({"name": name, "mountPath": path}));
-        }
-    }
-    // It starts before the proxy and ends after it.
-    helper["restartPolicy"] = "Always".into();
-    helper
 }
 
 /// Returns the container without privileges, which handles the connections.
-fn proxy(input: &Input<'_>) -> Value {
+fn proxy(input: &Input<'_>) -> Container {
     let (names, spec) = (&input.names, input.spec());
     let metrics = format!("-metrics-addr=0.0.0.0:{METRICS_PORT}");
-    let security = json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}});
     let login =
         [format!("-login-method={METHOD}"), format!("-bearer-token-file={CREDENTIALS}/{LOGIN}")];
     let mut arguments = vec!["-node=$(NODE_NAME)", &metrics];
     if spec.acl.enabled {
         arguments.extend(login.iter().map(String::as_str));
     }
-    let mut proxy = container(input, "proxy", &arguments, &security, &spec.mesh.resources);
     let agent = format!("http://{}.{}.svc:{PORT_HTTP}", names.agent_service(), names.namespace);
-    proxy["env"] = json!([
-        {"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}},
-        {"name": "CONSUL_HTTP_ADDR", "value": agent},
-        {"name": SERVICE_VARIABLE, "value": format!("{}.{}.svc", names.mesh(), names.namespace)},
-    ]);
-    let credentials = json!({"name": "credentials", "mountPath": CREDENTIALS, "readOnly": true});
-    pods::push(&mut proxy["volumeMounts"], credentials);
-    proxy["ports"] = json!([{"name": "metrics", "containerPort": METRICS_PORT, "protocol": "TCP"}]);
-    proxy["readinessProbe"] =
-        json!({"httpGet": {"path": "/metrics", "port": "metrics"}, "periodSeconds": 2});
-    proxy
+    Container {
+        env: Some(vec![
+            env_from_field("NODE_NAME", "spec.nodeName"),
+            env("CONSUL_HTTP_ADDR", agent),
+            env(SERVICE_VARIABLE, format!("{}.{}.svc", names.mesh(), names.namespace)),
+        ]),
+        volume_mounts: Some(vec![
+            mount("sockets", SOCKETS),
+            read_only_mount("credentials", CREDENTIALS),
+        ]),
+        ports: Some(vec![container_port("metrics", METRICS_PORT, Some("TCP"))]),
+        readiness_probe: Some(Probe {
+            period_seconds: Some(2),
+            ..http_probe("/metrics", named_port("metrics"))
+        }),
+        ..container(input, "proxy", &arguments, &spec.mesh.resources)
+    }
 }
 
-fn pod(input: &Input<'_>) -> Value {
-    let (names, spec) = (&input.names, input.spec());
-    let mut pod = json!({
-        "serviceAccountName": names.mesh(),
-        "automountServiceAccountToken": false,
-        "enableServiceLinks": false,
-        // The helper finds the network namespace of a pod through its processes.
-        "hostPID": true,
-        "terminationGracePeriodSeconds": GRACE_SECONDS,
-        "securityContext": {
-            "runAsNonRoot": true, "runAsUser": USER, "runAsGroup": USER, "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "initContainers": [helper(input)],
-        "containers": [proxy(input)],
-        "volumes": [{"name": "sockets", "emptyDir": {"medium": "Memory"}}, credentials(input)],
-    });
+fn pod(input: &Input<'_>) -> PodSpec {
+    let spec = input.spec();
+    let mut volumes = vec![empty_dir("sockets", Some("Memory")), credentials(input)];
     if spec.mesh.cni.enabled {
-        for volume in plugin_volumes(&spec.mesh.cni) {
-            pods::push(&mut pod["volumes"], volume);
-        }
+        volumes.extend(plugin_volumes(&spec.mesh.cni));
     }
-    if !spec.mesh.priority_class_name.is_empty() {
-        pod["priorityClassName"] = spec.mesh.priority_class_name.clone().into();
-    }
+    let mut pod = PodSpec {
+        // The helper finds the network namespace of a pod through its processes.
+        host_pid: Some(true),
+        termination_grace_period_seconds: Some(GRACE_SECONDS),
+        priority_class_name: unless_empty(spec.mesh.priority_class_name.clone()),
+        init_containers: Some(vec![helper(input)]),
+        containers: vec![proxy(input)],
+        volumes: Some(volumes),
+        ..pods::base_pod(input, "mesh")
+    };
     pods::choose_client_nodes(&mut pod, spec);
-    pods::add_pull_secrets(&mut pod, spec);
     pod
 }
 
 /// Returns the volumes for the network plugin.
-fn plugin_volumes(cni: &Cni) -> [Value; 3] {
+fn plugin_volumes(cni: &Cni) -> [Volume; 3] {
     let [program, configuration] = PLUGINS.map(|(name, _)| name);
-    [(program, &*cni.binary_directory), (configuration, &*cni.configuration_directory), ("cni-socket", PLUGIN_SOCKETS)]
-        .map(|(name, path)| json!({"name": name, "hostPath": {"path": path, "type": "DirectoryOrCreate"}}))
+    [
+        host_dir(program, &cni.binary_directory),
+        host_dir(configuration, &cni.configuration_directory),
+        host_dir("cni-socket", PLUGIN_SOCKETS),
+    ]
 }
 
 /// Returns the volume with the tokens of the ServiceAccount. With the one for Kubernetes, which has
 /// no permissions, the proxy finds out whether the mesh is removed. With the other one, it logs in
 /// to Consul for the services of its node.
-fn credentials(input: &Input<'_>) -> Value {
-    let mut sources = json!([
-        {"serviceAccountToken": {"path": "token"}},
-        {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
-    ]);
+fn credentials(input: &Input<'_>) -> Volume {
+    let token =
+        |token| VolumeProjection { service_account_token: Some(token), ..Default::default() };
+    let authority = ConfigMapProjection {
+        name: "kube-root-ca.crt".into(),
+        items: Some(vec![pods::file("ca.crt")]),
+        optional: None,
+    };
+    let mut sources = vec![
+        token(ServiceAccountTokenProjection { path: "token".into(), ..Default::default() }),
+        VolumeProjection { config_map: Some(authority), ..Default::default() },
+    ];
     if input.spec().acl.enabled {
-        let audience = input.names.mesh_audience();
-        let token =
-            json!({"audience": audience, "expirationSeconds": LOGIN_SECONDS, "path": LOGIN});
-        pods::push(&mut sources, json!({"serviceAccountToken": token}));
+        sources.push(token(ServiceAccountTokenProjection {
+            audience: some(input.names.mesh_audience()),
+            expiration_seconds: Some(LOGIN_SECONDS),
+            path: LOGIN.into(),
+        }));
     }
-    json!({"name": "credentials", "projected": {"sources": sources}})
+    pods::projected("credentials", sources)
 }

@@ -1,5 +1,8 @@
 //! The Kubernetes objects of a cluster, built from its spec alone. Pure functions, so golden files
 //! can cover them all.
+//!
+//! The builders use the types of `k8s_openapi`. The results become JSON, because a user's
+//! `podTemplate` may have fields that these types lack, and other projects' kinds have no types.
 
 pub mod certificates;
 pub mod config;
@@ -9,12 +12,15 @@ pub mod pods;
 pub mod services;
 pub mod workloads;
 
+use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::{Resource, ResourceExt};
 use operator_api::names::Names;
+use operator_api::objects::{metadata, to_json};
 use operator_api::{
     ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::plan::PlanState;
 use crate::kubernetes::hash::hash;
@@ -115,7 +121,7 @@ pub fn build(input: &Input<'_>) -> Objects {
     for object in &mut objects.desired {
         inherit(object, &spec.inherited_metadata);
         object["metadata"]["namespace"] = names.namespace.clone().into();
-        object["metadata"]["ownerReferences"] = json!([owner]);
+        object["metadata"]["ownerReferences"] = to_json(&[&owner]);
     }
     objects
 }
@@ -140,11 +146,12 @@ fn inherit(object: &mut Value, inherited: &InheritedMetadata) {
 }
 
 impl Objects {
-    fn want(&mut self, object: Value) {
-        self.desired.push(object);
+    fn want(&mut self, object: impl Serialize) {
+        self.want_if(true, object);
     }
 
-    fn want_if(&mut self, desired: bool, object: Value) {
+    fn want_if(&mut self, desired: bool, object: impl Serialize) {
+        let object = to_json(&object);
         if desired {
             self.desired.push(object);
             return;
@@ -169,13 +176,12 @@ pub fn version(cluster: &ConsulCluster, defaults: &Defaults) -> String {
 }
 
 /// Returns the pods' ServiceAccount. It has no permissions, and its token is not mounted.
-fn service_account(names: &Names, component: &str) -> Value {
-    json!({
-        "apiVersion": "v1",
-        "kind": "ServiceAccount",
-        "metadata": {"name": format!("{}-{component}", names.cluster), "labels": names.labels(component)},
-        "automountServiceAccountToken": false,
-    })
+fn service_account(names: &Names, component: &str) -> ServiceAccount {
+    ServiceAccount {
+        metadata: metadata(format!("{}-{component}", names.cluster), names.labels(component)),
+        automount_service_account_token: Some(false),
+        ..Default::default()
+    }
 }
 
 /// Returns the cluster's name for messages: `namespace/name`.

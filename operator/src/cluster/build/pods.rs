@@ -1,154 +1,157 @@
 //! Pod templates of the servers and client agents.
 
-use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, USER};
-use operator_api::{
-    ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, PodTemplate,
-    Resources, Server, Spread, TlsMode,
+use k8s_openapi::api::core::v1::{
+    Affinity, ConfigMapProjection, Container, KeyToPath, Lifecycle, LifecycleHandler,
+    LocalObjectReference, PodAffinityTerm, PodAntiAffinity, PodSecurityContext, PodSpec,
+    PodTemplateSpec, Probe, ProjectedVolumeSource, SecretProjection, SecretVolumeSource,
+    SleepAction, TopologySpreadConstraint, Volume, VolumeMount, VolumeProjection,
+    WeightedPodAffinityTerm,
 };
-use serde_json::{Map, Value, json};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, USER};
+use operator_api::objects::{
+    container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount, named_port,
+    non_root_pod, read_only_mount, root_with, selector, some, strings, unless_empty, unprivileged,
+    volume,
+};
+use operator_api::{
+    ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, Resources, Server,
+    Spread, TlsMode,
+};
+use serde_json::Value;
 
 use super::config::{TLS_DIR, restart_hash};
 use super::{Defaults, Input};
 
+/// Data directory of an agent.
+const DATA_DIR: &str = "/consul/data";
 /// Time in seconds for which a stopping server keeps serving requests before it transfers
 /// leadership. In the meantime, the Services stop sending it new requests.
 const SERVER_DRAIN_SECONDS: i64 = 2;
 /// Time in seconds for an agent to stop.
 const GRACE_SECONDS: i64 = 30;
 
-/// Returns the pod template of the servers.
-pub fn server(input: &Input<'_>, settings: &Value) -> Value {
+/// Returns the pod template of the servers, without the user's changes.
+pub fn server(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
     let (names, spec) = (&input.names, input.spec());
-    let mut container = container(
-        spec,
-        input.defaults,
-        &spec.server.resources.or(&Server::default_resources()),
-        "metadata.name",
-    );
-    container["lifecycle"] = json!({"preStop": {"sleep": {"seconds": SERVER_DRAIN_SECONDS}}});
-    let mut pod = pod(names, spec, "server", &container);
-    if let Some(affinity) = anti_affinity(names, spec.server.spread) {
-        pod["affinity"] = affinity;
-    }
+    let resources = spec.server.resources.or(&Server::default_resources());
+    let mut container = agent(input, resources, "metadata.name", mount("data", DATA_DIR));
+    let sleep = Some(SleepAction { seconds: SERVER_DRAIN_SECONDS });
+    let pre_stop = Some(LifecycleHandler { sleep, ..Default::default() });
+    container.lifecycle = Some(Lifecycle { pre_stop, ..Default::default() });
+    let data = spec.server.storage.ephemeral.then(|| empty_dir("data", None));
+    let mut pod = pod(input, "server", container, data);
+    pod.affinity = anti_affinity(names, spec.server.spread);
     if spec.server.spread != Spread::None {
-        pod["topologySpreadConstraints"] = json!([{
-            "maxSkew": 1,
-            "topologyKey": "topology.kubernetes.io/zone",
-            "whenUnsatisfiable": "ScheduleAnyway",
-            "labelSelector": {"matchLabels": names.component_selector("server")},
+        pod.topology_spread_constraints = Some(vec![TopologySpreadConstraint {
+            max_skew: 1,
+            topology_key: "topology.kubernetes.io/zone".into(),
+            when_unsatisfiable: "ScheduleAnyway".into(),
+            label_selector: Some(selector(names.component_selector("server"))),
+            ..Default::default()
         }]);
     }
-    if spec.server.storage.ephemeral {
-        push(&mut pod["volumes"], json!({"name": "data", "emptyDir": {}}));
-    }
-    let mut template = template(names, "server", settings, &pod);
-    changed(template, &spec.server.pod_template)
+    template(names, "server", Some(settings), pod)
 }
 
-/// Returns the pod template of the client agents. Each agent uses the name of its Kubernetes node
-/// as its node name in the catalog.
-pub fn client(input: &Input<'_>, settings: &Value) -> Value {
+/// Returns the pod template of the client agents, without the user's changes. Each agent uses the
+/// name of its Kubernetes node as its node name in the catalog.
+pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
     let (names, spec) = (&input.names, input.spec());
-    let mut container = container(
-        spec,
-        input.defaults,
-        &spec.client.resources.or(&ClientAgent::default_resources()),
-        "spec.nodeName",
-    );
-    if spec.client.network == ClientNetwork::HostPort {
-        for port in container["ports"].as_array_mut().into_iter().flatten() {
-            if [PORT_HTTP, PORT_DNS].iter().any(|open| port["containerPort"] == *open) {
-                port["hostPort"] = port["containerPort"].clone();
-            }
-        }
-    }
-    let mut pod = pod(names, spec, "client", &container);
     let is_on_node = match spec.client.data {
         ClientData::Auto => input.allows_host_path,
         ClientData::EmptyDir => false,
         ClientData::HostPath => true,
     };
-    if is_on_node {
+    let (data, data_mount) = if is_on_node {
         let path = format!("/var/lib/concord/{}-{}", names.namespace, names.cluster);
-        push(
-            &mut pod["volumes"],
-            json!({"name": "data", "hostPath": {"path": path, "type": "DirectoryOrCreate"}}),
-        );
-        let mounts = pod["containers"][0]["volumeMounts"].as_array_mut();
-        for mount in mounts.into_iter().flatten().filter(|mount| mount["name"] == "data") {
-            *mount = data_on_node();
-        }
-        pod["initContainers"] = json!([give_data(input)]);
+        (host_dir("data", &path), data_on_node())
     } else {
-        push(&mut pod["volumes"], json!({"name": "data", "emptyDir": {}}));
+        (empty_dir("data", None), mount("data", DATA_DIR))
+    };
+    let resources = spec.client.resources.or(&ClientAgent::default_resources());
+    let mut container = agent(input, resources, "spec.nodeName", data_mount);
+    if spec.client.network == ClientNetwork::HostPort {
+        for port in container.ports.iter_mut().flatten() {
+            if [PORT_HTTP, PORT_DNS].map(i32::from).contains(&port.container_port) {
+                port.host_port = Some(port.container_port);
+            }
+        }
     }
+    let mut pod = pod(input, "client", container, Some(data));
+    pod.init_containers = is_on_node.then(|| vec![give_data(input)]);
     if spec.client.network == ClientNetwork::HostNetwork {
-        pod["hostNetwork"] = true.into();
+        pod.host_network = Some(true);
         // Names of Services still resolve.
-        pod["dnsPolicy"] = "ClusterFirstWithHostNet".into();
+        pod.dns_policy = some("ClusterFirstWithHostNet");
     }
     choose_client_nodes(&mut pod, spec);
-    changed(template(names, "client", settings, &pod), &spec.client.pod_template)
+    template(names, "client", Some(settings), pod)
 }
 
 /// Restricts a pod to the nodes of the client agents.
-pub fn choose_client_nodes(pod: &mut Value, spec: &ConsulClusterSpec) {
-    if !spec.client.node_selector.is_empty() {
-        pod["nodeSelector"] = json!(spec.client.node_selector);
-    }
-    if !spec.client.tolerations.is_empty() {
-        pod["tolerations"] = json!(spec.client.tolerations);
+pub fn choose_client_nodes(pod: &mut PodSpec, spec: &ConsulClusterSpec) {
+    pod.node_selector = unless_empty(spec.client.node_selector.clone());
+    pod.tolerations =
+        unless_empty(spec.client.tolerations.iter().cloned().map(Into::into).collect());
+}
+
+/// Returns the settings that all pods of a cluster share. The ServiceAccount of the component has no
+/// permissions.
+pub fn base_pod(input: &Input<'_>, component: &str) -> PodSpec {
+    let secrets = input.spec().image.pull_secrets.iter().cloned();
+    PodSpec {
+        service_account_name: Some(format!("{}-{component}", input.names.cluster)),
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        security_context: Some(non_root_pod()),
+        image_pull_secrets: unless_empty(
+            secrets.map(|name| LocalObjectReference { name }).collect(),
+        ),
+        ..Default::default()
     }
 }
 
-/// Adds the Secrets for pulling the image.
-pub fn add_pull_secrets(pod: &mut Value, spec: &ConsulClusterSpec) {
-    if !spec.image.pull_secrets.is_empty() {
-        pod["imagePullSecrets"] =
-            spec.image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
+/// Returns an unprivileged container with the image of the agents.
+pub fn base_container(input: &Input<'_>, name: &str, resources: Resources) -> Container {
+    Container {
+        name: name.into(),
+        image: Some(image(input.spec(), input.defaults)),
+        image_pull_policy: some(input.spec().image.pull_policy.as_str()),
+        // The last lines of the log explain why a container stopped; the status of the cluster
+        // repeats them.
+        termination_message_policy: some("FallbackToLogsOnError"),
+        resources: some(resources),
+        security_context: Some(unprivileged()),
+        ..Default::default()
     }
 }
 
 /// Returns the volume for a client agent's data on its node. The path contains the node's name,
 /// because some nodes share a file system.
-fn data_on_node() -> Value {
-    json!({"name": "data", "mountPath": "/consul/data", "subPathExpr": "$(NODE_NAME)"})
+fn data_on_node() -> VolumeMount {
+    VolumeMount { sub_path_expr: some("$(NODE_NAME)"), ..mount("data", DATA_DIR) }
 }
 
 /// Returns the init container that changes the owner of the data directory to the agent's user,
 /// because the kubelet creates such directories for root. It also deletes data of an earlier
 /// cluster, unless that cluster's other data was retained.
-fn give_data(input: &Input<'_>) -> Value {
-    let (spec, defaults) = (input.spec(), input.defaults);
+fn give_data(input: &Input<'_>) -> Container {
     let created = input.cluster.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string());
     let created = created.unwrap_or_default();
-    let valid_since = match spec.deletion_policy {
+    let valid_since = match input.spec().deletion_policy {
         DeletionPolicy::Delete => &*created,
         DeletionPolicy::Retain => input.namespace_created,
     };
-    json!({
-        "name": "give-data",
+    Container {
         // The operator's own image, because the image of the agents may be older.
-        "image": defaults.image,
-        "imagePullPolicy": spec.image.pull_policy,
-        "command": ["/bin/consul-operator", "give", "/consul/data", created, valid_since],
-        "env": [{"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
-        "securityContext": {
-            "runAsUser": 0,
-            "runAsNonRoot": false,
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"], "add": ["CHOWN", "DAC_OVERRIDE"]},
-        },
-        "volumeMounts": [data_on_node()],
-    })
-}
-
-fn changed(mut template: Value, changes: &PodTemplate) -> Value {
-    changes.apply(&mut template);
-    template
+        image: Some(input.defaults.image.clone()),
+        command: Some(strings(&["/bin/consul-operator", "give", DATA_DIR, &created, valid_since])),
+        env: Some(vec![env_from_field("NODE_NAME", "spec.nodeName")]),
+        security_context: Some(root_with(&["CHOWN", "DAC_OVERRIDE"])),
+        volume_mounts: Some(vec![data_on_node()]),
+        ..base_container(input, "give-data", Resources::new("10m", "16Mi", "64Mi"))
+    }
 }
 
 /// Returns the image of the agents: the one in the spec, or else the operator's own.
@@ -170,125 +173,132 @@ pub fn image(spec: &ConsulClusterSpec, defaults: &Defaults) -> String {
     }
 }
 
-fn container(
-    spec: &ConsulClusterSpec,
-    defaults: &Defaults,
-    resources: &Resources,
+/// Returns the container of an agent, whose node name is the field `node_name_field` of its pod.
+fn agent(
+    input: &Input<'_>,
+    resources: Resources,
     node_name_field: &str,
-) -> Value {
-    let from_field = |path: &str| json!({"fieldRef": {"fieldPath": path}});
-    json!({
-        "name": "consul",
-        "image": image(spec, defaults),
-        "imagePullPolicy": spec.image.pull_policy,
-        "args": ["agent", "-config-dir=/consul/config", "-node=$(NODE_NAME)", "-advertise=$(POD_IP)"],
-        "env": [
-            {"name": "NODE_NAME", "valueFrom": from_field(node_name_field)},
-            {"name": "POD_IP", "valueFrom": from_field("status.podIP")},
-        ],
-        "ports": [
-            {"name": "http", "containerPort": PORT_HTTP, "protocol": "TCP"},
-            {"name": "dns", "containerPort": PORT_DNS, "protocol": "UDP"},
-            {"name": "dns-tcp", "containerPort": PORT_DNS, "protocol": "TCP"},
-            {"name": "serf-lan-tcp", "containerPort": PORT_SERF_LAN, "protocol": "TCP"},
-            {"name": "serf-lan-udp", "containerPort": PORT_SERF_LAN, "protocol": "UDP"},
-            {"name": "rpc", "containerPort": PORT_RPC, "protocol": "TCP"},
-        ],
+    data: VolumeMount,
+) -> Container {
+    let arguments =
+        ["agent", "-config-dir=/consul/config", "-node=$(NODE_NAME)", "-advertise=$(POD_IP)"];
+    let ports = [
+        ("http", PORT_HTTP, "TCP"),
+        ("dns", PORT_DNS, "UDP"),
+        ("dns-tcp", PORT_DNS, "TCP"),
+        ("serf-lan-tcp", PORT_SERF_LAN, "TCP"),
+        ("serf-lan-udp", PORT_SERF_LAN, "UDP"),
+        ("rpc", PORT_RPC, "TCP"),
+    ];
+    Container {
+        args: Some(strings(&arguments)),
+        env: Some(vec![
+            env_from_field("NODE_NAME", node_name_field),
+            env_from_field("POD_IP", "status.podIP"),
+        ]),
+        ports: some(ports.map(|(name, port, protocol)| container_port(name, port, Some(protocol)))),
         // An agent is ready when it knows a leader, so that it can serve requests.
-        "readinessProbe": {
-            "httpGet": {"path": "/v1/agent/ready", "port": "http"},
-            "periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 5,
-        },
+        readiness_probe: Some(Probe {
+            period_seconds: Some(1),
+            timeout_seconds: Some(1),
+            failure_threshold: Some(5),
+            ..http_probe("/v1/agent/ready", named_port("http"))
+        }),
         // An agent is alive when it responds. Losing the leader does not restart it.
-        "livenessProbe": {
-            "httpGet": {"path": "/v1/agent/version", "port": "http"},
-            "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6,
-        },
-        // The last lines of the log explain why an agent stopped; the status of the cluster repeats
-        // them.
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        "resources": resources,
-        "securityContext": {
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-        },
-        "volumeMounts": [
-            {"name": "config", "mountPath": "/consul/config", "readOnly": true},
-            {"name": "data", "mountPath": "/consul/data"},
-        ],
-    })
+        liveness_probe: Some(Probe {
+            period_seconds: Some(10),
+            timeout_seconds: Some(5),
+            failure_threshold: Some(6),
+            ..http_probe("/v1/agent/version", named_port("http"))
+        }),
+        volume_mounts: Some(vec![read_only_mount("config", "/consul/config"), data]),
+        ..base_container(input, "consul", resources)
+    }
 }
 
-fn pod(names: &Names, spec: &ConsulClusterSpec, component: &str, container: &Value) -> Value {
-    let name = format!("{}-{component}", names.cluster);
-    let mut pod = json!({
-        "serviceAccountName": name,
-        "automountServiceAccountToken": false,
-        "enableServiceLinks": false,
-        "terminationGracePeriodSeconds": GRACE_SECONDS,
-        "securityContext": {
-            "runAsNonRoot": true,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "containers": [container],
-        // Settings and secrets in one directory, as the agent expects them.
-        "volumes": [{"name": "config", "projected": {"sources": [
-            {"configMap": {"name": name}},
-            {"secret": {"name": names.settings_secret(component)}},
-        ]}}],
-    });
+/// Returns the pod of an agent. `data` is `None` if a claim provides that volume.
+fn pod(input: &Input<'_>, component: &str, mut agent: Container, data: Option<Volume>) -> PodSpec {
+    let (names, spec) = (&input.names, input.spec());
+    let settings = ConfigMapProjection {
+        name: format!("{}-{component}", names.cluster),
+        ..Default::default()
+    };
+    let secrets = SecretProjection { name: names.settings_secret(component), ..Default::default() };
+    // Settings and secrets in one directory, as the agent expects them.
+    let sources = vec![
+        VolumeProjection { config_map: Some(settings), ..Default::default() },
+        VolumeProjection { secret: Some(secrets), ..Default::default() },
+    ];
+    let mut volumes = vec![projected("config", sources)];
     if spec.tls.mode != TlsMode::None {
         let own =
             spec.tls.secrets.as_ref().map(|secrets| {
                 if component == "server" { &secrets.server } else { &secrets.client }
             });
-        let secret = own.cloned().unwrap_or_else(|| names.certificate_secret(component));
-        let items = ["ca.crt", "tls.crt", "tls.key"].map(|file| json!({"key": file, "path": file}));
-        push(
-            &mut pod["volumes"],
-            json!({"name": "tls", "secret": {"secretName": secret, "items": items}}),
-        );
-        push(
-            &mut pod["containers"][0]["volumeMounts"],
-            json!({"name": "tls", "mountPath": TLS_DIR, "readOnly": true}),
-        );
+        let secret = SecretVolumeSource {
+            secret_name: Some(own.cloned().unwrap_or_else(|| names.certificate_secret(component))),
+            items: some(["ca.crt", "tls.crt", "tls.key"].map(file)),
+            ..Default::default()
+        };
+        volumes.push(Volume { secret: Some(secret), ..volume("tls") });
+        agent.volume_mounts.get_or_insert_default().push(read_only_mount("tls", TLS_DIR));
     }
-    add_pull_secrets(&mut pod, spec);
-    pod
-}
-
-fn template(names: &Names, component: &str, settings: &Value, pod: &Value) -> Value {
-    let mut annotations = Map::new();
-    annotations.insert(CONFIG_HASH.to_owned(), restart_hash(settings).into());
-    json!({
-        "metadata": {"labels": names.labels(component), "annotations": annotations},
-        "spec": pod,
-    })
-}
-
-fn anti_affinity(names: &Names, spread: Spread) -> Option<Value> {
-    let term = json!({
-        "topologyKey": "kubernetes.io/hostname",
-        "labelSelector": {"matchLabels": names.component_selector("server")},
-    });
-    let rule = match spread {
-        Spread::None => return None,
-        Spread::Preferred => json!({
-            "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": term}],
+    volumes.extend(data);
+    PodSpec {
+        termination_grace_period_seconds: Some(GRACE_SECONDS),
+        security_context: Some(PodSecurityContext {
+            fs_group: Some(USER),
+            fs_group_change_policy: some("OnRootMismatch"),
+            ..non_root_pod()
         }),
-        Spread::Required => json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]}),
-    };
-    Some(json!({"podAntiAffinity": rule}))
+        containers: vec![agent],
+        volumes: Some(volumes),
+        ..base_pod(input, component)
+    }
 }
 
-/// Appends an item to a JSON array.
-pub fn push(list: &mut Value, item: Value) {
-    if let Value::Array(items) = list {
-        items.push(item);
+/// Returns a volume that combines several sources in one directory.
+pub fn projected(name: &str, sources: Vec<VolumeProjection>) -> Volume {
+    let source = ProjectedVolumeSource { sources: Some(sources), default_mode: None };
+    Volume { projected: Some(source), ..volume(name) }
+}
+
+/// Returns the file for a key of a Secret or ConfigMap, with the same name.
+pub fn file(key: &str) -> KeyToPath {
+    KeyToPath { key: key.into(), path: key.into(), mode: None }
+}
+
+/// Returns a pod template. It changes with those `settings` of an agent that need a restart.
+pub fn template(
+    names: &Names,
+    component: &str,
+    settings: Option<&Value>,
+    pod: PodSpec,
+) -> PodTemplateSpec {
+    let metadata = ObjectMeta {
+        labels: Some(names.labels(component)),
+        annotations: settings.map(|settings| labels(&[(CONFIG_HASH, &restart_hash(settings))])),
+        ..Default::default()
+    };
+    PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) }
+}
+
+fn anti_affinity(names: &Names, spread: Spread) -> Option<Affinity> {
+    let term = PodAffinityTerm {
+        topology_key: "kubernetes.io/hostname".into(),
+        label_selector: Some(selector(names.component_selector("server"))),
+        ..Default::default()
+    };
+    let mut rule = PodAntiAffinity::default();
+    match spread {
+        Spread::None => return None,
+        Spread::Preferred => {
+            let term = WeightedPodAffinityTerm { weight: 100, pod_affinity_term: term };
+            rule.preferred_during_scheduling_ignored_during_execution = Some(vec![term]);
+        }
+        Spread::Required => {
+            rule.required_during_scheduling_ignored_during_execution = Some(vec![term]);
+        }
     }
+    Some(Affinity { pod_anti_affinity: Some(rule), ..Default::default() })
 }
