@@ -134,9 +134,9 @@ async fn reconcile<K: Work>(
     if let Step::Start(attempt) = step {
         match task {
             Ok(Some(task)) => {
-                let owner = serde_json::json!(object.controller_owner_ref(&()));
+                let owner = object.controller_owner_ref(&());
                 let namespace = object.namespace().unwrap_or_default();
-                let desired = pod(&task, &name(attempt), &namespace, &resources.image, &owner);
+                let desired = pod(&task, &name(attempt), &namespace, &resources.image, owner);
                 if let Err(error) = create(&pods, &desired).await {
                     if !is_final(&error) {
                         return Err(error);

@@ -1,17 +1,25 @@
 //! Pods that save and restore snapshots: they run the agent's program and mount the volume or use
 //! the bucket's credentials.
 
+use k8s_openapi::api::core::v1::{
+    self as core, Container, EnvVar, EnvVarSource, PersistentVolumeClaimVolumeSource, Pod,
+    PodSecurityContext, PodSpec, SecretKeySelector,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use operator_api::backup::{Bucket, Store, Volume};
 use operator_api::names::{MANAGER, USER};
+use operator_api::objects::{
+    self, empty_dir, env, labels, metadata, mount, non_root_pod, some, to_json, unprivileged,
+};
 use operator_api::{ClusterRef, PodTemplate, Quantity, Resources, SecretKey};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Mount path of the volume.
 const DIR: &str = "/backups";
 /// Directory for snapshots during transfers.
 const SCRATCH: &str = "/scratch";
 /// File for the termination message of a container.
-const LAST_WORDS: &str = "/dev/termination-log";
+const TERMINATION_LOG: &str = "/dev/termination-log";
 /// Timeout of a pod, in seconds.
 const WORK_SECONDS_MAX: i64 = 3600;
 /// Name of the container that saves.
@@ -37,26 +45,30 @@ pub struct Task {
 }
 
 /// Returns the pod for a task. `owner` is the owner reference to the backup or restore.
-pub fn pod(task: &Task, name: &str, namespace: &str, image: &str, owner: &Value) -> Value {
+pub fn pod(
+    task: &Task,
+    name: &str,
+    namespace: &str,
+    image: &str,
+    owner: Option<OwnerReference>,
+) -> Value {
     let resources = task.resources.or(&default_resources());
+    let mount_path = if task.store.volume.is_some() { DIR } else { SCRATCH };
     let container = |name: &str, arguments: Vec<String>| {
         let command: Vec<String> =
             ["/bin/consul", "snapshot"].map(str::to_owned).into_iter().chain(arguments).collect();
-        json!({
-            "name": name,
-            "image": image,
-            "imagePullPolicy": "IfNotPresent",
-            "command": command,
-            "env": environment(task, namespace),
-            "volumeMounts": mounts(&task.store),
-            "terminationMessagePolicy": "FallbackToLogsOnError",
-            "resources": resources,
-            "securityContext": {
-                "allowPrivilegeEscalation": false,
-                "readOnlyRootFilesystem": true,
-                "capabilities": {"drop": ["ALL"]},
-            },
-        })
+        Container {
+            name: name.into(),
+            image: some(image),
+            image_pull_policy: some("IfNotPresent"),
+            command: Some(command),
+            env: Some(environment(task, namespace)),
+            volume_mounts: Some(vec![mount("store", mount_path)]),
+            termination_message_policy: some("FallbackToLogsOnError"),
+            resources: some(resources.clone()),
+            security_context: Some(unprivileged()),
+            ..Default::default()
+        }
     };
     let mut containers = Vec::new();
     if let Some(keep) = task.save {
@@ -64,7 +76,7 @@ pub fn pod(task: &Task, name: &str, namespace: &str, image: &str, owner: &Value)
             "agent".to_owned(),
             "-interval=0".into(),
             format!("-retain={keep}"),
-            format!("-receipt={LAST_WORDS}"),
+            format!("-receipt={TERMINATION_LOG}"),
         ];
         containers.push(container(
             SAVE,
@@ -81,33 +93,27 @@ pub fn pod(task: &Task, name: &str, namespace: &str, image: &str, owner: &Value)
         containers.push(container(RESTORE, words));
     }
     let last = containers.pop();
-    let mut pod = json!({
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {
-            "name": name,
-            "namespace": namespace,
-            "labels": {
-                "app.kubernetes.io/name": "concord-backup",
-                "app.kubernetes.io/managed-by": MANAGER,
-            },
-            "ownerReferences": [owner],
+    let labels = labels(&[
+        ("app.kubernetes.io/name", "concord-backup"),
+        ("app.kubernetes.io/managed-by", MANAGER),
+    ]);
+    let mut pod = to_json(&Pod {
+        metadata: ObjectMeta {
+            namespace: some(namespace),
+            owner_references: owner.map(|owner| vec![owner]),
+            ..metadata(name, labels)
         },
-        "spec": {
-            "restartPolicy": "Never",
-            "activeDeadlineSeconds": WORK_SECONDS_MAX,
-            "automountServiceAccountToken": false,
-            "securityContext": {
-                "runAsNonRoot": true,
-                "runAsUser": USER,
-                "runAsGroup": USER,
-                "fsGroup": USER,
-                "seccompProfile": {"type": "RuntimeDefault"},
-            },
-            "initContainers": containers,
-            "containers": last.into_iter().collect::<Vec<_>>(),
-            "volumes": volumes(&task.store),
-        },
+        spec: Some(PodSpec {
+            restart_policy: some("Never"),
+            active_deadline_seconds: Some(WORK_SECONDS_MAX),
+            automount_service_account_token: Some(false),
+            security_context: Some(PodSecurityContext { fs_group: Some(USER), ..non_root_pod() }),
+            init_containers: Some(containers),
+            containers: last.into_iter().collect(),
+            volumes: Some(vec![store_volume(&task.store)]),
+            ..Default::default()
+        }),
+        status: None,
     });
     task.pod_template.apply(&mut pod);
     pod
@@ -144,14 +150,14 @@ fn location_flags(store: &Store, is_restore: bool) -> Vec<String> {
     flags
 }
 
-fn environment(task: &Task, namespace: &str) -> Vec<Value> {
+fn environment(task: &Task, namespace: &str) -> Vec<EnvVar> {
     let secret = |name: &str, SecretKey { name: from, key }: &SecretKey, is_optional: bool| {
-        let reference = json!({"name": from, "key": key, "optional": is_optional});
-        json!({"name": name, "valueFrom": {"secretKeyRef": reference}})
+        let key =
+            SecretKeySelector { name: from.clone(), key: key.clone(), optional: Some(is_optional) };
+        let source = EnvVarSource { secret_key_ref: Some(key), ..Default::default() };
+        EnvVar { name: name.into(), value: None, value_from: Some(source) }
     };
-    let mut all = vec![
-        json!({"name": "CONSUL_HTTP_ADDR", "value": task.cluster.address_for_pods(namespace)}),
-    ];
+    let mut all = vec![env("CONSUL_HTTP_ADDR", task.cluster.address_for_pods(namespace))];
     all.extend(
         task.cluster
             .token_source()
@@ -171,25 +177,17 @@ fn environment(task: &Task, namespace: &str) -> Vec<Value> {
     all
 }
 
-fn mounts(store: &Store) -> Value {
-    match &store.volume {
-        Some(_) => json!([{"name": "store", "mountPath": DIR}]),
-        None => json!([{"name": "store", "mountPath": SCRATCH}]),
-    }
-}
-
-fn volumes(store: &Store) -> Value {
-    match &store.volume {
-        Some(volume) => {
-            json!([{"name": "store", "persistentVolumeClaim": {"claimName": volume.claim}}])
-        }
-        None => json!([{"name": "store", "emptyDir": {}}]),
-    }
+/// Returns the volume with the snapshots, or the one for transfers to and from a bucket.
+fn store_volume(store: &Store) -> core::Volume {
+    let Some(volume) = &store.volume else { return empty_dir("store", None) };
+    let claim =
+        PersistentVolumeClaimVolumeSource { claim_name: volume.claim.clone(), read_only: None };
+    core::Volume { persistent_volume_claim: Some(claim), ..objects::volume("store") }
 }
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::Pod;
+    use serde_json::json;
 
     use super::*;
 
@@ -208,14 +206,7 @@ mod tests {
     }
 
     fn built(task: &Task) -> Value {
-        let owner = json!({"apiVersion": "concord.dev/v1alpha1", "kind": "ConsulBackup", "name": "b", "uid": "u"});
-        let pod = pod(task, "b-1", "prod", "concord:1", &owner);
-        let typed: Pod = serde_json::from_value(pod.clone()).expect("it is a pod");
-        assert_eq!(
-            serde_json::to_value(typed).expect("JSON")["spec"]["containers"],
-            pod["spec"]["containers"]
-        );
-        pod
+        pod(task, "b-1", "prod", "concord:1", None)
     }
 
     #[test]
