@@ -1524,9 +1524,6 @@ spec:
                 description: Current target number of servers. It approaches `spec.server.replicas` in safe steps.
                 format: int32
                 type: integer
-              restartedBy:
-                description: ID of the last request that restarted all servers.
-                type: string
               selector:
                 default: ''
                 description: Label selector of the server pods.
@@ -4537,24 +4534,24 @@ spec:
 apiVersion: v1
 kind: Namespace
 metadata:
-  name: concord-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-system
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: concord-operator
-  namespace: concord-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator
+  namespace: concord-system
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: concord-operator
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator
 rules:
 - apiGroups:
   - concord.dev
@@ -4781,8 +4778,6 @@ rules:
   - create
 - apiGroups:
   - apiextensions.k8s.io
-  resources:
-  - customresourcedefinitions
   resourceNames:
   - consulclusters.concord.dev
   - consulaclauthmethods.concord.dev
@@ -4798,6 +4793,8 @@ rules:
   - consulkvs.concord.dev
   - consuloperations.concord.dev
   - consulrestores.concord.dev
+  resources:
+  - customresourcedefinitions
   verbs:
   - get
   - list
@@ -4805,10 +4802,10 @@ rules:
   - patch
 - apiGroups:
   - admissionregistration.k8s.io
-  resources:
-  - mutatingwebhookconfigurations
   resourceNames:
   - concord-sidecar-injector
+  resources:
+  - mutatingwebhookconfigurations
   verbs:
   - get
   - patch
@@ -4816,9 +4813,9 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: concord-operator
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -4831,10 +4828,10 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: concord-operator-lease
-  namespace: concord-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator-lease
+  namespace: concord-system
 rules:
 - apiGroups:
   - coordination.k8s.io
@@ -4844,10 +4841,10 @@ rules:
   - create
 - apiGroups:
   - coordination.k8s.io
-  resources:
-  - leases
   resourceNames:
   - concord-operator
+  resources:
+  - leases
   verbs:
   - get
   - update
@@ -4855,10 +4852,10 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: concord-operator-lease
-  namespace: concord-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator-lease
+  namespace: concord-system
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -4871,17 +4868,17 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: concord-operator
-  namespace: kube-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator
+  namespace: kube-system
 rules:
 - apiGroups:
   - ''
-  resources:
-  - configmaps
   resourceNames:
   - coredns
+  resources:
+  - configmaps
   verbs:
   - get
   - update
@@ -4889,10 +4886,10 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: concord-operator
-  namespace: kube-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator
+  namespace: kube-system
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -4905,20 +4902,25 @@ subjects:
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
-  name: concord-sidecar-injector
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-sidecar-injector
 webhooks:
-- name: sidecar-injector.concord.dev
-  admissionReviewVersions:
+- admissionReviewVersions:
   - v1
-  sideEffects: None
+  clientConfig:
+    service:
+      name: concord-sidecar-injector
+      namespace: concord-system
+      path: /pods
+  failurePolicy: Fail
+  matchConditions:
+  - expression: has(object.metadata.annotations) && ('concord.dev/proxy' in object.metadata.annotations && object.metadata.annotations['concord.dev/proxy'] == 'envoy' || 'consul.hashicorp.com/connect-inject' in object.metadata.annotations && object.metadata.annotations['consul.hashicorp.com/connect-inject'] == 'true')
+    name: asks-for-envoy
+  name: sidecar-injector.concord.dev
   namespaceSelector:
     matchLabels:
       concord.dev/mesh: enabled
-  matchConditions:
-  - name: asks-for-envoy
-    expression: has(object.metadata.annotations) && ('concord.dev/proxy' in object.metadata.annotations && object.metadata.annotations['concord.dev/proxy'] == 'envoy' || 'consul.hashicorp.com/connect-inject' in object.metadata.annotations && object.metadata.annotations['consul.hashicorp.com/connect-inject'] == 'true')
   rules:
   - apiGroups:
     - ''
@@ -4928,27 +4930,22 @@ webhooks:
     - CREATE
     resources:
     - pods
-  failurePolicy: Fail
-  clientConfig:
-    service:
-      name: concord-sidecar-injector
-      namespace: concord-system
-      path: /pods
+  sideEffects: None
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: concord-sidecar-injector
-  namespace: concord-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-sidecar-injector
+  namespace: concord-system
 spec:
-  selector:
-    app.kubernetes.io/name: concord-operator
   ports:
   - name: webhook
     port: 443
     targetPort: webhook
+  selector:
+    app.kubernetes.io/name: concord-operator
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -4956,6 +4953,9 @@ metadata:
   name: concord-operator-authors
 spec:
   failurePolicy: Fail
+  matchConditions:
+  - expression: oldObject == null || object.spec != oldObject.spec
+    name: changes-spec
   matchConstraints:
     resourceRules:
     - apiGroups:
@@ -4980,9 +4980,6 @@ spec:
       - consulkvs
       - consuloperations
       - consulrestores
-  matchConditions:
-  - name: changes-spec
-    expression: oldObject == null || object.spec != oldObject.spec
   validations:
   - expression: '!(request.resource.resource in ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"]) || authorizer.group('''').resource(''pods'').namespace(request.namespace).check(''create'').allowed()'
     message: 'this resource runs pods: its author needs the permission to create pods in the namespace'
@@ -5009,9 +5006,9 @@ spec:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: concord-operator-view
   labels:
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
+  name: concord-operator-view
 rules:
 - apiGroups:
   - concord.dev
@@ -5039,9 +5036,9 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: concord-operator-edit
   labels:
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
+  name: concord-operator-edit
 rules:
 - apiGroups:
   - concord.dev
@@ -5074,9 +5071,9 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: concord-operator-admin
   labels:
     rbac.authorization.k8s.io/aggregate-to-admin: 'true'
+  name: concord-operator-admin
 rules:
 - apiGroups:
   - concord.dev
@@ -5109,10 +5106,10 @@ rules:
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: concord-operator
-  namespace: concord-system
   labels:
     app.kubernetes.io/name: concord-operator
+  name: concord-operator
+  namespace: concord-system
 spec:
   replicas: 2
   selector:
@@ -5123,18 +5120,8 @@ spec:
       labels:
         app.kubernetes.io/name: concord-operator
     spec:
-      serviceAccountName: concord-operator
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
       containers:
-      - name: operator
-        image: concord:0.1.0
-        imagePullPolicy: IfNotPresent
-        command:
+      - command:
         - /bin/consul-operator
         - run
         - --trusted-namespaces=default
@@ -5145,29 +5132,39 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        ports:
-        - name: health
-          containerPort: 8080
-        - name: webhook
-          containerPort: 9443
+        image: concord:0.1.0
+        imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:
             path: /healthz
             port: health
+        name: operator
+        ports:
+        - containerPort: 8080
+          name: health
+        - containerPort: 9443
+          name: webhook
         readinessProbe:
           httpGet:
             path: /healthz
             port: health
           periodSeconds: 2
         resources:
+          limits:
+            memory: 256Mi
           requests:
             cpu: 50m
             memory: 32Mi
-          limits:
-            memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+      securityContext:
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: concord-operator

@@ -138,7 +138,7 @@ fn dispatch(arguments: Vec<String>) -> Result<()> {
             "lease": rules::lease_rules(),
             "release": rules::release_rules(),
             "authors": authors::objects(""),
-            "webhook": manifest::sidecar_webhook(),
+            "webhook": manifest::webhook_for_chart(),
         })]),
         other => bail!("unknown command {other:?}\n\n{USAGE}"),
     }

@@ -227,8 +227,6 @@ cluster:
   - create
 - apiGroups:
   - apiextensions.k8s.io
-  resources:
-  - customresourcedefinitions
   resourceNames:
   - consulclusters.concord.dev
   - consulaclauthmethods.concord.dev
@@ -244,6 +242,8 @@ cluster:
   - consulkvs.concord.dev
   - consuloperations.concord.dev
   - consulrestores.concord.dev
+  resources:
+  - customresourcedefinitions
   verbs:
   - get
   - list
@@ -251,10 +251,10 @@ cluster:
   - patch
 - apiGroups:
   - admissionregistration.k8s.io
-  resources:
-  - mutatingwebhookconfigurations
   resourceNames:
   - concord-sidecar-injector
+  resources:
+  - mutatingwebhookconfigurations
   verbs:
   - get
   - patch
@@ -267,10 +267,10 @@ lease:
   - create
 - apiGroups:
   - coordination.k8s.io
-  resources:
-  - leases
   resourceNames:
   - concord-operator
+  resources:
+  - leases
   verbs:
   - get
   - update
@@ -302,6 +302,9 @@ authors:
     name: -authors
   spec:
     failurePolicy: Fail
+    matchConditions:
+    - expression: oldObject == null || object.spec != oldObject.spec
+      name: changes-spec
     matchConstraints:
       resourceRules:
       - apiGroups:
@@ -326,9 +329,6 @@ authors:
         - consulkvs
         - consuloperations
         - consulrestores
-    matchConditions:
-    - name: changes-spec
-      expression: oldObject == null || object.spec != oldObject.spec
     validations:
     - expression: '!(request.resource.resource in ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"]) || authorizer.group('''').resource(''pods'').namespace(request.namespace).check(''create'').allowed()'
       message: 'this resource runs pods: its author needs the permission to create pods in the namespace'
@@ -353,9 +353,9 @@ authors:
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: ClusterRole
   metadata:
-    name: -view
     labels:
       rbac.authorization.k8s.io/aggregate-to-view: 'true'
+    name: -view
   rules:
   - apiGroups:
     - concord.dev
@@ -382,9 +382,9 @@ authors:
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: ClusterRole
   metadata:
-    name: -edit
     labels:
       rbac.authorization.k8s.io/aggregate-to-edit: 'true'
+    name: -edit
   rules:
   - apiGroups:
     - concord.dev
@@ -416,9 +416,9 @@ authors:
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: ClusterRole
   metadata:
-    name: -admin
     labels:
       rbac.authorization.k8s.io/aggregate-to-admin: 'true'
+    name: -admin
   rules:
   - apiGroups:
     - concord.dev
@@ -448,16 +448,16 @@ authors:
     - delete
     - deletecollection
 webhook:
-  name: sidecar-injector.concord.dev
   admissionReviewVersions:
   - v1
-  sideEffects: None
+  failurePolicy: Fail
+  matchConditions:
+  - expression: has(object.metadata.annotations) && ('concord.dev/proxy' in object.metadata.annotations && object.metadata.annotations['concord.dev/proxy'] == 'envoy' || 'consul.hashicorp.com/connect-inject' in object.metadata.annotations && object.metadata.annotations['consul.hashicorp.com/connect-inject'] == 'true')
+    name: asks-for-envoy
+  name: sidecar-injector.concord.dev
   namespaceSelector:
     matchLabels:
       concord.dev/mesh: enabled
-  matchConditions:
-  - name: asks-for-envoy
-    expression: has(object.metadata.annotations) && ('concord.dev/proxy' in object.metadata.annotations && object.metadata.annotations['concord.dev/proxy'] == 'envoy' || 'consul.hashicorp.com/connect-inject' in object.metadata.annotations && object.metadata.annotations['consul.hashicorp.com/connect-inject'] == 'true')
   rules:
   - apiGroups:
     - ''
@@ -467,4 +467,4 @@ webhook:
     - CREATE
     resources:
     - pods
-  failurePolicy: Fail
+  sideEffects: None

@@ -1,74 +1,133 @@
 //! Generator of `operator.yaml`: all objects needed to run the operator, with minimal permissions.
 
+use k8s_openapi::api::admissionregistration::v1::{
+    MatchCondition, MutatingWebhook, MutatingWebhookConfiguration, RuleWithOperations,
+    ServiceReference, WebhookClientConfig,
+};
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec};
+use k8s_openapi::api::core::v1::{
+    Container, Namespace, PodSpec, PodTemplateSpec, Probe, Service, ServiceAccount, ServicePort,
+    ServiceSpec,
+};
+use k8s_openapi::api::rbac::v1::{
+    ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubernetes_catalog::pods::LABEL;
 use operator_access::authors;
 use operator_access::rules::{cluster_rules, core_dns_rules, lease_rules, rules};
-use operator_api::crds;
-use operator_api::names::{MANAGER, USER};
-use serde_json::{Value, json};
+use operator_api::names::MANAGER;
+use operator_api::objects::{
+    self, Labels, container_port, env, env_from_field, http_probe, labels, named_port,
+    non_root_pod, selector, some, strings, to_json, unprivileged,
+};
+use operator_api::{Resources, crds};
+use serde_json::Value;
 
 use crate::mesh::webhook;
 
 /// Namespace of the operator in `operator.yaml`.
 const NAMESPACE: &str = "concord-system";
 
-/// Returns the webhook that adds Envoy to pods, without the Service that it calls.
-pub fn sidecar_webhook() -> Value {
-    let (label, value) = LABEL;
-    json!({
-        "name": webhook::WEBHOOK,
-        "admissionReviewVersions": ["v1"],
-        "sideEffects": "None",
+/// Returns the webhook that adds Envoy to pods, without `clientConfig`, which the chart adds.
+pub fn webhook_for_chart() -> Value {
+    let mut webhook = to_json(&sidecar_webhook());
+    if let Value::Object(fields) = &mut webhook {
+        fields.shift_remove("clientConfig");
+    }
+    webhook
+}
+
+fn sidecar_webhook() -> MutatingWebhook {
+    let service = ServiceReference {
+        name: webhook::NAME.into(),
+        namespace: NAMESPACE.into(),
+        path: some("/pods"),
+        port: None,
+    };
+    MutatingWebhook {
+        name: webhook::WEBHOOK.into(),
+        client_config: WebhookClientConfig { service: Some(service), ..Default::default() },
+        admission_review_versions: strings(&["v1"]),
+        side_effects: "None".into(),
         // Other pods never depend on the operator: the API server checks these conditions itself.
-        "namespaceSelector": {"matchLabels": {label: value}},
-        "matchConditions": [{"name": "asks-for-envoy", "expression": sidecar_injector::condition()}],
-        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}],
-        "failurePolicy": "Fail",
-    })
+        namespace_selector: Some(selector(labels(&[LABEL]))),
+        match_conditions: Some(vec![MatchCondition {
+            name: "asks-for-envoy".into(),
+            expression: sidecar_injector::condition(),
+        }]),
+        rules: Some(vec![RuleWithOperations {
+            api_groups: Some(strings(&[""])),
+            api_versions: Some(strings(&["v1"])),
+            operations: Some(strings(&["CREATE"])),
+            resources: Some(strings(&["pods"])),
+            scope: None,
+        }]),
+        failure_policy: some("Fail"),
+        ..Default::default()
+    }
 }
 
-/// Builder of objects with common labels.
-struct Objects {
-    labels: Value,
-    all: Vec<Value>,
+/// Returns the labels of the operator's pods and of its other objects.
+fn own_labels() -> Labels {
+    labels(&[("app.kubernetes.io/name", MANAGER)])
 }
 
-impl Objects {
-    fn add(&mut self, api: &str, kind: &str, namespace: Option<&str>, name: &str, content: Value) {
-        let mut metadata = json!({"name": name});
-        if let Some(namespace) = namespace {
-            metadata["namespace"] = namespace.into();
-        }
-        metadata["labels"] = self.labels.clone();
-        let mut object = json!({"apiVersion": api, "kind": kind, "metadata": metadata});
-        if let (Value::Object(object), Value::Object(content)) = (&mut object, content) {
-            object.extend(content);
-        }
-        self.all.push(object);
-    }
+fn metadata(namespace: Option<&str>, name: &str) -> ObjectMeta {
+    ObjectMeta { namespace: namespace.map(str::to_owned), ..objects::metadata(name, own_labels()) }
+}
 
-    /// Adds the webhook that adds Envoy to pods, and its Service.
-    fn add_webhook(&mut self) {
-        let mut sidecar = sidecar_webhook();
-        sidecar["clientConfig"] =
-            json!({"service": {"name": webhook::NAME, "namespace": NAMESPACE, "path": "/pods"}});
-        let (api, kind) = ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration");
-        self.add(api, kind, None, webhook::NAME, json!({"webhooks": [sidecar]}));
-        let ports = json!([{"name": "webhook", "port": 443, "targetPort": "webhook"}]);
-        let spec = json!({"selector": self.labels, "ports": ports});
-        self.add("v1", "Service", Some(NAMESPACE), webhook::NAME, json!({"spec": spec}));
-    }
+/// Returns the webhook that adds Envoy to pods, and its Service.
+fn webhook_objects() -> [Value; 2] {
+    let configuration = MutatingWebhookConfiguration {
+        metadata: metadata(None, webhook::NAME),
+        webhooks: Some(vec![sidecar_webhook()]),
+    };
+    let port = ServicePort {
+        name: some("webhook"),
+        port: 443,
+        target_port: Some(named_port("webhook")),
+        ..Default::default()
+    };
+    let service = Service {
+        metadata: metadata(Some(NAMESPACE), webhook::NAME),
+        spec: Some(ServiceSpec {
+            selector: Some(own_labels()),
+            ports: Some(vec![port]),
+            ..Default::default()
+        }),
+        status: None,
+    };
+    [to_json(&configuration), to_json(&service)]
+}
 
-    /// Adds a role and binds it to the operator. Without a namespace, the role is cluster-scoped.
-    fn grant(&mut self, namespace: Option<&str>, name: &str, rules: &Value) {
-        const API: &str = "rbac.authorization.k8s.io/v1";
-        let kind = if namespace.is_some() { "Role" } else { "ClusterRole" };
-        self.add(API, kind, namespace, name, json!({"rules": rules}));
-        let binding = json!({
-            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name},
-            "subjects": [{"kind": "ServiceAccount", "name": MANAGER, "namespace": NAMESPACE}],
-        });
-        self.add(API, &format!("{kind}Binding"), namespace, name, binding);
+/// Returns a role and its binding to the operator. Without a namespace, they are cluster-scoped.
+fn grant(namespace: Option<&str>, name: &str, rules: Vec<PolicyRule>) -> [Value; 2] {
+    let metadata = metadata(namespace, name);
+    let role = |kind: &str| RoleRef {
+        api_group: "rbac.authorization.k8s.io".into(),
+        kind: kind.into(),
+        name: name.into(),
+    };
+    let subjects = Some(vec![Subject {
+        api_group: None,
+        kind: "ServiceAccount".into(),
+        name: MANAGER.into(),
+        namespace: some(NAMESPACE),
+    }]);
+    match namespace {
+        Some(_) => [
+            to_json(&Role { metadata: metadata.clone(), rules: Some(rules) }),
+            to_json(&RoleBinding { metadata, role_ref: role("Role"), subjects }),
+        ],
+        None => [
+            to_json(&ClusterRole {
+                metadata: metadata.clone(),
+                rules: Some(rules),
+                aggregation_rule: None,
+            }),
+            to_json(&ClusterRoleBinding { metadata, role_ref: role("ClusterRole"), subjects }),
+        ],
     }
 }
 
@@ -85,76 +144,64 @@ pub fn objects(
     only: Option<&str>,
     trusted: &str,
 ) -> Result<Vec<Value>, serde_json::Error> {
-    let labels = json!({"app.kubernetes.io/name": MANAGER});
-    let definitions = crds::all().iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
-    let mut objects = Objects { labels: labels.clone(), all: definitions };
-    objects.add("v1", "Namespace", None, NAMESPACE, json!({}));
-    objects.add("v1", "ServiceAccount", Some(NAMESPACE), MANAGER, json!({}));
-    match only {
-        Some(namespace) => objects.grant(Some(namespace), MANAGER, &rules()),
-        None => {
-            let all = [rules(), cluster_rules()]
-                .iter()
-                .filter_map(Value::as_array)
-                .flatten()
-                .cloned()
-                .collect();
-            objects.grant(None, MANAGER, &Value::Array(all));
-        }
-    }
-    objects.grant(Some(NAMESPACE), &format!("{MANAGER}-lease"), &lease_rules());
-    objects.grant(Some("kube-system"), MANAGER, &core_dns_rules());
+    let mut all: Vec<_> = crds::all().iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
+    all.push(to_json(&Namespace { metadata: metadata(None, NAMESPACE), ..Default::default() }));
+    let account = metadata(Some(NAMESPACE), MANAGER);
+    all.push(to_json(&ServiceAccount { metadata: account, ..Default::default() }));
+    let rules = if only.is_some() { rules() } else { [rules(), cluster_rules()].concat() };
+    all.extend(grant(only, MANAGER, rules));
+    all.extend(grant(Some(NAMESPACE), &format!("{MANAGER}-lease"), lease_rules()));
+    all.extend(grant(Some("kube-system"), MANAGER, core_dns_rules()));
     if only.is_none() {
-        objects.add_webhook();
+        all.extend(webhook_objects());
     }
-    objects.all.extend(authors::objects(MANAGER));
-    let spec = deployment_spec(image, only, trusted, &labels);
-    objects.add("apps/v1", "Deployment", Some(NAMESPACE), MANAGER, json!({"spec": spec}));
-    Ok(objects.all)
+    all.extend(authors::objects(MANAGER));
+    all.push(to_json(&deployment(image, only, trusted)));
+    Ok(all)
 }
 
-fn deployment_spec(image: &str, only: Option<&str>, trusted: &str, labels: &Value) -> Value {
-    let mut command = vec![
-        "/bin/consul-operator".to_owned(),
-        "run".to_owned(),
-        format!("--trusted-namespaces={trusted}"),
-    ];
+fn deployment(image: &str, only: Option<&str>, trusted: &str) -> Deployment {
+    let mut command =
+        strings(&["/bin/consul-operator", "run", &format!("--trusted-namespaces={trusted}")]);
     command.extend(only.map(|namespace| format!("--namespace={namespace}")));
-    let container = json!({
-        "name": "operator",
-        "image": image,
-        "imagePullPolicy": "IfNotPresent",
-        "command": command,
-        "env": [
-            {"name": "CONCORD_IMAGE", "value": image},
-            {"name": "POD_NAMESPACE", "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}},
-        ],
-        "ports": [{"name": "health", "containerPort": 8080}, {"name": "webhook", "containerPort": webhook::PORT}],
-        "livenessProbe": {"httpGet": {"path": "/healthz", "port": "health"}},
-        "readinessProbe": {"httpGet": {"path": "/healthz", "port": "health"}, "periodSeconds": 2},
-        "resources": {"requests": {"cpu": "50m", "memory": "32Mi"}, "limits": {"memory": "256Mi"}},
-        "securityContext": {
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-        },
-    });
-    json!({
-        // One replica is active, the other one on standby.
-        "replicas": 2,
-        "selector": {"matchLabels": labels},
-        "template": {
-            "metadata": {"labels": labels},
-            "spec": {
-                "serviceAccountName": MANAGER,
-                "securityContext": {
-                    "runAsNonRoot": true,
-                    "runAsUser": USER,
-                    "runAsGroup": USER,
-                    "seccompProfile": {"type": "RuntimeDefault"},
-                },
-                "containers": [container],
-            },
-        },
-    })
+    let health = http_probe("/healthz", named_port("health"));
+    let container = Container {
+        name: "operator".into(),
+        image: some(image),
+        image_pull_policy: some("IfNotPresent"),
+        command: Some(command),
+        env: Some(vec![
+            env("CONCORD_IMAGE", image),
+            env_from_field("POD_NAMESPACE", "metadata.namespace"),
+        ]),
+        ports: Some(vec![
+            container_port("health", 8080, None),
+            container_port("webhook", webhook::PORT, None),
+        ]),
+        liveness_probe: Some(health.clone()),
+        readiness_probe: Some(Probe { period_seconds: Some(2), ..health }),
+        resources: some(Resources::new("50m", "32Mi", "256Mi")),
+        security_context: Some(unprivileged()),
+        ..Default::default()
+    };
+    let template = PodTemplateSpec {
+        metadata: Some(ObjectMeta { labels: Some(own_labels()), ..Default::default() }),
+        spec: Some(PodSpec {
+            service_account_name: some(MANAGER),
+            security_context: Some(non_root_pod()),
+            containers: vec![container],
+            ..Default::default()
+        }),
+    };
+    Deployment {
+        metadata: metadata(Some(NAMESPACE), MANAGER),
+        spec: Some(DeploymentSpec {
+            // One replica is active, the other one on standby.
+            replicas: Some(2),
+            selector: selector(own_labels()),
+            template,
+            ..Default::default()
+        }),
+        status: None,
+    }
 }

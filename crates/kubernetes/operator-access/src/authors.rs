@@ -1,8 +1,17 @@
 //! Roles for the users of the resources, and the admission policy that limits a resource to the
 //! permissions of its author.
 
+use k8s_openapi::api::admissionregistration::v1::{
+    MatchCondition, MatchResources, NamedRuleWithOperations, ValidatingAdmissionPolicy,
+    ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
+    ValidatingAdmissionPolicySpec, Validation,
+};
+use k8s_openapi::api::rbac::v1::ClusterRole;
 use operator_api::crds;
-use serde_json::{Value, json};
+use operator_api::objects::{Labels, labels, metadata, some, strings, to_json};
+use serde_json::Value;
+
+use crate::rules::rule;
 
 /// Resources whose spec becomes a pod.
 const WITH_PODS: [&str; 4] =
@@ -21,57 +30,82 @@ pub fn objects(prefix: &str) -> Vec<Value> {
     let mut resources: Vec<String> =
         crds::all().into_iter().map(|definition| definition.spec.names.plural).collect();
     let policy = format!("{prefix}-authors");
-    let admission = |kind: &str, spec: Value| json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind, "metadata": {"name": policy}, "spec": spec});
+    let binding = ValidatingAdmissionPolicyBindingSpec {
+        policy_name: some(&policy),
+        validation_actions: Some(strings(&["Deny"])),
+        ..Default::default()
+    };
     let mut objects = vec![
-        admission("ValidatingAdmissionPolicy", policy_spec(&resources)),
-        admission(
-            "ValidatingAdmissionPolicyBinding",
-            json!({"policyName": policy, "validationActions": ["Deny"]}),
-        ),
+        to_json(&ValidatingAdmissionPolicy {
+            metadata: metadata(&policy, Labels::new()),
+            spec: Some(policy_spec(&resources)),
+            status: None,
+        }),
+        to_json(&ValidatingAdmissionPolicyBinding {
+            metadata: metadata(&policy, Labels::new()),
+            spec: Some(binding),
+        }),
     ];
     // The status is left out: only the operator may write it.
     resources.push("consulclusters/scale".to_owned());
     let read = ["get", "list", "watch"];
     let write = [&read[..], &["create", "update", "patch", "delete", "deletecollection"]].concat();
     for (level, verbs) in [("view", &read[..]), ("edit", &write[..]), ("admin", &write[..])] {
-        let labels = json!({format!("rbac.authorization.k8s.io/aggregate-to-{level}"): "true"});
-        objects.push(json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1",
-            "kind": "ClusterRole",
-            "metadata": {"name": format!("{prefix}-{level}"), "labels": labels},
-            "rules": [{"apiGroups": ["concord.dev"], "resources": resources, "verbs": verbs}],
+        let label = format!("rbac.authorization.k8s.io/aggregate-to-{level}");
+        objects.push(to_json(&ClusterRole {
+            metadata: metadata(format!("{prefix}-{level}"), labels(&[(&label, "true")])),
+            rules: Some(vec![rule("concord.dev", &resources, verbs)]),
+            aggregation_rule: None,
         }));
     }
     objects
 }
 
-fn policy_spec(resources: &[String]) -> Value {
+fn policy_spec(resources: &[String]) -> ValidatingAdmissionPolicySpec {
     let may = |resource: &str| {
         format!("authorizer.group('').resource('{resource}').namespace(request.namespace)")
     };
-    let mut validations = vec![json!({
-        "expression": format!("!(request.resource.resource in {WITH_PODS:?}) || {}.check('create').allowed()", may("pods")),
-        "message": "this resource runs pods: its author needs the permission to create pods in the namespace",
-        "reason": "Forbidden",
-    })];
+    let require = |expression: String, message: &str| Validation {
+        expression,
+        message: some(message),
+        message_expression: None,
+        reason: some("Forbidden"),
+    };
+    let mut validations = vec![require(
+        format!(
+            "!(request.resource.resource in {WITH_PODS:?}) || {}.check('create').allowed()",
+            may("pods")
+        ),
+        "this resource runs pods: its author needs the permission to create pods in the namespace",
+    )];
     for (outer, inner, resource) in REFERENCES {
         let (outer, field) = (format!("object.spec.{outer}"), format!("spec.{outer}.{inner}"));
         let is_allowed =
             format!("{}.name(object.{field}.name).check('get').allowed()", may(resource));
-        validations.push(json!({
-            "expression": format!("!has({outer}) || !has(object.{field}) || {is_allowed}"),
-            "message": format!("{field} names an object that you may not read: its author needs the permission to get it"),
-            "reason": "Forbidden",
-        }));
+        validations.push(require(
+            format!("!has({outer}) || !has(object.{field}) || {is_allowed}"),
+            &format!("{field} names an object that you may not read: its author needs the permission to get it"),
+        ));
     }
-    let rule = json!({
-        "apiGroups": ["concord.dev"], "apiVersions": ["*"], "operations": ["CREATE", "UPDATE"], "resources": resources,
-    });
-    json!({
-        "failurePolicy": "Fail",
-        "matchConstraints": {"resourceRules": [rule]},
+    let writes = NamedRuleWithOperations {
+        api_groups: Some(strings(&["concord.dev"])),
+        api_versions: Some(strings(&["*"])),
+        operations: Some(strings(&["CREATE", "UPDATE"])),
+        resources: Some(resources.to_vec()),
+        ..Default::default()
+    };
+    ValidatingAdmissionPolicySpec {
+        failure_policy: some("Fail"),
+        match_constraints: Some(MatchResources {
+            resource_rules: Some(vec![writes]),
+            ..Default::default()
+        }),
         // Finalizers, labels and owners can be changed without these permissions.
-        "matchConditions": [{"name": "changes-spec", "expression": "oldObject == null || object.spec != oldObject.spec"}],
-        "validations": validations,
-    })
+        match_conditions: Some(vec![MatchCondition {
+            name: "changes-spec".into(),
+            expression: "oldObject == null || object.spec != oldObject.spec".into(),
+        }]),
+        validations: Some(validations),
+        ..Default::default()
+    }
 }

@@ -1,8 +1,9 @@
 //! Permissions of the operator, as RBAC rules.
 
+use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt;
 use operator_api::crds;
-use serde_json::{Value, json};
+use operator_api::objects::strings;
 
 /// Name of the Lease for the leader election.
 pub const LEASE: &str = "concord-operator";
@@ -11,107 +12,119 @@ pub const WEBHOOK: &str = "concord-sidecar-injector";
 
 /// Returns the operator's permissions on objects of clusters, in all namespaces or in the only one
 /// it watches.
-pub fn rules() -> Value {
-    let write = json!(["get", "list", "watch", "create", "patch", "delete"]);
+pub fn rules() -> Vec<PolicyRule> {
+    let write = ["get", "list", "watch", "create", "patch", "delete"];
     // Objects that are only accessed by name.
-    let keep = json!(["get", "create", "patch", "delete"]);
-    let mut rules = json!([
-        {"apiGroups": ["concord.dev"], "resources": ["consulclusters"], "verbs": ["get", "list", "watch", "patch"]},
-        {"apiGroups": ["concord.dev"], "resources": ["consulclusters/status"], "verbs": ["patch"]},
-        {"apiGroups": ["concord.dev"], "resources": ["consulclusters/finalizers"], "verbs": ["update"]},
-        {"apiGroups": ["apps"], "resources": ["statefulsets", "daemonsets"], "verbs": write},
-        {"apiGroups": [""], "resources": ["services", "configmaps", "serviceaccounts"], "verbs": write},
+    let by_name = ["get", "create", "patch", "delete"];
+    let mut rules = vec![
+        rule("concord.dev", &["consulclusters"], &["get", "list", "watch", "patch"]),
+        rule("concord.dev", &["consulclusters/status"], &["patch"]),
+        rule("concord.dev", &["consulclusters/finalizers"], &["update"]),
+        rule("apps", &["statefulsets", "daemonsets"], &write),
+        rule("", &["services", "configmaps", "serviceaccounts"], &write),
         // Keys, certificates and tokens. They are never listed.
-        {"apiGroups": [""], "resources": ["secrets"], "verbs": keep},
-        {"apiGroups": ["policy"], "resources": ["poddisruptionbudgets"], "verbs": write},
-        {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list", "watch", "delete"]},
+        rule("", &["secrets"], &by_name),
+        rule("policy", &["poddisruptionbudgets"], &write),
+        rule("", &["pods"], &["get", "list", "watch", "delete"]),
         // Volumes are resized, and those of removed or lost servers are deleted.
-        {"apiGroups": [""], "resources": ["persistentvolumeclaims"], "verbs": ["get", "list", "patch", "delete"]},
-        {"apiGroups": ["events.k8s.io"], "resources": ["events"], "verbs": ["create", "patch"]},
+        rule("", &["persistentvolumeclaims"], &["get", "list", "patch", "delete"]),
+        rule("events.k8s.io", &["events"], &["create", "patch"]),
         // Events explain why a pod is missing.
-        {"apiGroups": [""], "resources": ["events"], "verbs": ["list"]},
+        rule("", &["events"], &["list"]),
         // Only used if these kinds are installed.
-        {"apiGroups": ["monitoring.coreos.com"], "resources": ["servicemonitors", "prometheusrules"], "verbs": keep},
-        {"apiGroups": ["cert-manager.io"], "resources": ["certificates"], "verbs": keep},
-    ]);
-    if let Some(rules) = rules.as_array_mut() {
-        rules.extend(other_resources());
-    }
+        rule("monitoring.coreos.com", &["servicemonitors", "prometheusrules"], &by_name),
+        rule("cert-manager.io", &["certificates"], &by_name),
+    ];
+    rules.extend(other_resources());
     rules
 }
 
 /// Returns the operator's permissions on cluster-scoped objects. They are optional if it only
 /// watches one namespace.
-pub fn cluster_rules() -> Value {
+pub fn cluster_rules() -> Vec<PolicyRule> {
     let names: Vec<String> = crds::all().iter().map(ResourceExt::name_any).collect();
-    json!([
+    vec![
         // To find out whether the node of a lost volume still exists.
-        {"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]},
+        rule("", &["nodes"], &["get"]),
         // To update the operator's own definitions. RBAC cannot restrict `create` to names.
-        {"apiGroups": ["apiextensions.k8s.io"], "resources": ["customresourcedefinitions"], "verbs": ["create"]},
-        {
-            "apiGroups": ["apiextensions.k8s.io"],
-            "resources": ["customresourcedefinitions"],
-            "resourceNames": names,
-            "verbs": ["get", "list", "watch", "patch"],
-        },
+        rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["create"]),
+        only_for(
+            &names,
+            rule(
+                "apiextensions.k8s.io",
+                &["customresourcedefinitions"],
+                &["get", "list", "watch", "patch"],
+            ),
+        ),
         // To keep the CA of the webhook that adds Envoy to pods.
-        {
-            "apiGroups": ["admissionregistration.k8s.io"],
-            "resources": ["mutatingwebhookconfigurations"],
-            "resourceNames": [WEBHOOK],
-            "verbs": ["get", "patch"],
-        },
-    ])
+        only_for(
+            &[WEBHOOK],
+            rule(
+                "admissionregistration.k8s.io",
+                &["mutatingwebhookconfigurations"],
+                &["get", "patch"],
+            ),
+        ),
+    ]
 }
 
 /// Returns the operator's permissions in its own namespace, for the Lease of the leader election.
-pub fn lease_rules() -> Value {
-    json!([
-        {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["create"]},
-        {
-            "apiGroups": ["coordination.k8s.io"],
-            "resources": ["leases"],
-            "resourceNames": [LEASE],
-            "verbs": ["get", "update"],
-        },
-    ])
+pub fn lease_rules() -> Vec<PolicyRule> {
+    vec![
+        rule("coordination.k8s.io", &["leases"], &["create"]),
+        only_for(&[LEASE], rule("coordination.k8s.io", &["leases"], &["get", "update"])),
+    ]
 }
 
 /// Returns the permissions to remove finalizers after the operator was uninstalled.
-pub fn release_rules() -> Value {
+pub fn release_rules() -> Vec<PolicyRule> {
     let names: Vec<String> =
         crds::all().into_iter().map(|definition| definition.spec.names.plural).collect();
-    json!([{"apiGroups": ["concord.dev"], "resources": names, "verbs": ["list", "patch"]}])
+    vec![rule("concord.dev", &names, &["list", "patch"])]
 }
 
 /// Returns the operator's permissions on CoreDNS's ConfigMap in `kube-system`.
-pub fn core_dns_rules() -> Value {
-    json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["coredns"], "verbs": ["get", "update"]}])
+pub fn core_dns_rules() -> Vec<PolicyRule> {
+    vec![only_for(&["coredns"], rule("", &["configmaps"], &["get", "update"]))]
 }
 
 /// Returns the permissions that the controllers of the other resources need in addition to those
 /// for clusters.
-fn other_resources() -> Vec<Value> {
+fn other_resources() -> Vec<PolicyRule> {
     let names: Vec<String> =
         crds::other_definitions().into_iter().map(|crd| crd.spec.names.plural).collect();
     let with = |part: &str| names.iter().map(|name| format!("{name}/{part}")).collect::<Vec<_>>();
     vec![
-        json!({"apiGroups": ["concord.dev"], "resources": names, "verbs": ["get", "list", "watch", "patch"]}),
-        json!({"apiGroups": ["concord.dev"], "resources": with("status"), "verbs": ["patch"]}),
-        json!({"apiGroups": ["concord.dev"], "resources": with("finalizers"), "verbs": ["update"]}),
+        rule("concord.dev", &names, &["get", "list", "watch", "patch"]),
+        rule("concord.dev", &with("status"), &["patch"]),
+        rule("concord.dev", &with("finalizers"), &["update"]),
         // A schedule creates and deletes backups; an operation can delete itself when it expires.
-        json!({"apiGroups": ["concord.dev"], "resources": ["consulbackups"], "verbs": ["create", "delete"]}),
-        json!({"apiGroups": ["concord.dev"], "resources": ["consuloperations"], "verbs": ["delete"]}),
+        rule("concord.dev", &["consulbackups"], &["create", "delete"]),
+        rule("concord.dev", &["consuloperations"], &["delete"]),
         // Pods that save and restore.
-        json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["create"]}),
-        json!({
-            "apiGroups": ["discovery.k8s.io"],
-            "resources": ["endpointslices"],
-            "verbs": ["get", "list", "watch", "create", "patch", "delete"],
-        }),
+        rule("", &["pods"], &["create"]),
+        rule(
+            "discovery.k8s.io",
+            &["endpointslices"],
+            &["get", "list", "watch", "create", "patch", "delete"],
+        ),
         // The UID of the namespace identifies this Kubernetes cluster in Consul's catalog, and
         // labels say which namespaces take part in the mesh.
-        json!({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get", "list", "watch"]}),
+        rule("", &["namespaces"], &["get", "list", "watch"]),
     ]
+}
+
+/// Returns a rule that allows verbs on resources of one API group.
+pub(crate) fn rule(group: &str, resources: &[impl AsRef<str>], verbs: &[&str]) -> PolicyRule {
+    PolicyRule {
+        api_groups: Some(strings(&[group])),
+        resources: Some(strings(resources)),
+        verbs: strings(verbs),
+        ..Default::default()
+    }
+}
+
+/// Restricts a rule to the objects with these names.
+fn only_for(names: &[impl AsRef<str>], rule: PolicyRule) -> PolicyRule {
+    PolicyRule { resource_names: Some(strings(names)), ..rule }
 }
