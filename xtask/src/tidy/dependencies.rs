@@ -223,7 +223,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sidecar-injector",
         ],
     ),
-    ("sidecar-injector", &["client", "kubernetes-catalog", "model"]),
+    ("sidecar-injector", &["client", "kubernetes-catalog", "model", "operator-api"]),
     ("consul-objects", &["client", "model", "operator-api"]),
     ("operator-access", &["operator-api"]),
     ("kubectl-plugin", &["config", "model", "operator-api"]),

@@ -1,10 +1,21 @@
 //! The containers of a pod with Envoy. Pure.
 
-use k8s_openapi::api::core::v1::Pod;
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{
+    Container, Pod, Probe, SecretVolumeSource, SecurityContext, Volume,
+};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
 use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
 use kubernetes_catalog::identity::requested;
 use kubernetes_catalog::pods::{NODE, proxy_id};
+use operator_api::names::USER;
+use operator_api::objects::{
+    default_seccomp, empty_dir, env, env_from_field, http_probe, mount, read_only_mount, some,
+    strings, to_json, unprivileged, volume,
+};
+use operator_api::{Quantity, Resources};
 use serde_json::{Value as Json, json};
 
 use crate::tokens;
@@ -22,9 +33,7 @@ const PORT_READY: u16 = 21_000;
 /// Longest time for the operator to register the pod.
 const REGISTERED_MAX: &str = "5m";
 /// Longest time in seconds for Envoy to get its configuration. Kubernetes restarts it afterwards.
-const STARTED_MAX: u32 = 300;
-/// User of the containers.
-const USER: i64 = 65_532;
+const STARTED_MAX: i32 = 300;
 /// Annotation of consul-k8s that has no effect there either.
 const PROTOCOL: &str = "consul.hashicorp.com/connect-service-protocol";
 
@@ -54,19 +63,18 @@ pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Res
     let pod: Pod = serde_json::from_value(object.clone())
         .map_err(|error| format!("cannot read the pod: {error}"))?;
     check(&pod)?;
-    let mut init = vec![bootstrap(settings), envoy(settings)];
-    for container in &mut init {
-        set_resources(container, &pod);
-    }
+    // The containers and volumes of the pod stay JSON, which keeps the fields of newer versions.
+    let mut init = vec![to_json(&bootstrap(&pod, settings)), to_json(&envoy(&pod, settings))];
     init.extend(object["spec"]["initContainers"].as_array().into_iter().flatten().cloned());
     let mut volumes = object["spec"]["volumes"].as_array().cloned().unwrap_or_default();
     // The configuration may contain a token.
-    volumes.push(json!({"name": VOLUME, "emptyDir": {"medium": "Memory"}}));
+    volumes.push(to_json(&empty_dir(VOLUME, Some("Memory"))));
     let mut annotations = object["metadata"]["annotations"].clone();
     annotations[RUNS_ENVOY.0] = RUNS_ENVOY.1.into();
     if settings.has_acl {
         let secret = format!("concord-envoy-{id}");
-        volumes.push(json!({"name": TOKEN_VOLUME, "secret": {"secretName": secret}}));
+        let source = SecretVolumeSource { secret_name: some(&secret), ..Default::default() };
+        volumes.push(to_json(&Volume { secret: Some(source), ..volume(TOKEN_VOLUME) }));
         annotations[tokens::SECRET] = secret.into();
     }
     // `add` replaces a field that exists.
@@ -77,16 +85,19 @@ pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Res
     ]))
 }
 
-/// Applies the pod's annotations for resources. Quotas require limits for all containers.
-fn set_resources(container: &mut Json, pod: &Pod) {
+/// Returns the default requests, changed by the pod's annotations. Quotas require limits for all
+/// containers.
+fn resources(pod: &Pod, memory: &str) -> Resources {
+    let mut requests = Resources::new("10m", memory, "").requests;
+    let mut limits = BTreeMap::new();
     // Limits come first: they remove the default request, which can be higher.
-    for (annotation, field, resource) in RESOURCES.iter().rev() {
-        let Some(quantity) = pod.annotations().get(*annotation) else { continue };
-        if let Some(requests) = container["resources"]["requests"].as_object_mut() {
-            requests.remove(*resource);
-        }
-        container["resources"][*field][*resource] = quantity.as_str().into();
+    for (annotation, field, resource) in RESOURCES.into_iter().rev() {
+        let Some(quantity) = pod.annotations().get(annotation) else { continue };
+        requests.remove(resource);
+        let values = if field == "limits" { &mut limits } else { &mut requests };
+        values.insert(resource.to_owned(), Quantity(quantity.clone()));
     }
+    Resources { requests, limits }
 }
 
 fn check(pod: &Pod) -> Result<(), String> {
@@ -119,79 +130,76 @@ fn check(pod: &Pod) -> Result<(), String> {
 }
 
 /// Returns the container that writes Envoy's configuration once the pod is registered.
-fn bootstrap(settings: &InjectorSettings) -> Json {
-    let mut container = container("envoy-bootstrap", &settings.agent_image, settings);
-    container["args"] = json!([
+fn bootstrap(pod: &Pod, settings: &InjectorSettings) -> Container {
+    let mut arguments = strings(&[
         "connect",
         "envoy",
         "-bootstrap",
-        format!("-output={DIR}/bootstrap.json"),
-        format!("-node-name={NODE}"),
-        format!("-proxy-id={}", proxy_id("$(POD_UID)")),
-        format!("-wait={REGISTERED_MAX}"),
+        &format!("-output={DIR}/bootstrap.json"),
+        &format!("-node-name={NODE}"),
+        &format!("-proxy-id={}", proxy_id("$(POD_UID)")),
+        &format!("-wait={REGISTERED_MAX}"),
         "-envoy-ready-bind-address=$(POD_IP)",
-        format!("-envoy-ready-bind-port={PORT_READY}"),
+        &format!("-envoy-ready-bind-port={PORT_READY}"),
     ]);
-    let field = |name: &str, path: &str| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}});
-    container["env"] = json!([
-        field("POD_UID", "metadata.uid"),
-        field("POD_IP", "status.podIP"),
-        {"name": "CONSUL_HTTP_ADDR", "value": settings.agent},
-        {"name": "CONSUL_GRPC_ADDR", "value": settings.agent_grpc},
-    ]);
-    container["resources"] = json!({"requests": {"cpu": "10m", "memory": "16Mi"}});
+    let mut mounts = vec![mount(VOLUME, DIR)];
     if settings.has_acl {
-        let mount = json!({"name": TOKEN_VOLUME, "mountPath": TOKEN_DIR, "readOnly": true});
-        container["volumeMounts"]
-            .as_array_mut()
-            .into_iter()
-            .for_each(|mounts| mounts.push(mount.clone()));
-        let flag = format!("-token-file={TOKEN_DIR}/{}", tokens::KEY);
-        container["args"]
-            .as_array_mut()
-            .into_iter()
-            .for_each(|arguments| arguments.push(flag.clone().into()));
+        mounts.push(read_only_mount(TOKEN_VOLUME, TOKEN_DIR));
+        arguments.push(format!("-token-file={TOKEN_DIR}/{}", tokens::KEY));
     }
-    container
+    Container {
+        args: Some(arguments),
+        env: Some(vec![
+            env_from_field("POD_UID", "metadata.uid"),
+            env_from_field("POD_IP", "status.podIP"),
+            env("CONSUL_HTTP_ADDR", &settings.agent),
+            env("CONSUL_GRPC_ADDR", &settings.agent_grpc),
+        ]),
+        volume_mounts: Some(mounts),
+        resources: some(resources(pod, "16Mi")),
+        ..container("envoy-bootstrap", &settings.agent_image, settings)
+    }
 }
 
-fn envoy(settings: &InjectorSettings) -> Json {
-    let mut container = container(ENVOY, &settings.envoy_image, settings);
-    container["args"] = json!([
-        "--config-path",
-        format!("{DIR}/bootstrap.json"),
-        "--disable-hot-restart",
-        "--concurrency",
-        "2",
-        "--log-level",
-        "warning",
-    ]);
-    // It starts before the application and ends after it.
-    container["restartPolicy"] = "Always".into();
-    container["startupProbe"] = json!({
-        "httpGet": {"path": "/ready", "port": PORT_READY}, "periodSeconds": 1, "failureThreshold": STARTED_MAX,
-    });
-    container["resources"] = json!({"requests": {"cpu": "10m", "memory": "64Mi"}});
-    container
+fn envoy(pod: &Pod, settings: &InjectorSettings) -> Container {
+    Container {
+        args: Some(strings(&[
+            "--config-path",
+            &format!("{DIR}/bootstrap.json"),
+            "--disable-hot-restart",
+            "--concurrency",
+            "2",
+            "--log-level",
+            "warning",
+        ])),
+        // It starts before the application and ends after it.
+        restart_policy: some("Always"),
+        startup_probe: Some(Probe {
+            period_seconds: Some(1),
+            failure_threshold: Some(STARTED_MAX),
+            ..http_probe("/ready", IntOrString::Int(PORT_READY.into()))
+        }),
+        volume_mounts: Some(vec![mount(VOLUME, DIR)]),
+        resources: some(resources(pod, "64Mi")),
+        ..container(ENVOY, &settings.envoy_image, settings)
+    }
 }
 
-fn container(name: &str, image: &str, settings: &InjectorSettings) -> Json {
-    json!({
-        "name": name,
-        "image": image,
-        "imagePullPolicy": settings.pull_policy,
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        "volumeMounts": [{"name": VOLUME, "mountPath": DIR}],
-        "securityContext": {
-            "runAsNonRoot": true,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-    })
+fn container(name: &str, image: &str, settings: &InjectorSettings) -> Container {
+    Container {
+        name: name.into(),
+        image: some(image),
+        image_pull_policy: some(&settings.pull_policy),
+        termination_message_policy: some("FallbackToLogsOnError"),
+        security_context: Some(SecurityContext {
+            run_as_non_root: Some(true),
+            run_as_user: Some(USER),
+            run_as_group: Some(USER),
+            seccomp_profile: Some(default_seccomp()),
+            ..unprivileged()
+        }),
+        ..Default::default()
+    }
 }
 
 #[cfg(test)]
@@ -257,17 +265,6 @@ mod tests {
         let expected =
             json!({"requests": {"cpu": "50m"}, "limits": {"cpu": "1", "memory": "32Mi"}});
         assert_eq!(patch[2]["value"][1]["resources"], expected);
-    }
-
-    /// Checks that each field exists in the typed object, which would silently drop a misspelled
-    /// one.
-    #[test]
-    fn kubernetes_knows_every_field() {
-        for built in [bootstrap(&settings()), envoy(&settings())] {
-            let typed: k8s_openapi::api::core::v1::Container =
-                serde_json::from_value(built.clone()).expect("a container");
-            assert_eq!(serde_json::to_value(typed).expect("JSON"), built);
-        }
     }
 
     #[test]

@@ -111,10 +111,10 @@ async fn create(
     let (name, namespace) = (&pod.annotations()[SECRET], pod.namespace().unwrap_or_default());
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
     let token = uuid::Uuid::new_v4().to_string();
-    let secret = json!({
-        "metadata": {"name": name, "ownerReferences": [pod.owner_ref(&())]}, "stringData": {KEY: token},
-    });
-    let secret: Secret = serde_json::from_value(secret).map_err(|error| error.to_string())?;
+    let mut secret =
+        Secret { string_data: Some([(KEY.to_owned(), token.clone())].into()), ..Secret::default() };
+    secret.metadata.name = Some(name.clone());
+    secret.metadata.owner_references = Some(vec![pod.owner_ref(&()).ok_or("the pod has no UID")?]);
     let token = match secrets.create(&PostParams::default(), &secret).await {
         Ok(_) => token,
         Err(kube::Error::Api(status)) if status.code == 409 => {
