@@ -21,7 +21,6 @@ use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registr
 use model::CheckServiceNode;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use operator_api::names::MANAGER;
-use serde_json::Value;
 use thiserror::Error;
 
 use super::watches::Watches;
@@ -277,7 +276,7 @@ async fn ensure_services(
     let (own_services, own_slices) = tokio::try_join!(services.list(&query), slices.list(&query))?;
     let mut retained = BTreeSet::new();
     for ServiceObjects { service, slices: parts } in created {
-        let name = text(service);
+        let name = service.name_any();
         let live = own_services.items.iter().find(|it| it.name_any() == name);
         // Names that differ only in their case have the same Service.
         if retained.contains(&name) || live.is_none() && services.get_opt(&name).await?.is_some() {
@@ -286,9 +285,9 @@ async fn ensure_services(
         }
         ensure(&services, &resources.applied, sync, service, live).await?;
         for slice in parts {
-            let live = own_slices.items.iter().find(|it| it.name_any() == text(slice));
+            let live = own_slices.items.iter().find(|it| it.name_any() == slice.name_any());
             ensure(&slices, &resources.applied, sync, slice, live).await?;
-            retained.insert(text(slice));
+            retained.insert(slice.name_any());
         }
         retained.insert(name);
     }
@@ -305,28 +304,26 @@ async fn ensure_services(
     Ok(())
 }
 
-fn text(object: &Value) -> String {
-    object["metadata"]["name"].as_str().unwrap_or_default().to_owned()
-}
-
 /// Applies an object if it is not up to date.
 async fn ensure<K>(
     api: &Api<K>,
     applied: &Applied,
     sync: &ConsulCatalogSync,
-    desired: &Value,
+    desired: &K,
     live: Option<&K>,
 ) -> kube::Result<()>
 where
-    K: serde::Serialize + serde::de::DeserializeOwned + Clone + std::fmt::Debug,
+    K: kube::Resource + serde::Serialize + serde::de::DeserializeOwned + Clone + std::fmt::Debug,
 {
     let mut desired = desired.clone();
-    desired["metadata"]["ownerReferences"] = serde_json::json!([sync.controller_owner_ref(&())]);
+    desired.meta_mut().owner_references = sync.controller_owner_ref(&()).map(|owner| vec![owner]);
+    let name = desired.name_any();
+    let desired = operator_api::objects::to_json(&desired);
     if live.is_some_and(|live| applied.is_current(&desired, live)) {
         return Ok(());
     }
     let params = PatchParams::apply(MANAGER).force();
-    let returned = api.patch(&text(&desired), &params, &Patch::Apply(&desired)).await?;
+    let returned = api.patch(&name, &params, &Patch::Apply(&desired)).await?;
     applied.note(&desired, &returned);
     Ok(())
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use model::{CheckServiceNode, Status};
 use operator_api::catalog_sync::ToKubernetes;
 use operator_api::names::MANAGER;
-use serde_json::{Value, json};
+use operator_api::objects::{labels, metadata, some};
 
 /// Label of the created objects with the name of the ConsulCatalogSync.
 pub const SYNC: &str = "concord.dev/catalog-sync";
@@ -33,9 +35,9 @@ pub fn chosen<'a>(listed: impl Iterator<Item = &'a String>, options: &ToKubernet
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceObjects {
     /// The Service.
-    pub service: Value,
+    pub service: Service,
     /// Its EndpointSlices.
-    pub slices: Vec<Value>,
+    pub slices: Vec<EndpointSlice>,
 }
 
 /// Returns the objects for a service; `Ok(None)` if the service originates from Kubernetes.
@@ -64,62 +66,67 @@ pub fn objects(
     if !is_label(&own) {
         return Err(format!("{name}: {own:?} cannot be the name of a Service"));
     }
-    let mut groups: BTreeMap<(bool, i64), Vec<(IpAddr, bool)>> = BTreeMap::new();
+    let mut groups: BTreeMap<(bool, u16), Vec<(IpAddr, bool)>> = BTreeMap::new();
     for row in rows {
         let address =
             if row.service.address.is_empty() { &row.node.address } else { &row.service.address };
         // EndpointSlices for proxies cannot contain host names, and a Service requires a port.
         if let Ok(address) = address.parse::<IpAddr>()
-            && (1..=65535).contains(&row.service.port)
+            && let Ok(port @ 1..) = u16::try_from(row.service.port)
         {
             let healthy =
                 row.checks.iter().all(|check| check.status.as_str() != Status::Critical.as_str());
-            groups
-                .entry((address.is_ipv6(), row.service.port))
-                .or_default()
-                .push((address, healthy));
+            groups.entry((address.is_ipv6(), port)).or_default().push((address, healthy));
         }
     }
     let Some(port) = groups.keys().map(|(_, port)| *port).min() else {
         return Err(format!("{name}: no instance has both an IP address and a port"));
     };
-    let labels = |more: Value| {
-        let mut labels = json!({"app.kubernetes.io/managed-by": MANAGER, SYNC: sync});
-        for (key, value) in more.as_object().into_iter().flatten() {
-            labels[key] = value.clone();
-        }
-        labels
-    };
+    let owner = [("app.kubernetes.io/managed-by", MANAGER), (SYNC, sync)];
+    let of_slices = [
+        ("kubernetes.io/service-name", &*own),
+        ("endpointslice.kubernetes.io/managed-by", MANAGER),
+    ];
     let mut slices = Vec::new();
     for ((is_v6, port), mut endpoints) in groups {
         endpoints.sort_unstable();
         endpoints.dedup_by_key(|(address, _)| *address);
         for (number, part) in endpoints.chunks(ENDPOINTS_MAX).enumerate() {
             let family = if is_v6 { "IPv6" } else { "IPv4" };
-            let endpoint = |(address, ready): &(IpAddr, bool)| json!({"addresses": [address.to_string()], "conditions": {"ready": ready}});
-            slices.push(json!({
-                "apiVersion": "discovery.k8s.io/v1",
-                "kind": "EndpointSlice",
-                "metadata": {
-                    "name": format!("{own}-{}-{port}-{number}", family.to_lowercase()),
-                    "labels": labels(json!({
-                        "kubernetes.io/service-name": own,
-                        "endpointslice.kubernetes.io/managed-by": MANAGER,
-                    })),
-                },
-                "addressType": family,
-                "ports": [{"name": PORT, "port": port, "protocol": "TCP"}],
-                "endpoints": part.iter().map(endpoint).collect::<Vec<_>>(),
-            }));
+            let name = format!("{own}-{}-{port}-{number}", family.to_lowercase());
+            slices.push(EndpointSlice {
+                metadata: metadata(name, labels(&[owner, of_slices].concat())),
+                address_type: family.into(),
+                ports: Some(vec![EndpointPort {
+                    name: some(PORT),
+                    port: some(port),
+                    protocol: some("TCP"),
+                    app_protocol: None,
+                }]),
+                endpoints: part.iter().map(endpoint).collect(),
+            });
         }
     }
-    let service = json!({
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": {"name": own, "labels": labels(json!({}))},
-        "spec": {"ports": [{"name": PORT, "port": port, "protocol": "TCP"}]},
-    });
+    let port = ServicePort {
+        name: some(PORT),
+        port: port.into(),
+        protocol: some("TCP"),
+        ..Default::default()
+    };
+    let service = Service {
+        metadata: metadata(&own, labels(&owner)),
+        spec: Some(ServiceSpec { ports: Some(vec![port]), ..Default::default() }),
+        status: None,
+    };
     Ok(Some(ServiceObjects { service, slices }))
+}
+
+fn endpoint((address, is_ready): &(IpAddr, bool)) -> Endpoint {
+    Endpoint {
+        addresses: vec![address.to_string()],
+        conditions: Some(EndpointConditions { ready: Some(*is_ready), ..Default::default() }),
+        ..Default::default()
+    }
 }
 
 /// Reports whether Kubernetes accepts the name for a Service.
@@ -133,8 +140,7 @@ fn is_label(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::Service;
-    use k8s_openapi::api::discovery::v1::EndpointSlice;
+    use serde_json::json;
 
     use super::*;
 
@@ -164,14 +170,9 @@ mod tests {
         ];
         let ServiceObjects { service, slices } =
             objects_for("db", &rows).expect("fine").expect("objects");
-        let typed: Service = serde_json::from_value(service).expect("a Service");
-        assert_eq!(typed.spec.and_then(|spec| spec.ports).expect("ports")[0].port, 5432);
+        assert_eq!(service.spec.and_then(|spec| spec.ports).expect("ports")[0].port, 5432);
         assert_eq!(slices.len(), 3);
-        for slice in &slices {
-            let typed: EndpointSlice =
-                serde_json::from_value(slice.clone()).expect("an EndpointSlice");
-            assert_eq!(serde_json::to_value(typed).expect("JSON")["endpoints"], slice["endpoints"]);
-        }
+        let slices = json!(slices);
         assert_eq!(slices[0]["endpoints"][1]["conditions"]["ready"], false);
         assert_eq!(slices[1]["endpoints"][0]["addresses"][0], "10.9.9.9");
     }
@@ -188,7 +189,7 @@ mod tests {
             assert!(objects_for(name, &rows).is_err(), "{name}");
         }
         let own = objects_for("Web", &rows).expect("fine").expect("objects").service;
-        assert_eq!(own["metadata"]["name"], "web");
+        assert_eq!(own.metadata.name.as_deref(), Some("web"));
         assert!(objects_for("db", &[row("db.example", 80, "passing", "")]).is_err());
     }
 
