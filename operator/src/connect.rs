@@ -10,8 +10,8 @@ use operator_api::names::{Names, PORT_HTTP};
 use thiserror::Error;
 use tokio::sync::OnceCell;
 
-/// Key of the token in its Secret.
-pub const TOKEN_KEY: &str = "token";
+pub use operator_api::cluster_ref::TOKEN_KEY;
+
 /// Timeout for responses of a server.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
 

@@ -13,7 +13,7 @@ const DEFAULT_PORT: u16 = 8503;
 pub struct Peering {
     /// Enable cluster peering.
     pub enabled: bool,
-    /// Addresses on which a server takes connections of other clusters; empty where it takes none.
+    /// Addresses on which a server accepts connections of other clusters; empty if it accepts none.
     pub addrs: Vec<SocketAddr>,
     /// The port was configured explicitly, so the agent must not start without it.
     pub is_port_given: bool,
@@ -22,7 +22,8 @@ pub struct Peering {
 /// Reads the peering settings. `has_mesh` is true if the Connect CA is enabled, which peers
 /// require.
 pub(crate) fn peering(reader: &mut Reader<'_>, client_addrs: &[IpAddr], has_mesh: bool) -> Peering {
-    let (enabled, is_port_given) = (reader.flag("peering.enabled"), reader.is_set(TLS_PORT));
+    let enabled = reader.flag("peering.enabled");
+    let is_port_given = reader.is_set(TLS_PORT);
     let port = if is_port_given { reader.port(TLS_PORT) } else { Some(DEFAULT_PORT) };
     let port = port.filter(|port| *port > 0 && enabled && has_mesh && reader.flag("server"));
     let addrs = listen_addresses(reader, TLS_ADDRESSES, port, client_addrs);

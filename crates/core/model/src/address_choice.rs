@@ -54,11 +54,11 @@ impl AddressChoice {
             .unwrap_or(&service.address)
     }
 
-    /// Returns the port of a service instance.
+    /// Returns the port of a service instance: that of its WAN address if it applies and has one.
     #[must_use]
     pub fn port(self, service: &NodeService) -> i64 {
-        let outside =
+        let wan =
             service.tagged_addresses.get(WAN_ADDRESS_TAG).filter(|it| self.is_wan && it.port != 0);
-        outside.map_or(service.port, |outside| outside.port)
+        wan.map_or(service.port, |wan| wan.port)
     }
 }

@@ -29,16 +29,16 @@ fn push(out: &mut String, char: char) {
         '\u{b}' => out.push_str("\\v"),
         ' '..='~' => out.push(char),
         '\0'..='\x7f' => push_hex(out, 'x', u32::from(char), 2),
-        // Rust escapes unprintable characters with braces, unlike Go; other characters do not
-        // change.
+        // Printable characters are those that Rust does not escape.
         _ if char.escape_debug().len() == 1 => out.push(char),
         '\u{80}'..='\u{ffff}' => push_hex(out, 'u', u32::from(char), 4),
         _ => push_hex(out, 'U', u32::from(char), 8),
     }
 }
 
+/// Appends an escape such as `\x7f`, where `kind` is the letter.
 fn push_hex(out: &mut String, kind: char, number: u32, digits: usize) {
-    write!(out, "\\{kind}{number:0digits$x}").expect("a text takes everything");
+    write!(out, "\\{kind}{number:0digits$x}").expect("writing to a string cannot fail");
 }
 
 #[cfg(test)]

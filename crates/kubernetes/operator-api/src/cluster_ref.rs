@@ -7,8 +7,8 @@ use crate::rules;
 
 /// Port of the HTTP API.
 pub const PORT_HTTP: u16 = 8500;
-/// Key of the management token in the Secret of a `ConsulCluster`.
-const TOKEN_KEY: &str = "token";
+/// Key of the token in the Secrets of a `ConsulCluster`.
+pub const TOKEN_KEY: &str = "token";
 
 /// Reference to a Consul cluster: a `ConsulCluster` in the same namespace, or the address of any
 /// other cluster.
@@ -85,7 +85,7 @@ impl ClusterRef {
         self.name.as_deref().or(self.address.as_deref()).unwrap_or_default()
     }
 
-    /// Address for pods of the namespace, which resolve the names of Services.
+    /// Returns the address for pods of the namespace, which resolve the names of Services.
     pub fn address_for_pods(&self, namespace: &str) -> String {
         match &self.name {
             Some(name) => format!("http://{name}.{namespace}.svc:{PORT_HTTP}"),
@@ -93,7 +93,8 @@ impl ClusterRef {
         }
     }
 
-    /// Returns the source of the token, and whether it is optional.
+    /// Returns the source of the token, and whether it is optional. The Secret of a `ConsulCluster`
+    /// is optional, because it only exists with ACLs.
     pub fn token_source(&self) -> Option<(SecretKey, bool)> {
         let own = self.token.clone().map(|key| (key, false));
         own.or_else(|| {

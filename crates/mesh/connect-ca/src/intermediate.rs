@@ -106,7 +106,7 @@ pub fn new_intermediate(primary: &PrimaryRoots) -> Result<(String, String), CaEr
 /// # Errors
 /// If the request is invalid or of another mesh, or if this is not the primary datacenter.
 pub fn check_intermediate(ca: &MeshCa, request: &str) -> Result<SubjectPublicKeyInfo, CaError> {
-    if !ca.intermediate_cert.is_empty() {
+    if ca.is_secondary() {
         return Err(CaError::Request(
             "only the primary datacenter signs the certificates of authorities".to_owned(),
         ));
@@ -141,12 +141,13 @@ pub fn sign_intermediate(
     name.push(DnType::CommonName, format!("sec-{short}.consul.ca.{}", domain_name(&ca.cluster_id)));
     let mut params = authority_params(&ca.cluster_id, name, id)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    // The number is positive and always has eight bytes.
     params.serial_number = Some(SerialNumber::from(serial >> 1 | 1 << 62));
     set_validity(&mut params, now - BACKDATE, now + VALIDITY);
     Ok(params.signed_by(&key, &issuer)?.pem())
 }
 
-/// Returns the command that replaces the authority of this datacenter: by the roots of the primary
+/// Returns the command that replaces the authority of this datacenter with the roots of the primary
 /// one, and a key with its certificate, both in PEM format. The key is empty if Vault has it.
 /// `given` is the configuration of this datacenter.
 #[must_use]
@@ -162,15 +163,17 @@ pub fn adopt(
     let mut ca = old
         .map(|ca| MeshCa::clone(ca))
         .unwrap_or_else(|| MeshCa { config: settings::with_defaults(given), ..MeshCa::default() });
-    let is_new = |root: &CaRoot| primary.roots.iter().all(|adopted| adopted.id != root.id);
-    if ca.intermediate_cert.is_empty() {
+    let is_not_adopted = |root: &CaRoot| primary.roots.iter().all(|adopted| adopted.id != root.id);
+    if !ca.is_secondary() {
         // Its own roots, from before it was a secondary datacenter.
-        for root in ca.roots.iter().filter(|root| is_new(root)) {
+        for root in ca.roots.iter().filter(|root| is_not_adopted(root)) {
             ca.rotated_out.entry(root.id.clone()).or_insert_with(|| seconds(now));
         }
     }
-    let retained =
-        ca.roots.iter().filter(|root| is_new(root) && ca.rotated_out.contains_key(&root.id));
+    let retained = ca
+        .roots
+        .iter()
+        .filter(|root| is_not_adopted(root) && ca.rotated_out.contains_key(&root.id));
     let retained = retained.map(|root| CaRoot { active: false, ..root.clone() });
     ca.roots = primary.roots.iter().cloned().chain(retained).collect();
     ca.rotated_out.retain(|id, _| primary.roots.iter().all(|root| root.id != *id));

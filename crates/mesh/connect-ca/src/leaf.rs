@@ -18,7 +18,10 @@ use x509_parser::prelude::FromDer;
 
 use super::external::{LeafNames, SignedLeaf};
 use super::settings::CaSettings;
-use super::{BACKDATE, CaError, Identity, colons, domain_name, keys, plain, rfc3339, set_validity};
+use super::{
+    BACKDATE, CaError, Identity, alphanumeric, domain_name, hex_with_colons, keys, rfc3339,
+    set_validity,
+};
 
 /// Maximum size of a CSR in bytes of PEM.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
@@ -164,8 +167,8 @@ impl SigningRequest {
         let (issuer, chain) = issuer(ca)?;
         let LeafNames { uri, others } = self.permitted_names(ca, signing)?;
         let common_name = match &self.identity {
-            Identity::Service { name, .. } => format!("{}.svc.default", plain(name)),
-            Identity::Agent { name, .. } => format!("{}.agnt", plain(name)),
+            Identity::Service { name, .. } => format!("{}.svc.default", alphanumeric(name)),
+            Identity::Agent { name, .. } => format!("{}.agnt", alphanumeric(name)),
         };
         let mut params = params(&format!("{common_name}.{}", domain_name(&ca.cluster_id)), &uri)?;
         params.subject_alt_names.extend(others);
@@ -208,7 +211,7 @@ impl SigningRequest {
     #[must_use]
     pub fn issued(&self, leaf: SignedLeaf, index: u64) -> IssuedCertificate {
         let mut issued = IssuedCertificate {
-            serial_number: colons(&leaf.serial),
+            serial_number: hex_with_colons(&leaf.serial),
             cert_pem: leaf.chain_pem,
             valid_after: rfc3339(leaf.validity.start),
             valid_before: rfc3339(leaf.validity.end),

@@ -110,7 +110,7 @@ pub fn first_state(
     let config = settings::with_defaults(given);
     let settings = CaSettings::read(&config)?;
     let mut ca = old.map(|ca| MeshCa::clone(ca)).unwrap_or_default();
-    if !ca.intermediate_cert.is_empty() {
+    if ca.is_secondary() {
         // It was a secondary datacenter, which cannot sign a root.
         (ca.private_key, ca.intermediate_cert, ca.vault_cert) = Default::default();
     }
@@ -136,7 +136,7 @@ pub fn change(view: &View, change: &CaChange, now: SystemTime) -> Result<Command
     }
     let (mut ca, settings) = reconfigured(old, change)?;
     let before = CaSettings::read(&old.config).unwrap_or_default();
-    if !old.intermediate_cert.is_empty() {
+    if old.is_secondary() {
         if !settings.private_key.is_empty() || !settings.root_cert.is_empty() {
             let text =
                 "the root belongs to the primary datacenter: change PrivateKey and RootCert there";
@@ -219,14 +219,16 @@ fn domain_name(cluster_id: &str) -> String {
 }
 
 /// Removes the characters of a name that certificate names cannot contain.
-fn plain(name: &str) -> String {
+fn alphanumeric(name: &str) -> String {
     name.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect()
 }
 
-fn colons(bytes: &[u8]) -> String {
+/// Formats bytes as in fingerprints: `0a:1b`.
+fn hex_with_colons(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }
 
+/// Returns the seconds since 1970.
 fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

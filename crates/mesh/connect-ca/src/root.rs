@@ -17,7 +17,9 @@ use x509_parser::pem::Pem;
 use x509_parser::public_key::PublicKey;
 
 use super::settings::CaSettings;
-use super::{BACKDATE, CaError, colons, domain_name, keys, rfc3339, seconds, set_validity};
+use super::{
+    BACKDATE, CaError, domain_name, hex_with_colons, keys, rfc3339, seconds, set_validity,
+};
 
 /// Validity of the cross-signed certificate of a new root.
 const CROSS_VALIDITY: Duration = Duration::from_hours(7 * 24);
@@ -108,7 +110,7 @@ fn self_signed(
         serial,
         validity,
     );
-    Ok(CaRoot { signing_key_id: colons(&keys::id(key)), ..root })
+    Ok(CaRoot { signing_key_id: hex_with_colons(&keys::id(key)), ..root })
 }
 
 /// Creates a root from a certificate, and from its key if the servers have it.
@@ -137,7 +139,7 @@ fn from_config(cluster_id: &str, key: Option<&KeyPair>, pem: &str) -> Result<CaR
     let kind = key.map_or_else(|| public_kind(&parsed), keys::kind);
     let mut root =
         to_root(cluster_id, kind, &block.contents, pem.trim().to_owned() + "\n", serial, validity);
-    root.signing_key_id = key_id(&parsed).map(colons).unwrap_or_default();
+    root.signing_key_id = key_id(&parsed).map(hex_with_colons).unwrap_or_default();
     Ok(root)
 }
 
@@ -205,7 +207,7 @@ fn to_root(
 ) -> CaRoot {
     let fingerprint = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, der);
     CaRoot {
-        id: colons(fingerprint.as_ref()),
+        id: hex_with_colons(fingerprint.as_ref()),
         name: "Consul CA Root Cert".to_owned(),
         serial_number,
         external_trust_domain: cluster_id.to_owned(),

@@ -12,6 +12,11 @@ use super::CaError;
 const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
 const LEAF_TTL_MAX: Duration = Duration::from_hours(365 * 24);
 const INTERMEDIATE_TTL_MIN: Duration = Duration::from_hours(3);
+/// Default lifetime of an intermediate certificate: one year.
+const INTERMEDIATE_TTL_DEFAULT: Duration = Duration::from_hours(365 * 24);
+/// Default lifetime of a root: ten years.
+const ROOT_TTL_DEFAULT: Duration = Duration::from_hours(10 * 365 * 24);
+
 /// New configuration of the certificate authority. It replaces the previous one completely.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -25,9 +30,6 @@ pub struct CaChange {
     /// Do not cross-sign the new root with the previous one.
     pub force_without_cross_signing: bool,
 }
-
-/// Default lifetime of a root: ten years.
-const ROOT_TTL_DEFAULT: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// Parsed configuration of the certificate authority.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +63,7 @@ impl Default for CaSettings {
             cluster_id: None,
             leaf_ttl: Duration::from_hours(72),
             root_ttl: ROOT_TTL_DEFAULT,
-            intermediate_ttl: LEAF_TTL_MAX,
+            intermediate_ttl: INTERMEDIATE_TTL_DEFAULT,
             private_key: String::new(),
             root_cert: String::new(),
             requests_per_second: 50.0,
@@ -119,8 +121,10 @@ impl CaSettings {
         let intermediate_ttl = settings.intermediate_ttl;
         let kind = fields.text("PrivateKeyType");
         let bits = fields.number("PrivateKeyBits").map_or(256, |bits| bits as i64);
+        // It has no effect, but an invalid value is an error.
         fields.duration("RotationPeriod");
-        let skips = fields.find("SkipValidate").and_then(Value::as_bool).unwrap_or_default();
+        let skips_validation =
+            fields.find("SkipValidate").and_then(Value::as_bool).unwrap_or_default();
         fields.finish()?;
         let wrong =
             |text: &str| Err(CaError::Settings(format!("error configuring provider: {text}")));
@@ -131,7 +135,7 @@ impl CaSettings {
             ("" | "ec", 256 | 384) => Some(bits.unsigned_abs() as u32),
             _ => None,
         };
-        if skips {
+        if skips_validation {
             return Ok(Self { curve_bits, ..settings });
         }
         if settings.leaf_ttl < LEAF_TTL_MIN {
@@ -237,6 +241,7 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Returns Go's name for the type of a value, as in Consul's errors.
 fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",

@@ -40,13 +40,13 @@ pub const FAILURES_LOGGED: u32 = 5;
 /// Time after which a proxy that stops asks whether the mesh has been removed.
 pub const REMOVAL_DELAY: Duration = Duration::from_secs(2);
 
-/// Time for which it repeats the request while the API server cannot be reached.
+/// Time for which the check for removal is retried while the API server cannot be reached.
 pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between these requests.
+/// Pause between the retries of the check for removal.
 pub const REMOVAL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Length of a message between proxy and helper, bytes. The longest one names all namespaces that
+/// Maximum size of a message between proxy and helper. The longest one names all namespaces that
 /// take part in the mesh.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
@@ -77,7 +77,7 @@ pub const OUTSIDE_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval for checking whether pods that are not served can accept plain connections again.
 pub const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval for checking whether such a pod has ended.
+/// Interval for checking whether a pod that is not served has ended.
 pub const ENDED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time for which the cluster's DNS may still resolve a deleted Service.

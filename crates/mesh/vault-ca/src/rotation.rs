@@ -37,7 +37,8 @@ pub async fn change(
                 "a secondary datacenter cannot change its provider".to_owned(),
             ));
         };
-        // If the mount is another one, the leader has it signed by the primary datacenter.
+        // This only checks the access to Vault. For a new mount, the leader later gets a certificate
+        // from the primary datacenter.
         vault.has_intermediate_of(&ca).await?;
         return vault.write_role().await.map(|()| ca);
     }
@@ -51,14 +52,14 @@ pub async fn change(
     if active.id == root.id {
         root.intermediate_certs.clone_from(&active.intermediate_certs);
     } else if !change.force_without_cross_signing {
-        let crossing = match old.provider() {
+        let cross_signed = match old.provider() {
             CaProvider::Consul => {
                 connect_ca::cross_sign(&mut ca, &root, now).map_err(VaultError::from)
             }
             CaProvider::Vault => cross_sign(connector, old, active, &root).await,
         };
         root.intermediate_certs =
-            Some(vec![crossing.map_err(|error| VaultError::CrossSigning(Box::new(error)))?]);
+            Some(vec![cross_signed.map_err(|error| VaultError::CrossSigning(Box::new(error)))?]);
     }
     let keeps_intermediate = is_fresh(&old.vault_cert, &root.root_cert, now);
     activate(&mut ca, root, key, now);
@@ -70,15 +71,16 @@ pub async fn change(
     vault.with_new_intermediate(ca).await
 }
 
+/// Has the previous Vault sign the new root, and checks that it has used the active root for it.
 async fn cross_sign(
     connector: &VaultConnector,
     old: &MeshCa,
     active: &CaRoot,
     root: &CaRoot,
 ) -> Result<String, VaultError> {
-    let crossing = connector.open(&old.config)?.cross_sign(&root.root_cert).await?;
-    if is_signed_by(&crossing, &active.root_cert) {
-        Ok(crossing)
+    let cross_signed = connector.open(&old.config)?.cross_sign(&root.root_cert).await?;
+    if is_signed_by(&cross_signed, &active.root_cert) {
+        Ok(cross_signed)
     } else {
         Err(VaultError::OtherRoot)
     }
@@ -106,6 +108,7 @@ impl Vault {
         self.with_new_intermediate(ca.clone()).await.map(Some)
     }
 
+    /// Creates an intermediate authority in Vault, and returns the state with its certificate.
     async fn with_new_intermediate(&self, ca: MeshCa) -> Result<MeshCa, VaultError> {
         let trust_domain = ca.trust_domain();
         let vault_cert = self

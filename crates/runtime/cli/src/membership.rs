@@ -52,7 +52,7 @@ fn join(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
         return Err(Failure::usage_error("At least one address to join must be specified."));
     }
-    // They would be taken for addresses, and shown.
+    // A late flag would count as an address, and the error would print it, even with a token.
     if parsed.args.iter().any(|word| word.starts_with('-')) {
         return Err(Failure::usage_error("Flags must stand before the addresses."));
     }

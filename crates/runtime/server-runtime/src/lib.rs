@@ -2,7 +2,8 @@
 //! peers.
 //!
 //! The `server` crate makes the decisions without I/O. This crate connects it to Raft, the network
-//! and timers.
+//! and timers. Start reading at `server`, which handles requests, and `leader`, which lists the
+//! tasks of the leader.
 
 mod acl;
 mod authentication;

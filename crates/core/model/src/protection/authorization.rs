@@ -28,7 +28,6 @@ pub enum InvalidArguments {
 
 /// Arguments of `builtin/ext-authz`.
 #[derive(Deserialize)]
-
 struct Arguments {
     // `Extension` reads these two.
     #[serde(default, rename = "proxy_type")]
@@ -216,7 +215,7 @@ impl ExternalAuthorization {
 }
 
 impl AuthorizationTarget {
-    /// Returns the host and port in `uri`.
+    /// Returns the host and port in `uri`. An empty host and `localhost` become `127.0.0.1`.
     #[must_use]
     pub fn address(&self) -> Option<(&str, u16)> {
         let (host, port) =

@@ -16,6 +16,7 @@ pub mod troubleshoot;
 use super::command::{Command, Run, Shared};
 use super::flags::Parsed;
 
+/// Returns a command that only lists its subcommands.
 const fn group(name: &'static str, synopsis: &'static str, about: &'static str) -> Command {
     Command {
         name,

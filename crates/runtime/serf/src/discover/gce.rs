@@ -37,13 +37,16 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
         format!("&filter={}", encoded(&format!("name eq {pattern}")))
     };
     let zones =
-        all(&format!("{base}/zones?fields=items(name),nextPageToken{filter}"), &headers).await?;
+        all_pages(&format!("{base}/zones?fields=items(name),nextPageToken{filter}"), &headers)
+            .await?;
     let mut found = Vec::new();
     for zone in items(&zones, "items").filter_map(|zone| zone["name"].as_str()) {
         const FIELDS: &str = "items(networkInterfaces/networkIP,tags/items),nextPageToken";
-        let instances =
-            all(&format!("{base}/zones/{}/instances?fields={FIELDS}", encoded(zone)), &headers)
-                .await?;
+        let instances = all_pages(
+            &format!("{base}/zones/{}/instances?fields={FIELDS}", encoded(zone)),
+            &headers,
+        )
+        .await?;
         let tagged = items(&instances, "items")
             .filter(|it| has_tag(&it["tags"]["items"], cloud.get("tag_value")));
         found.extend(
@@ -53,7 +56,7 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
     Ok(found)
 }
 
-async fn all(url: &str, headers: &[(&'static str, &str)]) -> Result<Vec<Json>, String> {
+async fn all_pages(url: &str, headers: &[(&'static str, &str)]) -> Result<Vec<Json>, String> {
     let next = |page: &Json, _| {
         page["nextPageToken"].as_str().map(|token| format!("{url}&pageToken={}", encoded(token)))
     };
@@ -92,7 +95,7 @@ async fn token(cloud: &Cloud<'_>) -> Result<String, String> {
         .ok_or_else(|| "the response has no access_token".to_owned())
 }
 
-/// Returns the form with the signed JWT that is exchanged for a token.
+/// Returns the form that is exchanged for a token: a user's refresh token, or a signed JWT.
 fn grant(file: &Json, url: &str) -> Result<String, String> {
     let text = |name: &str| file[name].as_str().ok_or_else(|| format!("it has no {name}"));
     if file["type"] == "authorized_user" {
