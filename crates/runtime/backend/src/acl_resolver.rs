@@ -11,8 +11,7 @@ use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{AclQuery, AclResponse, Caller, denied, not_found};
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError,
-    Response,
+    Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
 use tokio::time::Instant;
 
@@ -66,8 +65,7 @@ impl ParsedPermissions {
         if permissions.everything {
             return Self { caller: Ok(Caller::everything()), expires: None };
         }
-        let unreadable =
-            |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
+        let unreadable = |error: ::acl::RulesError| RequestError::failed(error.to_string());
         let caller = Caller::with_rules(&permissions.rules, &permissions.accessor, default)
             .map_err(unreadable);
         Self { caller, expires: permissions.expires }
@@ -231,11 +229,10 @@ impl AclResolver {
         let permissions = match self.0.backend.call(request).await {
             Ok(Response::Read(
                 _,
-                Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))),
+                Body::Rows(Rows::Acl(AclResponse::CallerPermissions(permissions))),
             )) => Ok(ParsedPermissions::new(&permissions, self.0.settings.default)),
             Ok(_) => {
-                return Err(RequestError::new(
-                    ErrorKind::Failed,
+                return Err(RequestError::failed(
                     "unexpected response from the server to a token resolution",
                 ));
             }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::Token;
 use server::request::{
-    Action, Answer, Body, Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, Request,
-    RequestError, Response,
+    Action, Body, Consistency, Form, Query, ReadMeta, ReadOptions, Request, RequestError, Response,
+    Rows,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -80,7 +80,7 @@ pub enum CachedBody {
     /// Body of an HTTP response.
     Json(Bytes),
     /// Typed rows.
-    Rows(Arc<Answer>),
+    Rows(Arc<Rows>),
 }
 
 impl CachedBody {
@@ -89,8 +89,8 @@ impl CachedBody {
         match self {
             Self::Json(json) => json.len(),
             Self::Rows(rows) => match &**rows {
-                Answer::Health(rows) => rows.len().max(1) * ROW_BYTES,
-                Answer::NodeServices(Some(found)) => (found.services.len() + 1) * ROW_BYTES,
+                Rows::Health(rows) => rows.len().max(1) * ROW_BYTES,
+                Rows::NodeServices(Some(found)) => (found.services.len() + 1) * ROW_BYTES,
                 _ => ROW_BYTES,
             },
         }
@@ -292,10 +292,7 @@ impl Follower {
         match self.backend.call(request).await? {
             Response::Read(meta, Body::Json { json, .. }) => Ok((meta, CachedBody::Json(json))),
             Response::Read(meta, Body::Rows(rows)) => Ok((meta, CachedBody::Rows(Arc::new(rows)))),
-            _ => Err(RequestError::new(
-                ErrorKind::Failed,
-                "unexpected response from the server to a query",
-            )),
+            _ => Err(RequestError::failed("unexpected response from the server to a query")),
         }
     }
 

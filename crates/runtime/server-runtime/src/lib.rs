@@ -2,7 +2,8 @@
 //! peers.
 //!
 //! The `server` crate makes the decisions without I/O. This crate connects it to Raft, the network
-//! and timers.
+//! and timers. Start reading at `server`, which handles requests, and `leader`, which lists the
+//! tasks of the leader.
 
 mod acl;
 mod authentication;
@@ -28,5 +29,16 @@ pub mod server;
 pub mod sessions;
 pub mod snapshot;
 
+use ::server::request::RequestError;
+use raft::node::ProposeError;
+
 pub use metrics::queries_blocking;
 pub use rpc_handler::RpcHandler;
+
+/// Converts the error of a proposal that is not retried with another leader.
+fn proposal_error(error: ProposeError) -> RequestError {
+    match error {
+        ProposeError::NotLeader => RequestError::no_leader(),
+        ProposeError::Failed(error) => error,
+    }
+}

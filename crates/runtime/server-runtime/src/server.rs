@@ -467,14 +467,14 @@ impl Server {
             let text = format!(
                 "{own} is not the primary datacenter, but {other} is: set the same primary_datacenter on all agents"
             );
-            return Err(RequestError::new(ErrorKind::Failed, text));
+            return Err(RequestError::failed(text));
         }
         if !self.is_for_us(&request) {
             let text = format!(
                 "No path to datacenter {}: this server is in {}",
                 request.datacenter, self.datacenter
             );
-            return Err(RequestError::new(ErrorKind::Failed, text));
+            return Err(RequestError::failed(text));
         }
         Box::pin(self.call(request)).await
     }
@@ -616,16 +616,16 @@ impl Server {
         {
             return error.into();
         }
-        let leading = self.sessions.leading(&self.datacenter);
+        let context = self.sessions.write_context(&self.datacenter);
         let prepare = |view: &View| {
             let caller = self.resolve(view, token)?;
-            endpoint::prepare_write(view, &caller, write, &leading)
+            endpoint::prepare_write(view, &caller, write, &context)
                 .map(|prepared| (caller, prepared))
         };
         let prepared = prepare(&self.raft.reader().load());
         let (caller, command) = match prepared {
             Ok((caller, Prepared::Propose(command))) => (caller, command),
-            Ok((_, Prepared::Answer(response))) => return self.handle_on_leader(response).await,
+            Ok((_, Prepared::Respond(response))) => return self.handle_on_leader(response).await,
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Write::Coordinate(coordinate) = write {
@@ -738,7 +738,7 @@ impl Server {
             | Cluster::AutopilotState
             | Cluster::Usage { .. } => {
                 self.raft.ready_to_read(Consistency::Default).await?;
-                Ok(self.autopilot_answer(cluster))
+                Ok(self.autopilot_response(cluster))
             }
             Cluster::SaveSnapshot { .. } => {
                 self.raft.ready_to_read(Consistency::Consistent).await?;
@@ -766,10 +766,12 @@ impl Server {
         });
         match found {
             Some(server) => parse_id(&server.id),
-            None if id.is_empty() => Err(failed(format!(
+            None if id.is_empty() => Err(RequestError::failed(format!(
                 "address \"{address}\" was not found in the Raft configuration"
             ))),
-            None => Err(failed(format!("id \"{id}\" was not found in the Raft configuration"))),
+            None => Err(RequestError::failed(format!(
+                "id \"{id}\" was not found in the Raft configuration"
+            ))),
         }
     }
 
@@ -842,9 +844,5 @@ async fn wait_for_change(
 
 fn parse_id(id: &str) -> Result<Uuid, RequestError> {
     Uuid::parse_str(id)
-        .map_err(|_| failed(format!("invalid server ID \"{id}\": it must be a UUID")))
-}
-
-fn failed(text: String) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
+        .map_err(|_| RequestError::failed(format!("invalid server ID \"{id}\": it must be a UUID")))
 }

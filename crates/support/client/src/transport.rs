@@ -10,7 +10,6 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use hyper_util::rt::TokioIo;
 use model::{Token, format_duration};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -21,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use crate::dial::{Wire, dial_within};
 use crate::error::{AddressError, Error, connection_error_text, os_error_text};
 use crate::proxy::{Proxies, Proxy};
-use crate::query::{Answer, QueryOptions, Target};
+use crate::query::{QueryOptions, QueryResponse, Target};
 use crate::shared_token::SharedToken;
 use crate::tls::TlsSettings;
 
@@ -301,7 +300,7 @@ impl Client {
         &self,
         target: Target,
         options: &QueryOptions,
-    ) -> Result<Answer<T>, Error> {
+    ) -> Result<QueryResponse<T>, Error> {
         let path = target.text();
         let reply = self.get(target, options).await?.ok()?;
         decode_response(&path, &reply)
@@ -400,10 +399,10 @@ impl Client {
 pub(crate) fn decode_response<T: DeserializeOwned>(
     path: &str,
     reply: &Reply,
-) -> Result<Answer<T>, Error> {
+) -> Result<QueryResponse<T>, Error> {
     let rows = serde_json::from_slice(&reply.body)
         .map_err(|error| Error::Decode { url: path.to_owned(), cause: error.to_string() })?;
-    Ok(Answer {
+    Ok(QueryResponse {
         rows,
         index: reply.header("x-consul-index").parse().unwrap_or_default(),
         known_leader: reply.header("x-consul-knownleader") == "true",
@@ -490,14 +489,9 @@ impl Call<'_> {
             url: self.url(),
             cause,
         })?;
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(wire))
-            .await
-            .map_err(|error| self.broken(&connection_error_text(&error)))?;
-        // The task ends when the sender is dropped or the agent closes the connection. The pending
-        // request reports the error.
-        tokio::spawn(async move {
-            let _ = connection.await;
-        });
+        let connected = crate::http1::handshake(wire, None).await;
+        let (sender, _task) =
+            connected.map_err(|error| self.broken(&connection_error_text(&error)))?;
         Ok(sender)
     }
 

@@ -10,13 +10,13 @@ use model::{
 };
 use state::{Instance, View};
 
-use super::{failed, has_meta, has_tags};
+use super::{has_meta, has_tags};
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;
 use crate::filter_rows::{NodeRow, NodeServiceRow, ServiceInstanceRow};
 use crate::near::Near;
-use crate::request::{Answer, RequestError};
+use crate::request::{RequestError, Rows};
 
 pub(super) fn nodes(
     view: &View,
@@ -24,13 +24,13 @@ pub(super) fn nodes(
     meta: &TextMap,
     near: &str,
     filter: Option<&Filter>,
-) -> Answer {
+) -> Rows {
     let visible = view.nodes().filter(|node| can_read(caller, &node.node, ""));
     let with_meta = visible.filter(|node| has_meta(node.meta.as_ref(), meta));
     let wanted =
         with_meta.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
     let rows = wanted.map(Arc::clone).collect();
-    Answer::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
+    Rows::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
 }
 
 /// Returns the names and tags of services. They need no permission for nodes, so a hidden node
@@ -40,7 +40,7 @@ pub(super) fn services(
     caller: &Caller,
     meta: &TextMap,
     filter: Option<&Filter>,
-) -> Answer {
+) -> Rows {
     let mut tags_by_name: BTreeMap<&ServiceName, BTreeSet<&String>> = BTreeMap::new();
     let blank = Arc::default();
     let wanted = |instance: &&Arc<Instance>| {
@@ -59,7 +59,7 @@ pub(super) fn services(
         tags_by_name.entry(&instance.service.service).or_default().extend(&instance.service.tags);
     }
     let plain = |tags: BTreeSet<&String>| tags.into_iter().cloned().collect();
-    Answer::Services(
+    Rows::Services(
         tags_by_name.into_iter().map(|(name, tags)| (name.to_string(), plain(tags))).collect(),
     )
 }
@@ -73,13 +73,13 @@ pub(super) fn service_nodes<'a>(
     tags: &[String],
     meta: &TextMap,
     filter: Option<&Filter>,
-) -> Answer {
+) -> Rows {
     let wanted = |instance: &&Arc<Instance>| {
         has_tags(&instance.service.tags, tags)
             && has_meta(instance.node.meta.as_ref(), meta)
             && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&flat(instance))))
     };
-    Answer::ServiceNodes(instances.filter(wanted).map(flat).collect())
+    Rows::ServiceNodes(instances.filter(wanted).map(flat).collect())
 }
 
 fn node_with_services<'a>(
@@ -102,23 +102,23 @@ pub(super) fn node_services<'a>(
     name: &NodeName,
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     filter: Option<&Filter>,
-) -> Answer {
-    Answer::NodeServices(node_with_services(view, name, instances, filter))
+) -> Rows {
+    Rows::NodeServices(node_with_services(view, name, instances, filter))
 }
 
-pub(super) fn node_dump(view: &View, name: &NodeName) -> Answer {
+pub(super) fn node_dump(view: &View, name: &NodeName) -> Rows {
     let services = node_with_services(view, name, view.instances_on(name), None);
-    Answer::NodeDump(
+    Rows::NodeDump(
         services.map(|services| (services, view.checks_on(name).map(Arc::clone).collect())),
     )
 }
 
-pub(super) fn nodes_by_address(view: &View, address: &str) -> Answer {
-    Answer::Nodes(view.nodes().filter(|node| node.address == address).map(Arc::clone).collect())
+pub(super) fn nodes_by_address(view: &View, address: &str) -> Rows {
+    Rows::Nodes(view.nodes().filter(|node| node.address == address).map(Arc::clone).collect())
 }
 
-pub(super) fn services_by_address(view: &View, address: &str) -> Answer {
-    Answer::ServiceNodes(
+pub(super) fn services_by_address(view: &View, address: &str) -> Rows {
+    Rows::ServiceNodes(
         view.instances().filter(|instance| instance.service.address == address).map(flat).collect(),
     )
 }
@@ -129,10 +129,10 @@ pub(super) fn prepare_register(
     datacenter: &str,
 ) -> Result<Registration, RequestError> {
     if given.node.is_empty() {
-        return Err(failed("Must provide node"));
+        return Err(RequestError::failed("Must provide node"));
     }
     if given.address.is_empty() && !given.skip_node_update {
-        return Err(failed("Must provide address if SkipNodeUpdate is not set"));
+        return Err(RequestError::failed("Must provide address if SkipNodeUpdate is not set"));
     }
     check_uuid(&given.id)?;
     let mut registration = given.clone();
@@ -154,16 +154,16 @@ pub(super) fn check_uuid(id: &str) -> Result<(), RequestError> {
         return Ok(());
     }
     if id.len() != 36 {
-        return Err(failed("Bad node ID: uuid string is wrong length"));
+        return Err(RequestError::failed("Bad node ID: uuid string is wrong length"));
     }
     if id.bytes().enumerate().any(|(at, byte)| is_group_end(at) && byte != b'-') {
-        return Err(failed("Bad node ID: uuid is improperly formatted"));
+        return Err(RequestError::failed("Bad node ID: uuid is improperly formatted"));
     }
     match id.bytes().enumerate().find(|(at, byte)| !is_group_end(*at) && !byte.is_ascii_hexdigit())
     {
         Some((_, byte)) => {
             let rendered = char::from(byte);
-            Err(failed(format!(
+            Err(RequestError::failed(format!(
                 "Bad node ID: encoding/hex: invalid byte: U+{byte:04X} {rendered:?}"
             )))
         }
@@ -182,10 +182,10 @@ pub(super) fn prepare_instance(service: &mut NodeService) -> Result<(), RequestE
         service.id = ServiceId::new(service.service.as_str());
     }
     if !service.id.is_empty() && service.service.is_empty() {
-        return Err(failed("Must provide service name with ID"));
+        return Err(RequestError::failed("Must provide service name with ID"));
     }
     if matches!(service.address.as_str(), "0.0.0.0" | "::" | "[::]") {
-        return Err(failed("Invalid service address"));
+        return Err(RequestError::failed("Invalid service address"));
     }
     Ok(())
 }
@@ -194,10 +194,11 @@ fn check_mesh(service: &NodeService) -> Result<(), RequestError> {
     let errors = service.mesh_problems(false);
     match errors.len() {
         0 => Ok(()),
-        1 => Err(failed(format!("1 error occurred:\n\t* {}\n\n", errors[0]))),
-        count => {
-            Err(failed(format!("{count} errors occurred:\n\t* {}\n\n", errors.join("\n\t* "))))
-        }
+        1 => Err(RequestError::failed(format!("1 error occurred:\n\t* {}\n\n", errors[0]))),
+        count => Err(RequestError::failed(format!(
+            "{count} errors occurred:\n\t* {}\n\n",
+            errors.join("\n\t* ")
+        ))),
     }
 }
 
@@ -218,5 +219,9 @@ pub(super) fn name_check(check: &mut HealthCheck) {
 
 /// Validates a deregistration.
 pub(super) fn prepare_deregister(given: &Deregistration) -> Result<Deregistration, RequestError> {
-    if given.node.is_empty() { Err(failed("Must provide node")) } else { Ok(given.clone()) }
+    if given.node.is_empty() {
+        Err(RequestError::failed("Must provide node"))
+    } else {
+        Ok(given.clone())
+    }
 }

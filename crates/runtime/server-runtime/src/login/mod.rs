@@ -17,7 +17,7 @@ use model::{AclAuthMethod, Json, Token};
 use serde_json::json;
 use server::acl::login::{JwtMethod, KeySource};
 use server::acl::{Identity, Login, Method};
-use server::request::{ErrorKind, RequestError};
+use server::request::RequestError;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -33,7 +33,7 @@ pub enum LoginResult {
     /// Identity with metadata for its token.
     Identity(Identity, BTreeMap<String, String>),
     /// Response for a login that is not complete yet.
-    Answer(Json),
+    Respond(Json),
 }
 
 /// Login handler of a server.
@@ -46,10 +46,6 @@ impl Default for Logins {
     fn default() -> Self {
         Self { issuers: Issuers::default(), slots: Semaphore::new(AT_ONCE_MAX) }
     }
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }
 
 /// Applies the timeout and the concurrency limit.
@@ -67,7 +63,7 @@ async fn bounded<T>(
             DEADLINE.as_secs()
         ))
     };
-    timeout(DEADLINE, work).await.unwrap_or_else(timed_out).map_err(failed)
+    timeout(DEADLINE, work).await.unwrap_or_else(timed_out).map_err(RequestError::failed)
 }
 
 impl Logins {
@@ -109,7 +105,7 @@ impl Logins {
                         meta,
                     };
                     let url = oidc::url(&self.issuers, oidc, &asked, secret, now).await?;
-                    Ok(LoginResult::Answer(json!({"AuthURL": url})))
+                    Ok(LoginResult::Respond(json!({"AuthURL": url})))
                 }
                 (Login::OidcCallback { state, code, client_nonce, .. }, Method::Oidc(oidc)) => {
                     let back = oidc::CallbackRequest {
