@@ -18,7 +18,7 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
         | EntryKind::HttpRoute
         | EntryKind::TcpRoute => fields.retain(|name, _| !matches!(&**name, "Meta" | "Subsets")),
         EntryKind::ServiceDefaults => {
-            fields.retain(|name, _| matches!(&**name, "RateLimits" | "ExternalSNI"))
+            fields.retain(|name, _| matches!(&**name, "RateLimits" | "ExternalSNI"));
         }
         _ => return Ok(()),
     }
