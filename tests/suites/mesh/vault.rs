@@ -14,6 +14,7 @@ use tests::https::{HttpsServer, Request};
 use tests::proxies::{RunningEnvoy, connect, echo_at, register};
 use tests::{Agent, Program, eventually};
 use x509_parser::pem::Pem;
+use x509_parser::prelude::{ParsedExtension, X509Certificate};
 
 use crate::{GRPC, TIMEOUT};
 
@@ -80,11 +81,12 @@ impl Mounts {
                     .next()
                     .and_then(|it| it.as_str().ok())
                     .expect("a name");
-                self.sign(
-                    mount,
-                    &SubjectPublicKeyInfo::from_der(root.public_key().raw).expect("a key"),
-                    &authority(name),
-                )
+                // Vault keeps the key identifier, by which the certificates of that root name it.
+                let mut params = authority(name);
+                let id = key_id(&root).expect("a key identifier");
+                params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(id.to_vec());
+                let key = SubjectPublicKeyInfo::from_der(root.public_key().raw).expect("a key");
+                self.sign(mount, &key, &params)
             }
             "intermediate/generate/internal" => {
                 let key = self.new_key.insert(KeyPair::generate().expect("a key"));
@@ -138,7 +140,22 @@ fn is_chain(pem: &str) -> bool {
     let blocks = blocks(pem);
     let chain: Vec<_> =
         blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
-    chain.windows(2).all(|pair| pair[0].verify_signature(Some(pair[1].public_key())).is_ok())
+    chain.windows(2).all(|pair| {
+        // TLS libraries find the issuer by its key identifier.
+        let issuer_id = pair[0].iter_extensions().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0),
+            _ => None,
+        });
+        issuer_id.is_none_or(|id| Some(id) == key_id(&pair[1]))
+            && pair[0].verify_signature(Some(pair[1].public_key())).is_ok()
+    })
+}
+
+fn key_id<'a>(certificate: &X509Certificate<'a>) -> Option<&'a [u8]> {
+    certificate.iter_extensions().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0),
+        _ => None,
+    })
 }
 
 struct SimulatedVault {
