@@ -3,9 +3,9 @@
 use model::parse_nanos;
 use serde_json::{Map, Value, json};
 
+use crate::closest;
 use crate::layer::{objects, type_name, whole};
 use crate::schema::{Field, FieldKind, field_named};
-use crate::suggest::closest;
 
 /// Errors and warnings about definitions.
 #[derive(Default)]

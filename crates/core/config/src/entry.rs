@@ -8,7 +8,7 @@ use model::entry::EntryBody;
 use model::{ConfigEntry, EntryKind, UnknownEntryKind};
 use serde_json::Value;
 
-use crate::suggest::closest;
+use crate::closest;
 
 /// Fields of all kinds, besides those in their types.
 const COMMON_FIELDS: [&str; 5] = ["Kind", "Name", "CreateIndex", "ModifyIndex", "Hash"];

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use lenient::parse_bool;
 use serde_json::{Map, Value};
 
+use crate::closest;
 use crate::definition::{Diagnostics, definitions};
 use crate::problem::{Origin, Problem};
 use crate::schema::{Kind, Setting, Support, is_section, renamed, setting, settings};
-use crate::suggest::closest;
 
 /// The language of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

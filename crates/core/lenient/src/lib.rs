@@ -17,11 +17,13 @@ mod decoder;
 mod deserializer;
 mod limits;
 mod node;
+mod suggest;
 
 use serde::de::DeserializeOwned;
 
 pub use decoder::{Decoder, OnIgnored};
 pub use node::Node;
+pub use suggest::closest;
 
 /// Reason why the input cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
