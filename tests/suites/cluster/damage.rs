@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -215,6 +216,46 @@ fn a_damaged_leader_returns_by_itself_and_votes_again() {
         eventually("the keys", TIMEOUT, || keys(&cluster.servers[damaged], "consistent")).len(),
         31
     );
+}
+
+#[test]
+fn clients_do_not_notice_the_repair_of_a_follower() {
+    let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let leader = cluster.leader();
+    let (address, damaged) = (cluster.servers[leader].address().port(8500), (leader + 1) % 3);
+    write_keys(&cluster.servers[leader], 0..20);
+    eventually("its copy", TIMEOUT, || match keys(&cluster.servers[damaged], "stale")?.len() {
+        20 => Ok(()),
+        count => Err(format!("{count} keys")),
+    });
+    // The writers end when the sender is dropped, also by a panic.
+    let writers = [0, 1, 2, 3].map(|writer| {
+        let (running, stopped) = mpsc::channel::<()>();
+        let write = move |number| {
+            let path = format!("/v1/kv/key/{writer}-{number}");
+            tests::http::request(address, "PUT", &path, &[], b"x").expect("a response").text()
+        };
+        let numbers = (0..).take_while(move |_| stopped.try_recv() == Err(TryRecvError::Empty));
+        (running, std::thread::spawn(move || numbers.map(write).collect::<Vec<String>>()))
+    });
+    let server = &mut cluster.servers[damaged];
+    server.kill();
+    damage_key(server, "key/003");
+    let started = std::time::Instant::now();
+    server.restart();
+    wait_for_log(server, "votes again");
+    let elapsed = started.elapsed().as_millis();
+    let responses = writers.map(|(_, writer)| writer).map(|it| it.join().expect("no panic"));
+    let (written, failed): (Vec<_>, Vec<_>) =
+        responses.concat().into_iter().partition(|text| text.trim() == "true");
+    let counts = (written.len(), failed.len());
+    println!("measured: votes again after {elapsed} ms; acknowledged and failed writes {counts:?}");
+    // An overloaded machine can cause an election.
+    assert!(failed.iter().all(|text| text.contains("leader")), "{failed:?}");
+    eventually("all writes on its disk", TIMEOUT, || match keys(server, "stale")?.len() {
+        count if count >= 20 + written.len() => Ok(()),
+        count => Err(format!("{count} keys")),
+    });
 }
 
 /// Two servers have a write. One of them fails, and the other one forgets it.

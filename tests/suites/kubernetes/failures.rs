@@ -2,6 +2,7 @@
 //! outage is measured.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -11,7 +12,7 @@ use nix::unistd::Pid;
 use crate::cluster::{consul, ready_without, seconds, server_pods};
 use crate::environment::Environment;
 use crate::kubectl::{text, wait_for};
-use crate::load::{Load, Report, get};
+use crate::load::{Load, PREFIX, Report, get};
 
 /// Time for which clients write before the failure.
 const BEFORE: Duration = Duration::from_millis(700);
@@ -63,6 +64,51 @@ pub fn all_servers_deleted(environment: &Environment) -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// Flips a bit in the log of a follower and kills it, while clients write to the leader. It must
+/// return without help, and the operator must report that.
+pub fn server_damaged(environment: &Environment) -> Result<()> {
+    let (kubectl, leader) = (&environment.kubectl, leader(environment)?);
+    let follower = names(environment)?.into_iter().find(|name| *name != leader);
+    let follower = follower.context("there is no follower")?;
+    let address = text(&kubectl.get(&["pod", &leader])?, "/status/podIP");
+    let load = Load::start(&environment.node_namespace, &model::host_and_port(&address, 8500))?;
+    let server = process(environment, &[&format!("-node={follower}")])?;
+    let log = format!("/proc/{server}/root/consul/data/raft/wal");
+    wait_for("an entry of the clients", Duration::from_secs(60), || damage_entry(&log))?;
+    kill(server, Signal::SIGKILL).context("cannot kill the follower")?;
+    let start = Instant::now();
+    wait_for("the server votes again", Duration::from_secs(300), || {
+        Ok(kubectl.run(&["logs", &follower])?.contains("votes again").then_some(()))
+    })?;
+    let again = start.elapsed();
+    ready_without(environment, &BTreeSet::new(), start)?;
+    let report = load.stop()?;
+    wait_for("the event", Duration::from_secs(120), || {
+        let events = kubectl.list(&["events", "--field-selector=reason=ServerRepaired"])?;
+        Ok(events.iter().any(|event| text(event, "/message").contains(&follower)).then_some(()))
+    })?;
+    note(environment, "follower damaged and SIGKILLed", &report, again);
+    Ok(())
+}
+
+/// Flips a bit in the first key of the clients in a log that has many, so that the entry is durable.
+fn damage_entry(log: &str) -> Result<Option<()>> {
+    for segment in std::fs::read_dir(log)? {
+        let path = segment?.path();
+        let bytes = std::fs::read(&path)?;
+        let keys = bytes.windows(PREFIX.len()).enumerate();
+        let keys: Vec<_> = keys.filter(|(_, window)| *window == PREFIX.as_bytes()).collect();
+        if let [(at, _), later @ ..] = keys.as_slice()
+            && later.len() >= 20
+        {
+            let file = std::fs::OpenOptions::new().write(true).open(&path)?;
+            file.write_all_at(&[bytes[*at] ^ 1], u64::try_from(*at)?)?;
+            return Ok(Some(()));
+        }
+    }
+    Ok(None)
 }
 
 /// Starts clients that write, runs `act` on some pods, and waits until their replacements are ready

@@ -55,6 +55,7 @@ const CASES: &[Case] = &[
     ("deleting_the_leader_loses_nothing", failures::leader_deleted),
     ("killing_the_leader_loses_nothing", failures::leader_killed),
     ("losing_every_server_pod_at_once_loses_nothing", failures::all_servers_deleted),
+    ("a_damaged_server_repairs_itself", failures::server_damaged),
     ("a_backup_comes_back", resources::backup_and_restore),
     ("an_operation_restarts_every_server", resources::restarted),
     ("a_lost_volume_is_replaced", lifecycle::volume_lost),
