@@ -18,7 +18,7 @@ use crate::checks::flapping::FlapDamper;
 use crate::checks::thresholds::Thresholds;
 use crate::checks::ttl::Ttl;
 use crate::checks::{CheckContext, Outcome};
-use crate::limits::{FIRST_RESULTS_WAIT, FIRST_RUN_SPACING};
+use crate::limits::{EXPOSE_DELAY, FIRST_RESULTS_WAIT, FIRST_RUN_SPACING};
 use crate::{Action, CheckSpec, LocalAgent, Probe, ServerCall, Timing};
 
 /// Set of running checks.
@@ -137,9 +137,13 @@ impl Runner {
             tokio::time::sleep(delay).await;
             let mut thresholds = Thresholds::new(timing.thresholds);
             let mut damper = FlapDamper::new(flap_half_life, Instant::now());
+            let mut was_routed = false;
             loop {
                 let routed =
                     may_be_exposed.then(|| local.upgrade()?.routed(&id, &action)).flatten();
+                if !std::mem::replace(&mut was_routed, routed.is_some()) && was_routed {
+                    tokio::time::sleep(EXPOSE_DELAY.min(timing.interval)).await;
+                }
                 let action = routed.as_ref().unwrap_or(&action);
                 let outcome = context.run(action, timing.timeout, output_max).await;
                 let Some(local) = local.upgrade() else { return };

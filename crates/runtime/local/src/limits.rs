@@ -65,3 +65,6 @@ pub const FIRST_RUN_SPACING: Duration = Duration::from_millis(5);
 /// Longest time for which the first synchronization after a restart waits for the results of
 /// checks.
 pub const FIRST_RESULTS_WAIT: Duration = Duration::from_secs(1);
+
+/// Time for a proxy to open the port of a check, before the first run through that port.
+pub const EXPOSE_DELAY: Duration = Duration::from_secs(1);
