@@ -69,8 +69,11 @@ fn large_patterns_and_many_permissions_are_enforced() {
 #[test]
 fn rejected_intentions_do_not_keep_allowing() {
     let mesh = Mesh::start();
-    // RE2 repeats at most 1,000 times.
-    let invalid = deny(&json!({"PathRegex": "/a{1001}"}));
+    // A bootstrap configuration from another program can have a lower limit than ours.
+    let limit = "/runtime_modify?re2.max_program_size.error_level=1000";
+    let admin = mesh.agent.address().port(19000);
+    assert_eq!(tests::http::request(admin, "POST", limit, &[], b"").expect("Envoy").status, 200);
+    let invalid = deny(&json!({"PathRegex": "/a{900}b{900}"}));
     let other = json!({"Name": "other", "Permissions": [invalid]});
     set_sources(&mesh, &[json!({"Name": "web", "Action": "deny"}), other.clone()]);
     mesh.until("/", "403");
@@ -85,11 +88,8 @@ fn rejected_intentions_do_not_keep_allowing() {
     });
     set_sources(&mesh, &[web_may(&[deny(&json!({"PathPrefix": "/admin"}))])]);
     mesh.until("/", "200 api /");
-    // Envoy also rejects this name of a header.
-    set_sources(
-        &mesh,
-        &[web_may(&[deny(&json!({"Header": [{"Name": "a\nb", "Present": true}]}))])],
-    );
+    // The pattern for the other spellings of this path is also too large.
+    set_sources(&mesh, &[web_may(&[deny(&json!({"PathPrefix": "/a".repeat(200)}))])]);
     mesh.until("/", "403");
 }
 

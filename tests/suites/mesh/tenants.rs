@@ -32,6 +32,12 @@ fn entries_that_envoy_rejects_or_that_would_not_protect_are_refused() {
     };
     let condition = json!({"Headers": [{"Match": "regex", "Name": "a", "Value": "("}]});
     let exposed = ["/a", "/b"].map(|path| json!({"Path": path, "ListenerPort": 1}));
+    let rewrite = |prefix: &str| {
+        route(
+            json!({"Match": {"HTTP": {"PathPrefix": "/i"}}, "Destination": {"PrefixRewrite": prefix}}),
+        )
+    };
+    let ring = json!({"Policy": "ring_hash", "RingHashConfig": {"MinimumRingSize": 8_000_000}});
     let entries = [
         (header("%ENVIRONMENT(CONSUL_HTTP_TOKEN)%"), "only those about the request"),
         (header("%C3%A9"), "only those about the request"),
@@ -47,6 +53,13 @@ fn entries_that_envoy_rejects_or_that_would_not_protect_are_refused() {
         (global(json!({"AccessLogs": {"TextFormat": "100%"}})), "write %%"),
         (global(json!({"AccessLogs": {"JSONFormat": "[]"}})), "JSON object"),
         (permission(json!({})), "should not be empty"),
+        (permission(json!({"PathRegex": "/a{1001}"})), "HTTP.PathRegex is not a valid expression"),
+        (permission(json!({"Header": [{"Name": "a", "Regex": "("}]})), "not a valid expression"),
+        (permission(json!({"Header": [{"Name": "a\nb", "Present": true}]})), "line break"),
+        (global(json!({"Config": {"max_inbound_connection": 1}})), "did you mean"),
+        (rewrite("/static/."), "parent directory"),
+        (rewrite("/static/%2"), "parent directory"),
+        (entry("service-resolver", "a", json!({"LoadBalancer": ring})), "MinimumRingSize"),
         (permission(json!({"PathExact": "/a?x=1"})), "would never match"),
         (
             entry("terminating-gateway", "t", json!({"Services": [{"Name": "a", "SNI": "a"}]})),
@@ -111,7 +124,10 @@ fn other_spellings_of_a_request_do_not_avoid_the_token_of_its_route() {
     edge.until("http://x:8080/?op=delta&top=del", &[], "api /?op=delta&top=del 200");
     assert_eq!(edge.get("http://x:8080/a%20b%40c", &[]), "api /a%20b%40c 200");
     let twice = ["--header", "x-as: admin", "--header", "x-as: admin"];
-    let attempts: [(&str, &[&str]); 7] = [
+    let attempts: [(&str, &[&str]); 10] = [
+        ("/", &["--header", "host: admin.test.."]),
+        ("/", &["--header", "host: admin.test:80:80"]),
+        ("/", &["--header", "host: u@admin.test"]),
         ("/", &["--header", "host: admin.test."]),
         ("/", &["--header", "host: admin.test.:8080"]),
         ("/", &twice),
@@ -134,6 +150,7 @@ fn escapes_do_not_get_around_a_denied_pattern_or_a_replaced_prefix() {
     let rule = |action, http: Value| json!({"Action": action, "HTTP": http});
     let permissions = [
         rule("deny", json!({"PathRegex": "/users/[0-9]+[:@]delete"})),
+        rule("deny", json!({"PathRegex": "/e/a%3Ab%40[0-9]"})),
         rule("allow", json!({"PathPrefix": "/"})),
     ];
     set_intention(&mesh.agent, &json!({"Permissions": permissions}));
@@ -142,6 +159,9 @@ fn escapes_do_not_get_around_a_denied_pattern_or_a_replaced_prefix() {
     for (path, wanted) in [
         ("/users/1%3Adelete", "403"),
         ("/users/1%40delete", "403"),
+        ("/e/a:b@1", "403"),
+        ("/e/a:b%401", "403"),
+        ("/e/a:c", "200 api /e/a:c"),
         ("/time/12%3A00", "200 api /time/12%3A00"),
         ("/img../admin", "400"),
         ("/a%20b%2Bc", "200 api /a%20b%2Bc"),
@@ -229,6 +249,48 @@ fn a_gateway_stops_using_a_deleted_certificate() {
     eventually("the port is closed", TIMEOUT, || {
         std::net::TcpStream::connect(edge.agent.address().port(8443)).err().ok_or("open".to_owned())
     });
+}
+
+#[test]
+fn a_gateway_closes_its_plain_port_while_it_waits_for_a_certificate() {
+    let listeners = json!([{"Port": 8080, "Protocol": "http", "Services": [{"Name": "api"}]}]);
+    let mut gateway = entry("ingress-gateway", EDGE, json!({"Listeners": listeners}));
+    let edge = Edge::start("ingress", std::slice::from_ref(&gateway));
+    edge.until("http://api.ingress.consul:8080/", &[], "api / 200");
+    gateway["TLS"] = json!({"SDS": {"ClusterName": "local_agent", "CertResource": "missing"}});
+    set_entry(&edge.agent, &gateway);
+    let state = eventually("the new listener", TIMEOUT, || {
+        let admin = edge.agent.address().port(19001);
+        let dump = http::request(admin, "GET", "/config_dump?resource=dynamic_listeners", &[], b"");
+        let dump = dump.map_err(|error| error.to_string())?.json();
+        let mut all = dump["configs"].as_array().into_iter().flatten();
+        all.find(|it| it.to_string().contains("missing")).cloned().ok_or_else(|| dump.to_string())
+    });
+    let active = &state["active_state"];
+    assert!(active.is_null() || active.to_string().contains("missing"), "{state}");
+    assert_ne!(edge.get("http://api.ingress.consul:8080/", &["--max-time", "1"]), "api / 200");
+}
+
+#[test]
+fn a_retry_avoids_the_instance_that_its_hash_chose() {
+    let mesh = Mesh::start();
+    let agent = &mesh.agent;
+    let proxy = json!({"DestinationServiceName": "api"});
+    let service = json!({"Kind": "connect-proxy", "Service": "dead", "Port": 1, "Proxy": proxy});
+    let node = json!({"Node": "other", "Address": agent.address().to_string(), "Service": service});
+    agent.put("/v1/catalog/register", &node.to_string());
+    let hash = json!({"Field": "query_parameter", "FieldValue": "id"});
+    let balancer = json!({"LoadBalancer": {"Policy": "ring_hash", "HashPolicies": [hash]}});
+    set_entry(agent, &entry("service-resolver", "api", balancer));
+    let route = json!({
+        "Match": {"HTTP": {"PathPrefix": "/old"}},
+        "Destination": {"PrefixRewrite": "/new", "NumRetries": 1, "RetryOnConnectFailure": true},
+    });
+    set_entry(agent, &entry("service-router", "api", json!({"Routes": [route]})));
+    mesh.until("/old", "200 api /new");
+    for id in 0..20 {
+        assert_eq!(mesh.call(&format!("/old?id={id}")), Ok(format!("200 api /new?id={id}")));
+    }
 }
 
 #[test]

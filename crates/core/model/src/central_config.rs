@@ -104,16 +104,21 @@ pub fn upstream_config(proxy: &ProxySettings, service: &ServiceDefaults, name: &
     upstream.config
 }
 
-fn merge_upstream(
-    upstream: &mut Upstream,
-    UpstreamDefaults { overrides, defaults }: &UpstreamDefaults,
-) {
-    let applies = |it: &&UpstreamOverride| {
-        same_name(&it.name, &upstream.destination_name)
-            && (it.peer.is_empty() || it.peer == upstream.destination_peer)
-    };
+impl UpstreamDefaults {
+    /// Returns the settings for an upstream. Later ones replace earlier ones. `peer` is empty for a
+    /// local service.
+    pub fn of_upstream(&self, name: &str, peer: &str) -> impl Iterator<Item = &UpstreamOverride> {
+        let Self { overrides, defaults } = self;
+        let applies = move |it: &&UpstreamOverride| {
+            same_name(&it.name, name) && (it.peer.is_empty() || it.peer == peer)
+        };
+        defaults.iter().chain(overrides.iter().filter(applies))
+    }
+}
+
+fn merge_upstream(upstream: &mut Upstream, defaults: &UpstreamDefaults) {
     let mut config = Map::new();
-    for settings in defaults.iter().chain(overrides.iter().filter(applies)) {
+    for settings in defaults.of_upstream(&upstream.destination_name, &upstream.destination_peer) {
         let UpstreamOverride {
             name: _,
             peer: _,

@@ -15,7 +15,6 @@ use serde_json::json;
 
 use crate::envoy::{address, any, extension, outbound_tls, pipe, text, this_stream};
 use crate::inputs::InputKey;
-use crate::limits::RING_SIZE_MAX;
 use crate::peers::Imported;
 use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
@@ -587,7 +586,8 @@ fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {
                 ring_hash_config.unwrap_or_default();
             let size = |size: u64| Some(size).filter(|size| *size > 0);
             // Envoy's default for the minimum may exceed a given maximum.
-            let maximum = size(maximum_ring_size).unwrap_or(RING_SIZE_MAX).min(RING_SIZE_MAX);
+            let maximum =
+                size(maximum_ring_size).unwrap_or(RingHash::SIZE_MAX).min(RingHash::SIZE_MAX);
             let minimum = size(minimum_ring_size).unwrap_or(RING_SIZE_DEFAULT).min(maximum);
             let sizes = json!({"minimum_ring_size": minimum, "maximum_ring_size": maximum});
             ("RING_HASH", Some(("ring_hash_lb_config", sizes)))

@@ -8,8 +8,7 @@ use model::entry::{
     CertificateService, EntryBody, EntryFields, ServiceDefaults, ServiceResolver, Subset,
     UpstreamLimits,
 };
-use model::protection::{decode, setting};
-use model::{ConfigEntry, EntryKind, FreeForm, Json, upstream_config};
+use model::{ConfigEntry, EntryKind, FreeForm, Json};
 use serde_json::json;
 
 use crate::clusters::{CONNECT_TIMEOUT, Endpoint, TargetCluster};
@@ -210,10 +209,10 @@ pub(crate) fn destinations(
         merged.entry(name).and_modify(|it| it.restrict(&destination.limits)).or_insert(destination);
     }
     for (name, destination) in &mut merged {
-        let central = upstream_config(&snapshot.proxy.service.proxy, defaults, name);
-        let limits = decode(&setting(&central, "limits")).unwrap_or_default();
+        let central = || defaults.upstream_config.iter().flat_map(|it| it.of_upstream(name, ""));
+        let limits = central().filter_map(|it| it.limits.clone()).last().unwrap_or_default();
         let passive_health_check =
-            decode(&setting(&central, "passive_health_check")).ok().flatten();
+            central().filter_map(|it| it.passive_health_check.clone()).last();
         destination.restrict(&UpstreamLimits { passive_health_check, ..limits });
     }
     merged.into_values().collect()

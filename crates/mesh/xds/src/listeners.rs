@@ -98,13 +98,12 @@ fn of_edge(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let listeners = |(port, group): (i64, Vec<GatewayListener>)| {
         let chains: Vec<Json> =
             group.iter().filter_map(|listener| edge_chain(snapshot, listener)).collect();
-        of_gateway(
-            snapshot,
-            group.first().map_or("", |first| &first.name),
-            Some(port),
-            "OUTBOUND",
-            &chains,
-        )
+        // Envoy keeps a listener until its new version has its certificate, which can take long.
+        // With another name, the one without TLS closes at once.
+        let has_tls = group.iter().all(|listener| listener.tls.is_some());
+        let name = group.first().map_or("", |first| &first.name);
+        let name = format!("{name}{}", if has_tls { ":tls" } else { "" });
+        of_gateway(snapshot, &name, Some(port), "OUTBOUND", &chains)
     };
     ports.into_iter().flat_map(listeners).collect()
 }

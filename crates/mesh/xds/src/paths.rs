@@ -71,6 +71,21 @@ fn escapes(pattern: &str) -> Option<String> {
     (!all.is_empty()).then(|| format!("(?i:{})", all.join("|")))
 }
 
+/// Returns a pattern in which each escape such as `%3A` also matches its character; `None` if it
+/// has none.
+fn with_optional_escapes(pattern: &str) -> Option<String> {
+    let mut parts = pattern.split('%');
+    let mut found = parts.next()?.to_owned();
+    for part in parts {
+        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        match byte.filter(u8::is_ascii) {
+            Some(byte) => found.extend([&any_spelling(byte.into()), &part[2..]]),
+            None => found.extend(["%", part]),
+        }
+    }
+    (found != pattern && filter::re2::check(&found).is_ok()).then(|| format!("(?:{found})"))
+}
+
 /// A condition on the path of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PathRule<'a> {
@@ -128,10 +143,12 @@ impl<'a> PathRule<'a> {
             Self::Any => None,
             Self::Exact(path) => Some(format!("{}{PARAMETERS}", spellings(path))),
             Self::Prefix(prefix) => Some(format!("{}{REST}", spellings(prefix))),
-            Self::Pattern(pattern) => Some(match escapes(pattern) {
-                Some(escapes) => format!("{AMBIGUOUS}|{}{REST}{escapes}{REST}", start(pattern)),
-                None => AMBIGUOUS.to_owned(),
-            }),
+            Self::Pattern(pattern) => {
+                let escaped =
+                    escapes(pattern).map(|it| format!("{}{REST}{it}{REST}", start(pattern)));
+                let all = [Some(AMBIGUOUS.to_owned()), escaped, with_optional_escapes(pattern)];
+                Some(all.into_iter().flatten().collect::<Vec<_>>().join("|"))
+            }
         }
     }
 

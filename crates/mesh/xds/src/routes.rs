@@ -11,10 +11,10 @@ use serde_json::json;
 
 use crate::clusters::{self, cluster_of};
 
-use crate::envoy::{list, literal_pattern};
+use crate::envoy::{extension, list, literal_pattern};
 use crate::gateway::{self, Traffic};
 use crate::intentions::{header_matcher, method_matcher};
-use crate::limits::HOST_GROUPS_MAX;
+use crate::limits::{HOST_GROUPS_MAX, HOST_SELECTIONS_MAX};
 use crate::paths::{PathRule, dot_segment, traversal};
 
 use crate::snapshot::{Role, Snapshot, Upstream};
@@ -61,9 +61,31 @@ fn of_gateway(listener: gateway::GatewayListener) -> Option<(String, Json)> {
             routes.insert(0, ambiguous(PathRule::Pattern(&traversal()).route_match()));
         }
     }
+    if hosts.len() > 1 {
+        hosts.iter_mut().for_each(refuse_ambiguous_hosts);
+    }
     // A `Host` header has the port, unless it is that of the protocol.
     let routes = json!({"name": listener.name, "virtual_hosts": hosts, "ignore_port_in_host_matching": true});
     Some((listener.name, routes))
+}
+
+/// Keeps `admin.test..` and `user@admin.test` away from the routes for all other hosts, because a
+/// service may take them for `admin.test`.
+fn refuse_ambiguous_hosts(host: &mut Json) {
+    let is_wildcard = |domain: &Json| domain.as_str().is_some_and(|it| it.starts_with('*'));
+    if !list(host, "domains").iter().any(is_wildcard) {
+        return;
+    }
+    let unusual = HeaderMatch {
+        name: "host".to_owned(),
+        regex: r"(?:[^@:%]*[^@:%.]|\[[^@]*\])(?::[0-9]+)?".to_owned(),
+        invert: true,
+        ..HeaderMatch::default()
+    };
+    let http = HttpMatch { header: [unusual].into_iter().collect(), ..HttpMatch::default() };
+    if let Some(routes) = host["routes"].as_array_mut() {
+        routes.insert(0, response(&http, 400, "the host is ambiguous"));
+    }
 }
 
 /// Returns what a gateway tries, in order, if Envoy rejects its routes: the routes with one group
@@ -298,9 +320,15 @@ fn retry_policy(destination: &RouteDestination) -> Option<Json> {
     if reasons.is_empty() {
         reasons.push("connect-failure");
     }
-    Some(
-        json!({"retry_on": reasons.join(","), "num_retries": retries, "retriable_status_codes": codes}),
-    )
+    // Otherwise a hash would choose the failing instance again.
+    let message = "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate";
+    Some(json!({
+        "retry_on": reasons.join(","),
+        "num_retries": retries,
+        "retriable_status_codes": codes,
+        "retry_host_predicate": [extension("previous_hosts", message, json!({}))],
+        "host_selection_retry_max_attempts": HOST_SELECTIONS_MAX,
+    }))
 }
 
 /// Returns the headers to add or set, and those to remove.

@@ -371,11 +371,20 @@ impl<'a> Snapshot<'a> {
             (input, chain)
         };
         let mut upstream = Upstream { id, bind, config, input, chain, blocked_by, ignored };
-        upstream.blocked_by =
-            upstream.blocked_by.take().or_else(|| self.blocks_upstream(&upstream, &given.config));
+        let has_own_port = upstream.bind.as_ref().is_some_and(|bind| self.listens_on(bind));
+        upstream.blocked_by = (upstream.blocked_by.take())
+            .or_else(|| self.blocks_upstream(&upstream, &given.config))
+            .or_else(|| has_own_port.then(|| "the proxy's own port as LocalBindPort".to_owned()));
         // Without a chain, it gets no resources.
         upstream.chain.take_if(|_| upstream.blocked_by.is_some());
         upstream
+    }
+
+    /// Returns whether the listener for callers occupies an address.
+    fn listens_on(&self, bind: &Bind) -> bool {
+        let Bind::Port { host, port } = bind else { return false };
+        let own = self.bind_host();
+        *port == self.bind_port() && (*host == own || host == "0.0.0.0" || own == "0.0.0.0")
     }
 
     /// Returns an upstream by its ID.

@@ -173,6 +173,11 @@ pub struct RingHash {
     pub maximum_ring_size: u64,
 }
 
+impl RingHash {
+    /// Largest ring, which needs about 12 MB in the proxy of each caller.
+    pub const SIZE_MAX: u64 = 1 << 18;
+}
+
 /// Settings of the algorithm `least_request`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]

@@ -56,7 +56,9 @@ impl NodeService {
 pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
     let of_upstreams = || {
         let error = settings.upstreams.iter().find_map(|it| {
-            invalid_override(&it.config, &UPSTREAM_OVERRIDES).or_else(|| unknown_limit(&it.config))
+            invalid_override(&it.config, &UPSTREAM_OVERRIDES)
+                .or_else(|| misspelled(&it.config, &[&UPSTREAM_OVERRIDES, &["limits"]]))
+                .or_else(|| upstream_limit_refusal(&it.config))
         })?;
         Some(format!("Upstreams.Config.{error}"))
     };
@@ -73,15 +75,34 @@ fn invalid_override(config: &Json, names: &[&str]) -> Option<String> {
         .map(|name| invalid_resource(name))
 }
 
-/// Returns the error for a key in the `limits` of an upstream that is not one.
-fn unknown_limit(config: &Json) -> Option<String> {
+/// Returns the error for a key that resembles one of these names. Other unknown keys are allowed,
+/// because they may be meant for another proxy.
+fn misspelled(config: &Json, names: &[&[&str]]) -> Option<String> {
+    let names = names.concat();
+    unknown_keys(config, &names.iter().copied().collect()).into_iter().find_map(|key| {
+        let meant = lenient::closest(&key, names.iter().copied())?;
+        Some(format!("{key} is unknown and would have no effect; did you mean {meant}?"))
+    })
+}
+
+/// Returns the error for `limits` of an upstream with an unknown key or a value that is no number.
+fn upstream_limit_refusal(config: &Json) -> Option<String> {
     let known = ["max_connections", "max_pending_requests", "max_concurrent_requests"];
-    let is_known = |key: &str| {
-        known.iter().chain(&["passive_health_check"]).any(|name| lenient::same_name(name, key))
+    let of_pair = |(key, value): (&String, &Json)| {
+        if !is_set(value) || lenient::same_name(key, "passive_health_check") {
+            None
+        } else if !known.iter().any(|name| lenient::same_name(name, key)) {
+            Some(format!("limits.{key} is not a limit; use {}", known.join(", ")))
+        } else {
+            number(value).is_none().then(|| format!("limits.{key} must be a number"))
+        }
     };
-    let mut given = spellings(config, "limits").flat_map(pairs);
-    let (key, _) = given.find(|(key, value)| is_set(value) && !is_known(key))?;
-    Some(format!("limits.{key} is not a limit; use {}", known.join(", ")))
+    spellings(config, "limits").filter(|limits| is_set(limits)).find_map(|limits| {
+        match pairs(limits).next() {
+            Some(_) => pairs(limits).find_map(of_pair),
+            None => Some(format!("limits must be an object with {}", known.join(", "))),
+        }
+    })
 }
 
 /// Returns the first limit in a proxy's `Config` whose value is no number.
@@ -106,6 +127,8 @@ fn unsupported(config: &Json, extensions: &[EnvoyExtension]) -> Option<String> {
     let misplaced = first_set(config, &UPSTREAM_OVERRIDES).map(|key| refusal(&key));
     let own = misplaced.or_else(|| invalid_override(config, &INBOUND_OVERRIDES));
     let own = own.or_else(|| invalid_limit(config).map(|name| format!("{name} must be a number")));
+    let own = own
+        .or_else(|| misspelled(config, &[&INBOUND_OVERRIDES, &INBOUND_LIMITS, &["bind_address"]]));
     let extension =
         Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Unsupported);
     own.map(|error| format!("Config.{error}"))
@@ -217,6 +240,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn misspelled_and_malformed_limits_are_refused() {
+        let upstream = |config: Json| json!({"Upstreams": [{"Config": config}]});
+        for (settings, reason) in [
+            (json!({"Config": {"max_inbound_connection": 1}}), "mean max_inbound_connections"),
+            (json!({"Config": {"MaxRequestHeaderKB": 1}}), "mean max_request_headers_kb"),
+            (json!({"Config": {"bind_adress": "::1"}}), "mean bind_address"),
+            (upstream(json!({"limit": {"max_connections": 1}})), "mean limits"),
+            (upstream(json!({"limits": {"max_connections": "1x"}})), "must be a number"),
+            (upstream(json!({"limits": 5})), "must be an object"),
+        ] {
+            let refusal = proxy_refusal(&decode(&settings).unwrap()).unwrap_or_default();
+            assert!(refusal.contains(reason), "{settings}: {refusal}");
+        }
+        let mut valid = upstream(json!({"Limits": [{"MaxConnections": "5"}], "own": 1}));
+        valid["Config"] = json!({"BindAddress": "::1", "bind_port": 1, "envoy_tracing_json": "{}"});
+        assert_eq!(proxy_refusal(&decode(&valid).unwrap()), None);
+    }
 
     #[test]
     fn what_a_proxy_cannot_enforce_blocks_its_traffic() {

@@ -25,7 +25,8 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
     fields.iter().try_for_each(|(name, value)| check_value(name, value))
 }
 
-fn check_value(path: &str, value: &Json) -> Result<(), RequestError> {
+/// Validates the texts and regular expressions in a value, whose place `path` names.
+pub(super) fn check_value(path: &str, value: &Json) -> Result<(), RequestError> {
     match value {
         Json::Array(items) => items
             .iter()
@@ -42,6 +43,9 @@ fn check_value(path: &str, value: &Json) -> Result<(), RequestError> {
             let path = format!("{path}.{name}");
             check_text(&path, name)?;
             check_value(&path, inner)?;
+            if path.ends_with(".PrefixRewrite") || path.ends_with(".URLRewrite.Path") {
+                check_rewrite(&path, inner.as_str().unwrap_or_default())?;
+            }
             match inner.as_str().filter(|_| is_pattern).map(filter::re2::check) {
                 Some(Err(cause)) => Err(failure!("{path} is not a valid expression: {cause}")),
                 Some(Ok(())) | None => Ok(()),
@@ -50,6 +54,18 @@ fn check_value(path: &str, value: &Json) -> Result<(), RequestError> {
         Json::String(text) => check_text(path, text),
         Json::Null | Json::Bool(_) | Json::Number(_) => Ok(()),
     }
+}
+
+/// Refuses a prefix that the rest of a caller's path could complete to `..`.
+fn check_rewrite(path: &str, prefix: &str) -> Result<(), RequestError> {
+    let segment = prefix.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
+    let segment = segment.replace("%2e", ".");
+    if !segment.is_empty() && matches!(segment.trim_start_matches('.'), "" | "%" | "%2") {
+        return Err(failure!(
+            "{path} ends with {segment:?}, which lets callers reach the parent directory; remove that"
+        ));
+    }
+    Ok(())
 }
 
 fn check_text(path: &str, text: &str) -> Result<(), RequestError> {

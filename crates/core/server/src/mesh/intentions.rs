@@ -326,7 +326,7 @@ fn check_permission(permission: &Permission) -> Result<(), RequestError> {
             ));
         }
     }
-    Ok(())
+    super::envoy_rules::check_value("HTTP", &model::to_value(http))
 }
 
 /// Returns a hash of the intention's content, which allows clients to detect changes.

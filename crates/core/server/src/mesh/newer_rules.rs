@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use connect_ca::check_pair;
 use model::entry::{
     ApiGateway, BalancerPolicy, EntryBody, ExportedServices, GroupMember, HashField, HashPolicy,
-    JwtProvider, KeySet, LimitMode, ListenerProtocol, LoadBalancer, Mesh, ServiceDefaults,
-    TlsVersion, TokenLocation,
+    JwtProvider, KeySet, LimitMode, ListenerProtocol, LoadBalancer, Mesh, RingHash,
+    ServiceDefaults, TlsVersion, TokenLocation,
 };
 use model::protection::has_lone_percent;
 use model::{AccessLogs, ConfigEntry, Json, Open, WILDCARD};
@@ -242,7 +242,13 @@ pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), Request
             ));
         }
     }
-
+    if ring_hash_config.as_ref().is_some_and(|ring| ring.minimum_ring_size > RingHash::SIZE_MAX) {
+        return Err(failure!(
+            "Bad LoadBalancer configuration: MinimumRingSize must be at most {}, because the proxy \
+             of each caller stores the ring",
+            RingHash::SIZE_MAX
+        ));
+    }
     if !hashes.is_empty()
         && !matches!(chosen, Some(BalancerPolicy::RingHash | BalancerPolicy::Maglev))
     {
