@@ -105,6 +105,9 @@ fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<S
         show(&text);
         let mut sum = sum.lock().expect("no worker panics");
         sum.add(seed, text);
+        if sum.broken.last().is_some_and(|(last, _)| *last == seed) {
+            println!("seed {seed} violated a guarantee");
+        }
         is_found.store(!plan.bug.is_empty() && !sum.broken.is_empty(), Ordering::Relaxed);
         if sum.seeds.is_multiple_of(PROGRESS) {
             println!("{}, in {:.0} s", sum.describe(), started.elapsed().as_secs_f64());

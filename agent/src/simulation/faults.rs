@@ -1,6 +1,7 @@
 //! Random faults: crashes, power failures, partitions, pauses, full, slow and damaged disks, and
 //! new addresses.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -13,6 +14,13 @@ use super::{damage, disk, host};
 
 /// Maximum delay between two faults.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// Time within which the leader adds a removed server again, if it still runs.
+const REJOIN: Duration = Duration::from_secs(30);
+
+thread_local! {
+    /// Time at which the last removed server is a member again.
+    static REJOINED: Cell<u64> = const { Cell::new(0) };
+}
 
 fn between(least: u64, most: u64) -> u64 {
     world::with(|world| world.random.random_range(least..=most))
@@ -161,6 +169,7 @@ fn one_fault(removes: bool) {
             match id {
                 None => start(server),
                 Some(id) if removes && all().len() > 3 && between(0, 3) == 0 => {
+                    REJOINED.set(host::now() + REJOIN.as_nanos() as u64);
                     cluster(Cluster::RemovePeer { id, address: String::new() });
                 }
                 Some(_) => {}
@@ -199,7 +208,10 @@ fn block(ways: &[(usize, usize)]) {
 }
 
 /// Ends all faults: restores the network, frees disk space and starts all stopped servers.
-pub fn heal() {
+///
+/// Returns the time from which all servers must work. A removed one learns of no new leader until it
+/// is added again.
+pub fn heal() -> u64 {
     world::with(|world| {
         world.heal();
         world.conditions =
@@ -211,4 +223,5 @@ pub fn heal() {
         disk::never_die(server - 1);
         start(server);
     }
+    host::now().max(REJOINED.get())
 }

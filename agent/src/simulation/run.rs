@@ -108,7 +108,7 @@ fn run(seed: u64, root: &Path) -> Verdict {
         faults::inject_faults(heal, seed % 2 == 1);
     });
     world::run_until(heal);
-    faults::heal();
+    let heal = faults::heal();
     let end = heal + LAST_WORK.as_nanos() as u64;
     clients::end_at(end);
     world::run_until(end);
