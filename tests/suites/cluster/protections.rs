@@ -250,6 +250,33 @@ fn acls_certificates_and_intentions_agree_on_names() {
 }
 
 #[test]
+fn an_intention_with_a_partition_and_namespace_denies_its_service() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    let (path, place) = ("/v1/connect/intentions", "default/default");
+    agent.output_of(&["intention", "create", "-deny", "default/default/web", "default/default/db"]);
+    let exact = format!("{path}/exact?source={place}/api&destination={place}/db");
+    agent.put_with_retry(&exact, r#"{"Action": "deny"}"#);
+    for source in ["web", "api"] {
+        let verdict = agent.get_json(&format!("{path}/check?source={source}&destination=db"));
+        assert_eq!(verdict["Allowed"], false, "{source}");
+    }
+}
+
+#[test]
+fn a_proxy_of_another_service_is_not_taken_for_a_sidecar() {
+    let agent = Agent::server(&Program::ours(), &["-grpc-port=8502"]);
+    let proxy = json!({"DestinationServiceName": "web", "DestinationServiceID": "pay"});
+    for service in [
+        json!({"Name": "early", "Kind": "connect-proxy", "Port": 1, "Proxy": proxy}),
+        json!({"Name": "pay", "Port": 2, "Connect": {"SidecarService": {}}}),
+    ] {
+        agent.put("/v1/agent/service/register", &service.to_string());
+    }
+    let bootstrap = agent.output_of(&["connect", "envoy", "-sidecar-for", "pay", "-bootstrap"]);
+    assert!(bootstrap.contains("pay-sidecar-proxy"), "{bootstrap}");
+}
+
+#[test]
 fn a_claim_that_is_absent_selects_no_rule() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");

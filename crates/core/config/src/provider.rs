@@ -128,11 +128,12 @@ impl Provider {
 }
 
 /// Returns the name, the value and the written value of each `key=value` word. A value may be in
-/// single or double quotes, and a backslash keeps a quote in it.
+/// single or double quotes, and a backslash keeps a quote in it. Spaces may surround the `=`.
 pub(crate) fn arguments(entry: &str) -> Vec<(&str, String, &str)> {
     let (mut pairs, mut rest) = (Vec::new(), entry.trim());
     while !rest.is_empty() {
         let Some((key, after)) = rest.split_once('=') else { break };
+        let after = if starts_with_argument(after) { after } else { after.trim_start() };
         let (value, next) = match after.chars().next().filter(|first| ['"', '\''].contains(first)) {
             Some(quote) => quoted(&after[1..], quote),
             None => {
@@ -144,6 +145,12 @@ pub(crate) fn arguments(entry: &str) -> Vec<(&str, String, &str)> {
         rest = next.trim_start();
     }
     pairs
+}
+
+/// Returns whether the first word of a text is `name=` with the name of an argument.
+fn starts_with_argument(text: &str) -> bool {
+    let name = text.split_once('=').map_or("", |(name, _)| name.trim());
+    name == "provider" || PROVIDERS.iter().any(|(_, arguments)| arguments.contains(&name))
 }
 
 /// Splits a text at the closing quote.

@@ -407,7 +407,10 @@ fn traces(reader: &mut Reader<'_>) -> Option<Traces> {
         reader.refuse("telemetry.otlp_sample_ratio", &text);
     }
     let endpoint = reader.some_text("telemetry.otlp_endpoint")?;
-    if !["http://", "https://"]
+    if endpoint.contains('@') {
+        let text = "telemetry.otlp_endpoint cannot have credentials; put them into otlp_headers";
+        reader.refuse("telemetry.otlp_endpoint", text);
+    } else if !["http://", "https://"]
         .iter()
         .any(|scheme| endpoint.len() > scheme.len() && endpoint.starts_with(scheme))
     {

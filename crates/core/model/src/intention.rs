@@ -22,15 +22,14 @@ pub fn same_name(one: &str, other: &str) -> bool {
     one.to_lowercase() == other.to_lowercase()
 }
 
-/// Returns the name of a service in the form `[namespace/]name`, in which a slash in the name
+/// Partition and namespace at the start of a name.
+const DEFAULT_PLACE: &str = "default/default/";
+
+/// Returns the name of a service in the form that [`split_name`] reads, in which a slash in the name
 /// cannot be misread.
 #[must_use]
 pub fn qualified_name(service: &str) -> String {
-    if service.contains('/') {
-        format!("{DEFAULT_NAMESPACE}/{service}")
-    } else {
-        service.to_owned()
-    }
+    if service.contains('/') { format!("{DEFAULT_PLACE}{service}") } else { service.to_owned() }
 }
 
 /// Error for a name with several slashes.
@@ -38,11 +37,15 @@ pub fn qualified_name(service: &str) -> String {
 #[error("name \"{0}\" is invalid: input can contain at most one '/'")]
 pub struct InvalidName(String);
 
-/// Splits `[namespace/]name`. Only a name in the default namespace can contain a slash.
+/// Splits `[[default/]namespace/]name` into namespace and name. Only the default namespace can
+/// follow a partition, or have a name with a slash.
 ///
 /// # Errors
 /// Fails if a name in another namespace contains a slash.
 pub fn split_name(text: &str) -> Result<(&str, &str), InvalidName> {
+    if let Some(name) = text.strip_prefix(DEFAULT_PLACE) {
+        return Ok((DEFAULT_NAMESPACE, name));
+    }
     match text.split_once('/') {
         None => Ok((DEFAULT_NAMESPACE, text)),
         Some((namespace, name)) if namespace != DEFAULT_NAMESPACE && name.contains('/') => {

@@ -1,6 +1,7 @@
 //! URLs in texts that others can read.
 
-/// Replaces the password in a URL. Other texts stay as they are.
+/// Replaces the password in a URL, or its user if it has none, because that is often a token. Other
+/// texts stay as they are.
 #[must_use]
 pub fn without_password(text: &str, replacement: &str) -> String {
     let hidden = || {
@@ -11,11 +12,8 @@ pub fn without_password(text: &str, replacement: &str) -> String {
         let port = authority.rsplit(['@', ']']).next().and_then(|host| host.split_once(':'));
         let is_cut = port.is_some_and(|(_, port)| port.parse::<u16>().is_err());
         let (user_info, _) = if is_cut { rest } else { authority }.rsplit_once('@')?;
-        Some(format!(
-            "{scheme}://{}:{replacement}{}",
-            user_info.split_once(':')?.0,
-            &rest[user_info.len()..]
-        ))
+        let user = user_info.find(':').map_or("", |colon| &user_info[..=colon]);
+        Some(format!("{scheme}://{user}{replacement}{}", &rest[user_info.len()..]))
     };
     hidden().unwrap_or_else(|| text.to_owned())
 }
@@ -32,7 +30,8 @@ mod tests {
                 "https://u:*@host:1/a"
             );
         }
-        for text in ["https://host:1/a@b", "https://[::1]/a@b", "https://u@host", "a:b"] {
+        assert_eq!(without_password("https://token@host", "*"), "https://*@host");
+        for text in ["https://host:1/a@b", "https://[::1]/a@b", "a:b"] {
             assert_eq!(without_password(text, "*"), text);
         }
     }

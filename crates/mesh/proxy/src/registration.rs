@@ -23,13 +23,19 @@ pub async fn services(
     client: &Client,
     is_wanted: impl Fn(&Json) -> bool,
 ) -> Result<Vec<String>, String> {
+    Ok(ids(&registered(client).await?, is_wanted))
+}
+
+/// Returns the services of the agent by their IDs.
+async fn registered(client: &Client) -> Result<Json, String> {
     let found = client.read("/v1/agent/services", "", &[], &client::QueryOptions::default()).await;
-    let services =
-        found.map_err(|error| format!("cannot list the services of the agent: {error}"))?.rows;
-    let services = services.unwrap_or_default();
-    let wanted =
-        services.as_object().into_iter().flatten().filter(|(_, service)| is_wanted(service));
-    Ok(wanted.map(|(id, _)| id.clone()).collect())
+    let found = found.map_err(|error| format!("cannot list the services of the agent: {error}"))?;
+    Ok(found.rows.unwrap_or_default())
+}
+
+fn ids(services: &Json, is_wanted: impl Fn(&Json) -> bool) -> Vec<String> {
+    let all = services.as_object().into_iter().flatten();
+    all.filter(|(_, service)| is_wanted(service)).map(|(id, _)| id.clone()).collect()
 }
 
 /// Finds the proxy that is registered as the sidecar of a service instance. Returns its ID.
@@ -37,11 +43,16 @@ pub async fn services(
 /// # Errors
 /// Fails unless the service has exactly one sidecar.
 pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, String> {
+    let services = registered(client).await?;
+    // A proxy that was registered before the instance could name any ID.
+    let name = services[instance]["Service"].as_str();
     let is_sidecar = |service: &Json| {
+        let destination = service["Proxy"]["DestinationServiceName"].as_str().unwrap_or_default();
         service["Kind"] == model::ServiceKind::ConnectProxy.as_str()
             && service["Proxy"]["DestinationServiceID"] == instance
+            && name.is_none_or(|name| model::same_name(name, destination))
     };
-    match services(client, is_sidecar).await?.as_slice() {
+    match ids(&services, is_sidecar).as_slice() {
         [] => Err(format!(
             "no sidecar proxy registered for {instance}: register the service with Connect.SidecarService, or with \
              `connect {{ sidecar_service {{}} }}`"

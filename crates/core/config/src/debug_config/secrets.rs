@@ -64,5 +64,9 @@ mod tests {
             hide_arguments(entry),
             r#"provider=os password=hidden tag_value="a b" secret=hidden"#
         );
+        assert_eq!(
+            hide_arguments("provider=os region= password = x user_name=u"),
+            "provider=os region= password=hidden user_name=u"
+        );
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), Requ
     match query {
         MeshQuery::ConfigEntry { kind, name } => entry(caller, *kind, name, Read),
         MeshQuery::IntentionMatch { names, .. } => names.iter().try_for_each(|name| {
-            let bare = name.split_once('/').map_or(name.as_str(), |(_, bare)| bare);
+            let bare = model::split_name(name).map_or(name.as_str(), |(_, bare)| bare);
             caller.require(IntentionRight, bare, Read)
         }),
         MeshQuery::IntentionCheck(check) => {

@@ -100,7 +100,11 @@ pub const DELETE: Command =
     row("intention delete", "Delete an intention.", "[options] SRC DST|ID", &[], delete);
 
 fn split(name: &str) -> (&str, &str) {
-    name.split_once('/').unwrap_or((DEFAULT_NAMESPACE, name))
+    // The servers refuse the namespace of an invalid name.
+    model::split_name(name)
+        .ok()
+        .or_else(|| name.split_once('/'))
+        .unwrap_or((DEFAULT_NAMESPACE, name))
 }
 
 fn end(intention: &Json, side: &str) -> String {
