@@ -4,8 +4,12 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // No command, flag or key contains invalid UTF-8, so a lossy conversion is sufficient.
-    let words: Vec<String> =
-        std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let words = std::env::args_os().skip(1).map(std::ffi::OsString::into_string);
+    let Ok(words) = words.collect::<Result<Vec<String>, _>>() else {
+        eprintln!(
+            "an argument is not valid UTF-8; pass binary data in a file (@PATH) or on stdin (-)"
+        );
+        return ExitCode::FAILURE;
+    };
     cli::run(&words, agent::command::start)
 }

@@ -1,6 +1,7 @@
 //! Schemas of the catalog and health endpoints, with the field names of the HTTP API.
 //!
 //! As in Consul, indexes, check definitions and free-form proxy configuration are not selectable.
+//! A test in the `server` crate compares these schemas with the types of the rows.
 
 use crate::schema::Kind::{Bool, Int, List, Map, Struct, Text, Texts};
 use crate::schema::Schema;
@@ -13,6 +14,9 @@ pub static NODE: Schema = Schema(&[
     ("Datacenter", Text),
     ("TaggedAddresses", Map(&Text)),
     ("Meta", Map(&Text)),
+    ("Locality", Struct(&LOCALITY)),
+    ("PeerName", Text),
+    ("Partition", Text),
 ]);
 
 /// Rows of `/v1/catalog/node/:node` and `/v1/agent/services`.
@@ -31,6 +35,8 @@ pub static NODE_SERVICE: Schema = Schema(&[
     ("EnableTagOverride", Bool),
     ("Proxy", Struct(&PROXY)),
     ("Connect", Struct(&CONNECT)),
+    ("Locality", Struct(&LOCALITY)),
+    ("PeerName", Text),
 ]);
 
 /// Rows of `/v1/catalog/service/:service`.
@@ -54,6 +60,9 @@ pub static SERVICE_INSTANCE: Schema = Schema(&[
     ("ServiceEnableTagOverride", Bool),
     ("ServiceProxy", Struct(&PROXY)),
     ("ServiceConnect", Struct(&CONNECT)),
+    ("ServiceSocketPath", Text),
+    ("ServiceLocality", Struct(&LOCALITY)),
+    ("PeerName", Text),
 ]);
 
 /// Rows of `/v1/health/service/:service`.
@@ -76,7 +85,11 @@ pub static CHECK: Schema = Schema(&[
     ("ServiceName", Text),
     ("ServiceTags", Texts),
     ("Type", Text),
+    ("ExposedPort", Int),
+    ("PeerName", Text),
 ]);
+
+static LOCALITY: Schema = Schema(&[("Region", Text), ("Zone", Text)]);
 
 static SERVICE_ADDRESS: Schema = Schema(&[("Address", Text), ("Port", Int)]);
 
@@ -95,6 +108,10 @@ pub static PROXY: Schema = Schema(&[
     ("DestinationServiceID", Text),
     ("LocalServiceAddress", Text),
     ("LocalServicePort", Int),
+    ("LocalServicePorts", List(&PORT)),
+    ("LocalServiceSocketPath", Text),
+    ("Mode", Text),
+    ("TransparentProxy", Struct(&TRANSPARENT_PROXY)),
     ("Upstreams", List(&UPSTREAM)),
     ("MeshGateway", Struct(&MESH_GATEWAY)),
     ("Expose", Struct(&EXPOSE)),
@@ -107,6 +124,10 @@ static UPSTREAM: Schema = Schema(&[
     ("Datacenter", Text),
     ("LocalBindAddress", Text),
     ("LocalBindPort", Int),
+    ("LocalBindSocketPath", Text),
+    ("LocalBindSocketMode", Text),
+    ("DestinationPeer", Text),
+    ("DestinationPort", Text),
     ("MeshGateway", Struct(&MESH_GATEWAY)),
 ]);
 
@@ -163,6 +184,7 @@ pub static INTENTION: Schema = Schema(&[
     ("DestinationNS", Text),
     ("DestinationName", Text),
     ("SourceType", Text),
+    ("SourcePeer", Text),
     ("Action", Text),
     ("Precedence", Int),
     ("Meta", Map(&Text)),

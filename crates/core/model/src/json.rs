@@ -3,8 +3,6 @@
 
 use std::io::{self, Write};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
@@ -29,7 +27,7 @@ impl Serialize for Blob {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match (serializer.is_human_readable(), self.0.is_empty()) {
             (true, true) => serializer.serialize_none(),
-            (true, false) => serializer.serialize_str(&STANDARD.encode(&self.0)),
+            (true, false) => serializer.serialize_str(&crate::encode_base64(&self.0)),
             (false, _) => serializer.serialize_bytes(&self.0),
         }
     }
@@ -39,7 +37,7 @@ impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
-            let bytes = STANDARD.decode(text).map_err(D::Error::custom)?;
+            let bytes = crate::decode_base64(text).map_err(D::Error::custom)?;
             Ok(Self(bytes.into()))
         } else {
             let bytes = serde_bytes::ByteBuf::deserialize(deserializer)?;

@@ -42,6 +42,7 @@ impl Row for IntentionRow<'_> {
             "DestinationNS" => test(Leaf::Text(&intention.destination_ns)),
             "DestinationName" => test(Leaf::Text(&intention.destination_name)),
             "SourceType" => test(Leaf::Text(&intention.source_type)),
+            "SourcePeer" => test(Leaf::Text(&intention.source_peer)),
             "Action" => test(Leaf::Text(intention.action.as_str())),
             "Precedence" => test(Leaf::Int(intention.precedence)),
             "Meta" => any_text(Some(&intention.meta), rest, test),
@@ -61,7 +62,7 @@ impl Row for NodeRow<'_> {
             "Datacenter" => test(Leaf::Text(&node.datacenter)),
             "TaggedAddresses" => any_text(node.tagged_addresses.as_ref(), rest, test),
             "Meta" => any_text(node.meta.as_ref(), rest, test),
-            _ => test(Leaf::Missing),
+            _ => any_serialized(node, &Kind::Struct(&filter::NODE), path, test),
         }
     }
 }
@@ -102,7 +103,7 @@ impl Row for ServiceInstanceRow<'_> {
         let Some((step, rest)) = path.split_first() else { return test(Leaf::Missing) };
         let (node, service) = (&*self.0.node, &*self.0.service);
         match step.as_str() {
-            "ID" | "Node" | "Address" | "Datacenter" | "TaggedAddresses" => {
+            "ID" | "Node" | "Address" | "Datacenter" | "TaggedAddresses" | "PeerName" => {
                 NodeRow(node).any(path, test)
             }
             "NodeMeta" => any_text(node.meta.as_ref(), rest, test),
@@ -146,7 +147,7 @@ impl Row for CheckRow<'_> {
             Some("ServiceName") => test(Leaf::Text(&check.service_name)),
             Some("ServiceTags") => test(Leaf::Texts(&check.service_tags)),
             Some("Type") => test(Leaf::Text(&check.kind)),
-            _ => test(Leaf::Missing),
+            _ => any_serialized(check, &Kind::Struct(&filter::CHECK), path, test),
         }
     }
 }
@@ -197,5 +198,80 @@ fn test_weight(weights: Weights, rest: &[String], test: Test<'_>) -> bool {
         Some("Passing") => test(Leaf::Int(weights.passing)),
         Some("Warning") => test(Leaf::Int(weights.warning)),
         _ => test(Leaf::Missing),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use filter::{Filter, Schema};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Fields that filters cannot select, as in Consul.
+    const NOT_SELECTABLE: [&str; 9] = [
+        "AccessLogs",
+        "CentrallyConfigured",
+        "Config",
+        "CreateIndex",
+        "Definition",
+        "EnvoyExtensions",
+        "ModifyIndex",
+        "PeerMeta",
+        "SidecarService",
+    ];
+
+    /// Collects the fields of a JSON schema that have no selector.
+    fn compare(root: &Value, of_type: &Value, selectors: &Schema, missing: &mut Vec<String>) {
+        if let Some(definition) = of_type["$ref"].as_str().and_then(|it| root.pointer(&it[1..])) {
+            compare(root, definition, selectors, missing);
+        }
+        let alternatives = of_type["anyOf"].as_array().into_iter().flatten();
+        for inner in alternatives.chain(of_type.get("items")) {
+            compare(root, inner, selectors, missing);
+        }
+        for (name, inner) in of_type["properties"].as_object().into_iter().flatten() {
+            match selectors.0.iter().find(|(selector, _)| selector == name) {
+                Some((_, Kind::Struct(below) | Kind::List(below))) => {
+                    compare(root, inner, below, missing);
+                }
+                None if !NOT_SELECTABLE.contains(&name.as_str()) => missing.push(name.clone()),
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    #[test]
+    fn each_field_of_nodes_services_and_checks_has_a_selector() {
+        let mut missing = Vec::new();
+        for (of_type, selectors) in [
+            (schemars::schema_for!(Node), &filter::NODE),
+            (schemars::schema_for!(NodeService), &filter::NODE_SERVICE),
+            (schemars::schema_for!(HealthCheck), &filter::CHECK),
+        ] {
+            assert!(of_type.as_value()["properties"].is_object());
+            compare(of_type.as_value(), of_type.as_value(), selectors, &mut missing);
+        }
+        assert_eq!(missing, Vec::<String>::new());
+    }
+
+    #[test]
+    fn rarely_used_selectors_read_their_fields() {
+        let row: CheckServiceNode = serde_json::from_value(json!({
+            "Node": {"PeerName": "a", "Locality": {"Zone": "z"}},
+            "Service": {"PeerName": "a", "Proxy": {"Mode": "transparent"}},
+            "Checks": [{"ExposedPort": 7}],
+        }))
+        .unwrap();
+        for text in [
+            "Node.PeerName == a and Node.Locality.Zone == z and Node.Partition != b",
+            "Service.PeerName == a and Service.Proxy.Mode == transparent",
+            "Checks.ExposedPort == 7",
+        ] {
+            assert!(
+                Filter::parse(text, &filter::HEALTH).unwrap().matches(&HealthRow(&row)),
+                "{text}"
+            );
+        }
     }
 }

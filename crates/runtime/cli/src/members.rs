@@ -26,6 +26,11 @@ pub const COMMAND: Command = Command {
             "Filter expression, such as Tags.role == consul.",
         ),
         Flag::new(
+            "partition",
+            ValueKind::Text("value"),
+            "Accepted for compatibility. Only the partition default exists.",
+        ),
+        Flag::new(
             "segment",
             ValueKind::Text("string"),
             "Accepted for compatibility. There are no network segments.",

@@ -171,10 +171,17 @@ impl Reply {
         let known = if meta.known_leader { "true" } else { "false" };
         self.headers.push((KNOWN_LEADER, HeaderValue::from_static(known)));
         self.headers.push((LAST_CONTACT, HeaderValue::from(meta.last_contact_ms)));
-        if meta.is_filtered {
+        self = self.with_hidden_rows(meta.is_filtered);
+        if meta.fencing_token > 0 { self.with_fencing_token(meta.fencing_token) } else { self }
+    }
+
+    /// Adds the header for a list of which ACLs hide a part, if they do.
+    #[must_use]
+    pub fn with_hidden_rows(mut self, is_filtered: bool) -> Self {
+        if is_filtered {
             self.headers.push((FILTERED_BY_ACLS, HeaderValue::from_static("true")));
         }
-        if meta.fencing_token > 0 { self.with_fencing_token(meta.fencing_token) } else { self }
+        self
     }
 
     /// Adds the index at which the lock was acquired, for use as a fencing token.

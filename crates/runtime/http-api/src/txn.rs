@@ -1,7 +1,5 @@
 //! `/v1/txn`.
 
-use base64::engine::general_purpose::STANDARD;
-use base64::{DecodeError, Engine as _};
 use http::StatusCode;
 use model::{Blob, ObjectVerb, TxnOp, TxnRead, TxnResponse, TxnResult};
 use serde_json::{Value, json};
@@ -85,7 +83,7 @@ fn convert(operation: Operation, value_max: usize) -> Result<Option<TxnOp>, Fail
 
 fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure> {
     let KvOperation { verb, key, value, flags, index, session, ttl } = operation;
-    let value = decode_base64(&value)?;
+    let value = model::decode_base64(&value).map_err(|error| bad_body(&error))?;
     if value.len() > value_max {
         return Err(Failure::new(
             StatusCode::PAYLOAD_TOO_LARGE,
@@ -162,23 +160,6 @@ fn object_verb(verb: &str) -> Option<ObjectVerb> {
 
 fn refused(family: &str, verb: &str) -> TxnOp {
     TxnOp::Read(TxnRead::Refused { what: format!("unknown {family} verb {verb:?}") })
-}
-
-/// Decodes base64 like Go, which ignores line breaks.
-fn decode_base64(text: &str) -> Result<Vec<u8>, Failure> {
-    let wrong = |at: usize| bad_body(&format_args!("illegal base64 data at input byte {at}"));
-    let decoded = if text.contains(['\r', '\n']) {
-        STANDARD.decode(text.replace(['\r', '\n'], ""))
-    } else {
-        STANDARD.decode(text)
-    };
-    decoded.map_err(|error| match error {
-        // Padding in the middle is valid by itself; the character after it is not.
-        DecodeError::InvalidByte(at, b'=') => wrong(at + 1),
-        DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => wrong(at),
-        DecodeError::InvalidLength(length) => wrong(length - length % 4),
-        DecodeError::InvalidPadding => wrong(text.len() - text.len() % 4),
-    })
 }
 
 fn reply(response: &TxnResponse, read: Option<&ReadMeta>) -> HttpResult {

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
+use hyper::client::conn::http1::{Builder, SendRequest};
 use model::{Token, format_duration};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -489,7 +489,7 @@ impl Call<'_> {
             url: self.url(),
             cause,
         })?;
-        let connected = crate::http1::handshake(wire, None).await;
+        let connected = crate::http1::handshake(wire, &Builder::new()).await;
         let (sender, _task) =
             connected.map_err(|error| self.broken(&connection_error_text(&error)))?;
         Ok(sender)

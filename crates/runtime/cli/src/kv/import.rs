@@ -1,6 +1,5 @@
 //! `consul kv import`.
 
-use base64::Engine as _;
 use client::PutOptions;
 use lenient::Node;
 use serde::Deserialize;
@@ -51,11 +50,9 @@ fn run(parsed: &Parsed) -> Outcome {
                 done: done.to_owned(),
                 ..Failure::new(message)
             };
-            let value = base64::engine::general_purpose::STANDARD
-                .decode(value.unwrap_or_default())
-                .map_err(|error| {
-                    failed(format!("Error base 64 decoding value for key {key}: {error}"), &done)
-                })?;
+            let value = model::decode_base64(value.unwrap_or_default()).map_err(|error| {
+                failed(format!("Error base 64 decoding value for key {key}: {error}"), &done)
+            })?;
             let options =
                 PutOptions { flags, datacenter: datacenter.to_owned(), ..PutOptions::default() };
             let refused =

@@ -1,6 +1,5 @@
 //! `consul kv put`.
 
-use base64::Engine as _;
 use client::{Condition, PutOptions};
 use model::SessionId;
 
@@ -55,8 +54,7 @@ fn run(parsed: &Parsed) -> Outcome {
         .map_err(|cause| Failure::new(format!("Error! Failed writing data: {cause}")))?;
     let mut value = data(value).map_err(|cause| Failure::new(format!("Error! {cause}")))?;
     if parsed.is_set("base64") {
-        value = base64::engine::general_purpose::STANDARD
-            .decode(&value)
+        value = model::decode_base64(&value)
             .map_err(|error| Failure::new(format!("Error! Cannot base 64 decode data: {error}")))?;
     }
     let options = PutOptions {

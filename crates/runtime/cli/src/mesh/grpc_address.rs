@@ -25,10 +25,10 @@ impl GrpcPorts<'_> {
         let open = |port: &Json| {
             port.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
         };
-        let plain =
-            if self.reported.is_null() { Some(GRPC_PORT) } else { open(&self.reported["Port"]) };
+        let ports = &self.reported["Ports"];
+        let plain = if ports.is_null() { Some(GRPC_PORT) } else { open(&ports["Plaintext"]) };
         let Some(given) = self.given else {
-            let (port, has_tls) = match (plain, open(&self.reported["Ports"]["TLS"])) {
+            let (port, has_tls) = match (plain, open(&ports["TLS"])) {
                 (Some(_), Some(port)) if self.has_ca => (port, true),
                 (Some(port), _) => (port, false),
                 (None, Some(port)) => (port, true),
@@ -76,8 +76,9 @@ mod tests {
 
     #[test]
     fn the_scheme_or_the_agent_decides_about_tls() {
-        let both = json!({"Port": 8502, "Ports": {"TLS": 8503}});
-        let (unknown, none) = (Json::Null, json!({"Port": -1, "Ports": {"TLS": -1}}));
+        let both = json!({"Port": 8503, "Ports": {"Plaintext": 8502, "TLS": 8503}});
+        let (unknown, none) =
+            (Json::Null, json!({"Port": -1, "Ports": {"Plaintext": -1, "TLS": -1}}));
         let choose = |given, has_ca, reported| {
             GrpcPorts { given, http: "https://[::1]:8501", has_ca, reported }.choose()
         };

@@ -45,9 +45,10 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
     call.state.agent.local.with_registry(|registry| {
-        let mut rendered = serde_json::Map::new();
+        let (mut rendered, mut is_filtered) = (serde_json::Map::new(), false);
         for (id, entry) in registry.checks() {
             if !can_read(&caller, &entry.check.node, &entry.check.service_name) {
+                is_filtered = true;
                 continue;
             }
             let row = serde_json::to_value(&*entry.check)
@@ -56,7 +57,7 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
                 rendered.insert(id.to_string(), row);
             }
         }
-        Reply::json_of(&rendered)
+        Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
     })
 }
 

@@ -40,7 +40,7 @@ pub async fn self_view(call: &Call<'_>) -> HttpResult {
         "Meta": context.local.node().meta,
         "xDS": {
             "SupportedProxies": { "envoy": xds_server::SUPPORTED_VERSIONS },
-            "Port": identity.xds_port,
+            "Port": if identity.xds_tls_port > 0 { identity.xds_tls_port } else { identity.xds_port },
             "Ports": { "Plaintext": identity.xds_port, "TLS": identity.xds_tls_port },
         },
     }))

@@ -33,9 +33,10 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
         "Failed to create boolean expression evaluator: ",
     )?;
     call.state.agent.local.with_registry(|registry| {
-        let mut rendered = serde_json::Map::new();
+        let (mut rendered, mut is_filtered) = (serde_json::Map::new(), false);
         for (id, entry) in registry.services() {
             if !caller.allows(Resource::Service, &*entry.service.service, Level::Read) {
+                is_filtered = true;
                 continue;
             }
             let view =
@@ -45,7 +46,7 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
                 rendered.insert(id.to_string(), view);
             }
         }
-        Reply::json_of(&rendered)
+        Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
     })
 }
 
