@@ -253,7 +253,13 @@ fn acls_certificates_and_intentions_agree_on_names() {
 fn an_intention_with_a_partition_and_namespace_denies_its_service() {
     let agent = Agent::server(&Program::ours(), &[]);
     let (path, place) = ("/v1/connect/intentions", "default/default");
-    agent.output_of(&["intention", "create", "-deny", "default/default/web", "default/default/db"]);
+    let _ = agent.output_of(&[
+        "intention",
+        "create",
+        "-deny",
+        "default/default/web",
+        "default/default/db",
+    ]);
     let exact = format!("{path}/exact?source={place}/api&destination={place}/db");
     agent.put_with_retry(&exact, r#"{"Action": "deny"}"#);
     for source in ["web", "api"] {
