@@ -319,12 +319,10 @@ fn expiration(
     ttl: i64,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, RequestError> {
-    // Go clients send their zero time for a time that is not set.
-    let time = given.expiration_time.filter(|time| time.0 != 0);
-    if ttl == 0 && time.is_none() {
+    if ttl == 0 && given.expiration_time.is_none() {
         return Ok(None);
     }
-    if ttl != 0 && time.is_some() {
+    if ttl != 0 && given.expiration_time.is_some() {
         return Err(RequestError::failed(
             "Token Expiration TTL and Expiration Time cannot both be set",
         ));
@@ -335,7 +333,7 @@ fn expiration(
             format_duration(nanos(ttl.unsigned_abs()))
         )));
     }
-    let time = time.unwrap_or_else(|| now.plus(nanos(ttl.unsigned_abs())));
+    let time = given.expiration_time.unwrap_or_else(|| now.plus(nanos(ttl.unsigned_abs())));
     let Some(life) = time.0.checked_sub(now.0) else {
         return Err(RequestError::failed("ExpirationTime cannot be before CreateTime"));
     };
