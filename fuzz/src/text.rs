@@ -60,9 +60,9 @@ pub(super) fn filter(bytes: &[u8]) {
     });
     let text = String::from_utf8_lossy(bytes);
     let rows = [
-        (&filter::HEALTH, &*ROW),
-        (&filter::NODE, &ROW["Node"]),
-        (&filter::NODE_SERVICE, &ROW["Service"]),
+        (&*filter::HEALTH, &*ROW),
+        (&*filter::NODE, &ROW["Node"]),
+        (&*filter::NODE_SERVICE, &ROW["Service"]),
     ];
     for (schema, value) in rows {
         if let Ok(filter) = Filter::parse(&text, schema) {

@@ -240,7 +240,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("bounded-cache", &[]),
     ("budget", &[]),
     ("fault-injection", &[]),
-    ("filter", &[]),
+    ("filter", &["model"]),
     ("gossip", &[]),
     ("grpc", &[]),
     ("hcl", &[]),

@@ -8,6 +8,7 @@
 
 mod alphabet;
 mod cost;
+mod derive;
 mod error;
 mod evaluate;
 mod go_syntax;

@@ -1,170 +1,56 @@
-//! Schemas of the catalog and health endpoints, with the field names of the HTTP API.
-//!
-//! As in Consul, indexes, check definitions and free-form proxy configuration are not selectable.
-//! A test in the `server` crate compares these schemas with the types of the rows.
+//! Schemas of the rows of each endpoint, with the field names of the HTTP API. Those of the catalog
+//! are derived from the types of the rows, so each new field is selectable.
 
-use crate::schema::Kind::{Bool, Int, List, Map, Struct, Text, Texts};
+use std::sync::LazyLock;
+
+use model::entry::ServiceDefaults;
+use model::{CheckServiceNode, ConnectSettings, HealthCheck, Node, NodeService, ProxySettings};
+
+use crate::derive::{fields_of, leak, schema_of};
+use crate::schema::Kind::{Int, Map, Struct, Text, Texts};
 use crate::schema::Schema;
 
 /// Rows of `/v1/catalog/nodes`.
-pub static NODE: Schema = Schema(&[
-    ("ID", Text),
-    ("Node", Text),
-    ("Address", Text),
-    ("Datacenter", Text),
-    ("TaggedAddresses", Map(&Text)),
-    ("Meta", Map(&Text)),
-    ("Locality", Struct(&LOCALITY)),
-    ("PeerName", Text),
-    ("Partition", Text),
-]);
+pub static NODE: LazyLock<Schema> = LazyLock::new(schema_of::<Node>);
 
 /// Rows of `/v1/catalog/node/:node` and `/v1/agent/services`.
-pub static NODE_SERVICE: Schema = Schema(&[
-    ("Kind", Text),
-    ("ID", Text),
-    ("Service", Text),
-    ("Tags", Texts),
-    ("Address", Text),
-    ("TaggedAddresses", Map(&Struct(&SERVICE_ADDRESS))),
-    ("Meta", Map(&Text)),
-    ("Port", Int),
-    ("Ports", List(&PORT)),
-    ("SocketPath", Text),
-    ("Weights", Struct(&WEIGHTS)),
-    ("EnableTagOverride", Bool),
-    ("Proxy", Struct(&PROXY)),
-    ("Connect", Struct(&CONNECT)),
-    ("Locality", Struct(&LOCALITY)),
-    ("PeerName", Text),
-]);
+pub static NODE_SERVICE: LazyLock<Schema> = LazyLock::new(schema_of::<NodeService>);
 
-/// Rows of `/v1/catalog/service/:service`.
-pub static SERVICE_INSTANCE: Schema = Schema(&[
-    ("ID", Text),
-    ("Node", Text),
-    ("Address", Text),
-    ("Datacenter", Text),
-    ("TaggedAddresses", Map(&Text)),
-    ("NodeMeta", Map(&Text)),
-    ("ServiceKind", Text),
-    ("ServiceID", Text),
-    ("ServiceName", Text),
-    ("ServiceTags", Texts),
-    ("ServiceAddress", Text),
-    ("ServiceTaggedAddresses", Map(&Struct(&SERVICE_ADDRESS))),
-    ("ServiceMeta", Map(&Text)),
-    ("ServicePort", Int),
-    ("ServicePorts", List(&PORT)),
-    ("ServiceWeights", Struct(&WEIGHTS)),
-    ("ServiceEnableTagOverride", Bool),
-    ("ServiceProxy", Struct(&PROXY)),
-    ("ServiceConnect", Struct(&CONNECT)),
-    ("ServiceSocketPath", Text),
-    ("ServiceLocality", Struct(&LOCALITY)),
-    ("PeerName", Text),
-]);
+/// Rows of `/v1/catalog/service/:service`: the fields of the node, and those of the service with a
+/// prefix.
+pub static SERVICE_INSTANCE: LazyLock<Schema> = LazyLock::new(|| {
+    let of_node = fields_of::<Node>().into_iter().filter(|(name, _)| name != "Locality");
+    let of_node =
+        of_node.map(|(name, kind)| (if name == "Meta" { "NodeMeta".into() } else { name }, kind));
+    let of_service = fields_of::<NodeService>().into_iter().filter(|(name, _)| name != "PeerName");
+    leak(of_node.chain(of_service.map(|(name, kind)| {
+        (format!("Service{}", if name == "Service" { "Name" } else { &name }), kind)
+    })))
+});
 
 /// Rows of `/v1/health/service/:service`.
-pub static HEALTH: Schema = Schema(&[
-    ("Node", Struct(&NODE)),
-    ("Service", Struct(&NODE_SERVICE)),
-    ("Checks", List(&CHECK)),
-]);
+pub static HEALTH: LazyLock<Schema> = LazyLock::new(schema_of::<CheckServiceNode>);
 
 /// Rows of `/v1/health/node/:node`, `/v1/health/checks/:service`, `/v1/health/state/:state` and
 /// `/v1/agent/checks`.
-pub static CHECK: Schema = Schema(&[
-    ("Node", Text),
-    ("CheckID", Text),
-    ("Name", Text),
-    ("Status", Text),
-    ("Notes", Text),
-    ("Output", Text),
-    ("ServiceID", Text),
-    ("ServiceName", Text),
-    ("ServiceTags", Texts),
-    ("Type", Text),
-    ("ExposedPort", Int),
-    ("PeerName", Text),
-]);
-
-static LOCALITY: Schema = Schema(&[("Region", Text), ("Zone", Text)]);
-
-static SERVICE_ADDRESS: Schema = Schema(&[("Address", Text), ("Port", Int)]);
-
-static PORT: Schema = Schema(&[("Name", Text), ("Port", Int), ("Default", Bool)]);
-
-static WEIGHTS: Schema = Schema(&[("Passing", Int), ("Warning", Int)]);
+pub static CHECK: LazyLock<Schema> = LazyLock::new(schema_of::<HealthCheck>);
 
 /// `Connect` field of a service.
-pub static CONNECT: Schema = Schema(&[("Native", Bool)]);
-
-static MESH_GATEWAY: Schema = Schema(&[("Mode", Text)]);
+pub static CONNECT: LazyLock<Schema> = LazyLock::new(schema_of::<ConnectSettings>);
 
 /// `Proxy` field of a service.
-pub static PROXY: Schema = Schema(&[
-    ("DestinationServiceName", Text),
-    ("DestinationServiceID", Text),
-    ("LocalServiceAddress", Text),
-    ("LocalServicePort", Int),
-    ("LocalServicePorts", List(&PORT)),
-    ("LocalServiceSocketPath", Text),
-    ("Mode", Text),
-    ("TransparentProxy", Struct(&TRANSPARENT_PROXY)),
-    ("Upstreams", List(&UPSTREAM)),
-    ("MeshGateway", Struct(&MESH_GATEWAY)),
-    ("Expose", Struct(&EXPOSE)),
-]);
-
-static UPSTREAM: Schema = Schema(&[
-    ("DestinationType", Text),
-    ("DestinationNamespace", Text),
-    ("DestinationName", Text),
-    ("Datacenter", Text),
-    ("LocalBindAddress", Text),
-    ("LocalBindPort", Int),
-    ("LocalBindSocketPath", Text),
-    ("LocalBindSocketMode", Text),
-    ("DestinationPeer", Text),
-    ("DestinationPort", Text),
-    ("MeshGateway", Struct(&MESH_GATEWAY)),
-]);
-
-static EXPOSE: Schema = Schema(&[("Checks", Bool), ("Paths", List(&EXPOSED_PATH))]);
-
-static EXPOSED_PATH: Schema = Schema(&[
-    ("ListenerPort", Int),
-    ("Path", Text),
-    ("LocalPathPort", Int),
-    ("Protocol", Text),
-    ("ParsedFromCheck", Bool),
-]);
+pub static PROXY: LazyLock<Schema> = LazyLock::new(schema_of::<ProxySettings>);
 
 /// Rows of `/v1/agent/members`.
 pub static MEMBER: Schema =
     Schema(&[("Name", Text), ("Addr", Text), ("Port", Int), ("Status", Int), ("Tags", Map(&Text))]);
 
-/// Rows of `/v1/config/KIND`: the fields of all kinds, and the simple ones of defaults.
-pub static CONFIG_ENTRY: Schema = Schema(&[
-    ("Kind", Text),
-    ("Name", Text),
-    ("Meta", Map(&Text)),
-    ("Protocol", Text),
-    ("Mode", Text),
-    ("TransparentProxy", Struct(&TRANSPARENT_PROXY)),
-    ("MutualTLSMode", Text),
-    ("MeshGateway", Struct(&MESH_GATEWAY)),
-    ("Expose", Struct(&EXPOSE)),
-    ("ExternalSNI", Text),
-    ("MaxInboundConnections", Int),
-    ("LocalConnectTimeoutMs", Int),
-    ("LocalRequestTimeoutMs", Int),
-    ("BalanceInboundConnections", Text),
-]);
-
-static TRANSPARENT_PROXY: Schema =
-    Schema(&[("OutboundListenerPort", Int), ("DialedDirectly", Bool)]);
+/// Rows of `/v1/config/KIND`: the fields of all kinds, and those of `service-defaults`.
+pub static CONFIG_ENTRY: LazyLock<Schema> = LazyLock::new(|| {
+    let common = [("Kind", Text), ("Name", Text), ("Meta", Map(&Text))];
+    let common = common.map(|(name, kind)| (name.to_owned(), kind));
+    leak(common.into_iter().chain(fields_of::<ServiceDefaults>()))
+});
 
 /// Rows of `/v1/exported-services`.
 pub static EXPORTED_SERVICE: Schema =

@@ -203,57 +203,10 @@ fn test_weight(weights: Weights, rest: &[String], test: Test<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use filter::{Filter, Schema};
-    use serde_json::{Value, json};
+    use filter::Filter;
+    use serde_json::json;
 
     use super::*;
-
-    /// Fields that filters cannot select, as in Consul.
-    const NOT_SELECTABLE: [&str; 9] = [
-        "AccessLogs",
-        "CentrallyConfigured",
-        "Config",
-        "CreateIndex",
-        "Definition",
-        "EnvoyExtensions",
-        "ModifyIndex",
-        "PeerMeta",
-        "SidecarService",
-    ];
-
-    /// Collects the fields of a JSON schema that have no selector.
-    fn compare(root: &Value, of_type: &Value, selectors: &Schema, missing: &mut Vec<String>) {
-        if let Some(definition) = of_type["$ref"].as_str().and_then(|it| root.pointer(&it[1..])) {
-            compare(root, definition, selectors, missing);
-        }
-        let alternatives = of_type["anyOf"].as_array().into_iter().flatten();
-        for inner in alternatives.chain(of_type.get("items")) {
-            compare(root, inner, selectors, missing);
-        }
-        for (name, inner) in of_type["properties"].as_object().into_iter().flatten() {
-            match selectors.0.iter().find(|(selector, _)| selector == name) {
-                Some((_, Kind::Struct(below) | Kind::List(below))) => {
-                    compare(root, inner, below, missing);
-                }
-                None if !NOT_SELECTABLE.contains(&name.as_str()) => missing.push(name.clone()),
-                Some(_) | None => {}
-            }
-        }
-    }
-
-    #[test]
-    fn each_field_of_nodes_services_and_checks_has_a_selector() {
-        let mut missing = Vec::new();
-        for (of_type, selectors) in [
-            (schemars::schema_for!(Node), &filter::NODE),
-            (schemars::schema_for!(NodeService), &filter::NODE_SERVICE),
-            (schemars::schema_for!(HealthCheck), &filter::CHECK),
-        ] {
-            assert!(of_type.as_value()["properties"].is_object());
-            compare(of_type.as_value(), of_type.as_value(), selectors, &mut missing);
-        }
-        assert_eq!(missing, Vec::<String>::new());
-    }
 
     #[test]
     fn rarely_used_selectors_read_their_fields() {
@@ -264,7 +217,7 @@ mod tests {
         }))
         .unwrap();
         for text in [
-            "Node.PeerName == a and Node.Locality.Zone == z and Node.Partition != b",
+            "Node.PeerName == a and Node.Locality.Zone == z",
             "Service.PeerName == a and Service.Proxy.Mode == transparent",
             "Checks.ExposedPort == 7",
         ] {

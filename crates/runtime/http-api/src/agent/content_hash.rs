@@ -131,10 +131,20 @@ const SERVICE: Shape = (
     ],
 );
 
+/// Fields of a service that Consul leaves out.
+const NOT_HASHED: [&str; 2] = ["Datacenter", "Locality"];
+
 /// Returns the hash in Consul's format: hexadecimal without leading zeros.
 #[must_use]
 pub fn content_hash(service: &AgentService<'_>) -> String {
-    format!("{:x}", of(Struct(&SERVICE), &model::to_value(service)))
+    let service = model::to_value(service);
+    // Otherwise a change of a field that this file does not list would wake no query.
+    let is_listed = |name: &str| {
+        NOT_HASHED.contains(&name) || SERVICE.1.iter().any(|(listed, _)| *listed == name)
+    };
+    let others = service.as_object().into_iter().flatten().filter(|(name, _)| !is_listed(name));
+    let others = others.fold(0, |hash, (name, value)| hash ^ folded(text(name), free(value)));
+    format!("{:x}", of(Struct(&SERVICE), &service) ^ others)
 }
 
 /// Returns the 64-bit FNV-1 hash (Fowler, Noll, Vo).
