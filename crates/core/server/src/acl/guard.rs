@@ -494,3 +494,19 @@ impl Policies {
         self.texts.iter().filter_map(current).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_from_before_a_remote_update_does_not_enter_the_cache() {
+        let guard = Guard::new(AclSettings { enabled: true, ..AclSettings::off() });
+        let (view, secret) = (state::Store::new().reader().view(), Token::new("remote"));
+        let index = view.index_of(Source::Tables(TABLES));
+        let before = guard.cache.read().unwrap().remote_updates;
+        guard.insert_remote_token(&secret, Some(Arc::default()), Timestamp::default());
+        guard.find(&view, &secret, index, before).expect("known");
+        assert!(guard.cache.read().unwrap().by_secret.is_empty());
+    }
+}

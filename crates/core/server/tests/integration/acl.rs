@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use acl::{Default as Policy, Level, Resource};
 use model::{
-    AclLink, AclPolicy, AclRole, AclToken, Blob, KvVerb, PreparedQuery, ServiceIdentity,
-    ServiceQuery, Timestamp, Token,
+    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclLink, AclPolicy, AclRole, AclToken, Blob, KvVerb,
+    NodeIdentity, PreparedQuery, ServiceIdentity, ServiceQuery, Timestamp, Token, TxnRead,
 };
 use serde_json::json;
 use server::acl::write::{finish, initialize, prepare, reap};
@@ -19,7 +19,7 @@ use server::blocking::{Requester, read};
 use server::endpoint::Prepared;
 use server::replication::{Changes, Progress, ReplicatedKind};
 use server::request::{
-    Body, ErrorKind, ExecuteQuery, Form, Query, ReadOptions, RequestError, Write,
+    Body, ErrorKind, ExecuteQuery, Form, Query, ReadOptions, RequestError, Rows, Write,
 };
 use state::{Command, Outcome};
 
@@ -487,5 +487,143 @@ fn replication_does_not_reveal_the_names_of_hidden_objects() {
         let error =
             server::endpoint::evaluate(&view, &caller, &query, None, "dc1").expect_err("hidden");
         assert_eq!(error.kind, ErrorKind::Denied);
+    }
+}
+
+#[test]
+fn only_callers_with_a_token_or_write_access_are_authenticated() {
+    let cases = [
+        ("", "", false),
+        (ANONYMOUS_ACCESSOR, r#"key_prefix "" { policy = "read" }"#, false),
+        (ANONYMOUS_ACCESSOR, r#"key "a" { policy = "write" }"#, true),
+        (ANONYMOUS_ACCESSOR, r#"operator = "write""#, true),
+        (ROOT, "", true),
+    ];
+    for (accessor, rules, is_authenticated) in cases {
+        let caller =
+            Caller::with_rules(&[rules.to_owned()], accessor, Policy::Deny).expect("valid");
+        assert_eq!(
+            (caller.accessor(), caller.is_authenticated()),
+            (accessor, is_authenticated),
+            "{rules}"
+        );
+    }
+}
+
+#[test]
+fn only_a_caller_without_rules_is_unrestricted() {
+    for (default, allows) in [(Policy::Allow, true), (Policy::Deny, false)] {
+        let caller = Caller::with_rules(&[], "", default).expect("valid");
+        assert_eq!((caller.allows_by_default(), caller.is_unrestricted()), (allows, false));
+    }
+    assert!(Caller::everything().is_unrestricted());
+}
+
+#[test]
+fn the_first_token_does_not_share_the_results_of_servers() {
+    let world = World::new();
+    assert_ne!(world.caller("", NOW).expect("known").scope(), Caller::everything().scope());
+}
+
+#[test]
+fn tokens_share_their_permissions_until_the_acl_tables_change() {
+    let mut world = World::new();
+    let scope = |world: &World, secret: &str| world.caller(secret, NOW).expect("known").scope();
+    for _ in 0..2 {
+        let first = scope(&world, "");
+        assert_ne!(scope(&world, ROOT), first);
+        assert_eq!(scope(&world, ANONYMOUS_SECRET), first);
+        let token = AclToken::default();
+        world.change(ROOT, &AclWrite::CreateToken { token, ttl: 0 }).expect("a token");
+        assert_ne!(scope(&world, ""), first, "old entries are dropped");
+    }
+}
+
+#[test]
+fn listing_keys_needs_its_own_level_if_that_is_configured() {
+    let mut world = World::new();
+    let [reader, lister] = ["read", "list"]
+        .map(|it| world.token_with(it, &format!(r#"key_prefix "" {{ policy = "{it}" }}"#), 0));
+    world.guard =
+        Guard::new(AclSettings { key_list_policy: true, ..world.guard.settings().clone() });
+    for (secret, may_list) in [(reader, false), (lister, true)] {
+        assert_eq!(world.send_request(&secret, list("")).is_ok(), may_list);
+        let (view, caller) =
+            (world.fixture.reader.load(), world.caller(&secret, NOW).expect("known"));
+        let tree = Query::Txn { operations: vec![TxnRead::KvTree { prefix: "a/".into() }] };
+        let Ok(Rows::Txn(response)) =
+            server::endpoint::evaluate(&view, &caller, &tree, None, "dc1")
+        else {
+            panic!("not a transaction")
+        };
+        assert_eq!(response.errors.is_empty(), may_list);
+    }
+}
+
+#[test]
+fn an_unknown_token_reports_a_missing_bootstrap_only_in_the_primary_datacenter() {
+    let (settings, view) = (World::new().guard.settings().clone(), Fixture::new().reader.view());
+    for is_primary in [true, false] {
+        let guard = Guard::new(AclSettings { is_primary, ..settings.clone() });
+        let error = guard.caller(&view, &Token::new(ROOT), NOW).expect_err("unknown");
+        assert_eq!(error == server::acl::not_found(), !is_primary, "{error}");
+    }
+}
+
+/// Returns a token of the primary datacenter, with identities that are valid in one datacenter.
+fn remote_token(datacenter: &str) -> Option<Arc<AclToken>> {
+    let service = ServiceIdentity {
+        service_name: "web".to_owned(),
+        datacenters: vec![datacenter.to_owned()],
+    };
+    let node = NodeIdentity { node_name: "n1".to_owned(), datacenter: datacenter.to_owned() };
+    Some(Arc::new(AclToken {
+        service_identities: vec![service],
+        node_identities: vec![node],
+        rules: r#"key "a/" { policy = "write" }"#.to_owned(),
+        ..AclToken::default()
+    }))
+}
+
+#[test]
+fn servers_and_agents_apply_identities_only_in_their_datacenter() {
+    let world = World::new();
+    for (datacenter, is_valid) in [("dc1", true), ("dc2", false)] {
+        world.guard.insert_remote_token(&Token::new("remote"), remote_token(datacenter), NOW);
+        let on_server = world.caller("remote", NOW).expect("known");
+        let on_agent = Caller::with_rules(on_server.rules(), "", Policy::Deny).expect("valid");
+        for caller in [on_server, on_agent] {
+            let found =
+                [(Resource::Service, "web"), (Resource::Node, "n1"), (Resource::Key, "a/1")]
+                    .map(|(resource, name)| caller.allows(resource, name, Level::Write));
+            assert_eq!(found, [is_valid, is_valid, true], "{datacenter}");
+        }
+    }
+}
+
+#[test]
+fn a_token_of_the_primary_datacenter_is_valid_until_that_revokes_it() {
+    let (guard, view) = (World::new().guard, Fixture::new().reader.view());
+    let later = NOW.plus(Duration::from_secs(30));
+    for (secret, given) in [("remote", "remote"), (ANONYMOUS_SECRET, "")] {
+        let secret = Token::new(secret);
+        let may_write = || {
+            let caller = guard.caller(&view, &Token::new(given), NOW);
+            caller.is_ok_and(|caller| caller.allows(Resource::Node, "n1", Level::Write))
+        };
+        guard.insert_remote_token(&secret, remote_token("dc1"), NOW);
+        assert!(may_write() && !guard.has_remote_token(&secret, NOW));
+        guard.extend_remote_token(&secret, later);
+        assert!(guard.has_remote_token(&secret, NOW) && !guard.has_remote_token(&secret, later));
+        guard.insert_remote_token(&secret, None, later);
+        assert!(!may_write(), "{given:?}");
+    }
+}
+
+#[test]
+fn a_denial_names_the_object_only_if_the_resource_has_names() {
+    for (resource, name) in [(Resource::Operator, "a"), (Resource::Key, "")] {
+        let error = Caller::everything().lacks(resource, name, Level::Read);
+        assert!(error.message.ends_with(":read'"), "{error}");
     }
 }

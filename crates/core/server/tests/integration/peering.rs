@@ -1,13 +1,14 @@
 //! Tests of services that one cluster exports and another one imports.
 
 use crate::common::{Fixture, health};
+use crate::permitted_requests::caller;
 use acl::Default as Policy;
 use model::{Peering, PeeringState, ServiceName, TextMap};
 use serde_json::json;
 use server::acl::Caller;
 use server::endpoint::{self, FailoverDestination};
 use server::peering::{self, ImportedVersions};
-use server::request::{ExecuteQuery, Query, Rows};
+use server::request::{ExecuteQuery, Page, Query, Rows, ServeQuery};
 use state::{Command, PutConfigEntry};
 
 fn apply(fixture: &mut Fixture, command: &Command) {
@@ -178,6 +179,39 @@ fn large_exports_are_split() {
     second.add_to(&mut known);
     assert!(known.contains_key(&ServiceName::new("s7")));
     assert!(peering::changes(&one.reader.load(), "dc1", "east", &known).is_empty());
+}
+
+#[test]
+fn imports_are_hidden_and_reported_in_every_kind_of_result() {
+    let (mut one, mut other) = (peered("east"), peered("west"));
+    register(&mut one, "web", "", "passing");
+    export(&mut one, &["web"], "east");
+    sync(&one, &mut other);
+    let (meta, near) = (TextMap::new, model::NodeName::default);
+    let imported = [
+        health("web", false),
+        Query::ServiceNodes { service: "web".into(), tags: Vec::new(), near: near(), meta: meta() },
+        Query::Services { meta: meta() },
+        Query::Nodes { near: near(), meta: meta() },
+        Query::NodeChecks { node: "n1".into() },
+        Query::NodeServices { node: "n1".into() },
+    ];
+    let service = serde_json::from_value(json!({"Service": "web", "Peer": "west"})).expect("valid");
+    let served = Query::ServeQuery(Box::new(ServeQuery { service, ..ServeQuery::default() }));
+    for query in imported.map(|query| of_peer("west", query)).into_iter().chain([served]) {
+        let read = |grants: &str| {
+            let (view, caller) = (other.reader.load(), caller(grants.split(' ')));
+            endpoint::evaluate_page(&view, &caller, &query, None, &Page::default(), "dc1")
+                .expect("an answer")
+        };
+        assert_eq!(read("service:write:mine"), (other.rows(&query), false), "{query:?}");
+        let (rows, is_reported) = read("service:read:web node:read:n1");
+        assert!(is_reported && rows != other.rows(&query), "{query:?}");
+    }
+    // Otherwise, the report would tell which names exist.
+    let (view, query) = (other.reader.load(), of_peer("west", health("missing", false)));
+    let found = endpoint::evaluate_page(&view, &caller([]), &query, None, &Page::default(), "dc1");
+    assert!(found.expect("an answer").1);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The exact permissions of requests: each request succeeds with its listed grants, and is refused
 //! without any one of them.
 
+use connect_ca::Identity;
 use model::{ConfigEntry, EntryKind, IntentionSide, KvCopy, ObjectVerb, TxnOp, TxnRead};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -14,14 +15,14 @@ use server::request::{Query, QueryChange, RequestError, Response, Write};
 
 use crate::common::{Fixture, get, health, keys, list};
 
-const SESSION: &str = "11111111-0000-4000-8000-00000000000a";
+pub const SESSION: &str = "11111111-0000-4000-8000-00000000000a";
 
-fn from<T: DeserializeOwned>(json: Value) -> T {
+pub fn from<T: DeserializeOwned>(json: Value) -> T {
     serde_json::from_value(json).expect("valid test data")
 }
 
 /// Returns a caller with grants of the form `resource:level` or `resource:level:name`.
-fn caller<'a>(grants: impl IntoIterator<Item = &'a str>) -> Caller {
+pub fn caller<'a>(grants: impl IntoIterator<Item = &'a str>) -> Caller {
     let rule = |grant: &str| match grant.split(':').collect::<Vec<_>>()[..] {
         [resource, level] => format!("{resource} = {level:?}"),
         ["intention", level, name] => {
@@ -35,7 +36,7 @@ fn caller<'a>(grants: impl IntoIterator<Item = &'a str>) -> Caller {
 }
 
 #[track_caller]
-fn needs(
+pub fn needs(
     grants: &str,
     request: &dyn std::fmt::Debug,
     send: impl Fn(&Caller) -> Result<(), RequestError>,
@@ -49,7 +50,7 @@ fn needs(
     }
 }
 
-fn fixture() -> Fixture {
+pub fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
     for name in ["web", "db"] {
         let (service, check) =
@@ -69,7 +70,7 @@ fn fixture() -> Fixture {
     fixture
 }
 
-fn entry(kind: EntryKind, fields: &Value) -> Write {
+pub fn entry(kind: EntryKind, fields: &Value) -> Write {
     let entry = ConfigEntry::from_fields(kind, "web", fields).unwrap();
     MeshWrite::PutEntry { entry, cas: None }.into()
 }
@@ -207,6 +208,9 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("", of(EntryKind::ProxyDefaults)),
         ("service:read:web", of(EntryKind::IngressGateway)),
         ("mesh:read", of(EntryKind::InlineCertificate)),
+        ("mesh:read", of(EntryKind::JwtProvider)),
+        ("service:write:db", of(EntryKind::JwtProvider)),
+        ("service:write:db", Query::Mesh(MeshQuery::Peers { service: "web".to_owned() })),
         ("intention:read:web", Query::Mesh(MeshQuery::Intention { id: SESSION.to_owned() })),
         (
             "intention:read:db",
@@ -223,7 +227,19 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         needs(grants, &query, |caller| evaluate(&view, caller, &query, None, "dc1").map(drop));
     }
     let keyring = |operation| Cluster::Keys { operation, key: String::new(), relay_factor: 0 };
+    let signing = |identity| Cluster::SignCertificate {
+        request: connect_ca::new_request(&identity, &[], &[]).expect("a request").1,
+    };
+    let [trust_domain, datacenter, name] =
+        [format!("{SESSION}.consul"), "dc1".to_owned(), "web".to_owned()];
+    let agent = Identity::Agent {
+        trust_domain: trust_domain.clone(),
+        datacenter: datacenter.clone(),
+        name: name.clone(),
+    };
     let requests = [
+        ("node:write:web", signing(agent)),
+        ("service:write:web", signing(Identity::Service { trust_domain, datacenter, name })),
         ("session:write:n1", Cluster::RenewSession { id: SESSION.into() }),
         ("keyring:read", keyring(KeyOperation::List)),
         ("keyring:write", keyring(KeyOperation::Use)),
