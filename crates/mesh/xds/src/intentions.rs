@@ -428,7 +428,7 @@ mod tests {
     use model::protection::decode;
 
     use super::*;
-    use crate::envoy::list;
+    use crate::envoy::{list, text};
 
     fn intention(source: &str, action: &str, precedence: i64) -> Intention {
         Intention {
@@ -524,5 +524,195 @@ mod tests {
             );
         }
         assert!(rule.to_string().len() < 50_000);
+    }
+
+    /// Evaluates rules as Envoy does. A request is a map of headers, which include `:path`, the
+    /// URI of the caller as `:caller`, and `:token` if it has a valid one.
+    fn admits(rule: &Json, request: &Json) -> bool {
+        let (way, rule) = rule.as_object().and_then(|rule| rule.iter().next()).expect("a rule");
+        let parts = || list(rule, "rules").iter().chain(list(rule, "ids"));
+        match way.as_str() {
+            "any" => true,
+            "not_rule" | "not_id" => !admits(rule, request),
+            "or_rules" | "or_ids" => parts().any(|part| admits(part, request)),
+            "and_rules" | "and_ids" => parts().all(|part| admits(part, request)),
+            "url_path" => compares(&rule["path"], text(request, ":path")),
+            "authenticated" => compares(&rule["principal_name"], text(request, ":caller")),
+            "metadata" | "sourced_metadata" => request[":token"] == true,
+            "header" => {
+                let (name, inverts) = (text(rule, "name"), rule["invert_match"] == true);
+                assert!(!name.is_empty(), "{rule}");
+                match (request[name].as_str(), rule.get("string_match")) {
+                    (Some(value), Some(matcher)) => compares(matcher, value) != inverts,
+                    (None, Some(_)) => false,
+                    (value, None) => value.is_some() != inverts,
+                }
+            }
+            other => panic!("unknown rule {other}"),
+        }
+    }
+
+    fn compares(matcher: &Json, value: &str) -> bool {
+        let (way, given) = matcher.as_object().and_then(|it| it.iter().next()).expect("a matcher");
+        let folded = |text: &str| match matcher["ignore_case"] == true {
+            true => text.to_lowercase(),
+            false => text.to_owned(),
+        };
+        let part = folded(given.as_str().unwrap_or_default());
+        match way.as_str() {
+            "exact" => folded(value) == part,
+            "prefix" => folded(value).starts_with(&part),
+            "suffix" => folded(value).ends_with(&part),
+            "contains" => folded(value).contains(&part),
+            _ => {
+                let pattern = format!("^(?:{})$", text(given, "regex").replace(r"\C", "."));
+                regex_automata::meta::Regex::new(&pattern).unwrap().is_match(value)
+            }
+        }
+    }
+
+    fn uri(trust_domain: &str, name: &str) -> String {
+        format!("spiffe://{trust_domain}/ns/default/dc/dc1/svc/{name}")
+    }
+
+    /// Returns whether a policy allows a request. By default, it is one of `web` for `/`.
+    fn allows(policy: &Policy, request: &Json) -> bool {
+        let mut whole = json!({":caller": uri("x.consul", "web"), ":path": "/"});
+        whole.as_object_mut().unwrap().extend(request.as_object().unwrap().clone());
+        policy.rbac("x.consul")["policies"].as_object().unwrap().values().any(|policy| {
+            admits(&policy["principals"][0], &whole) && admits(&policy["permissions"][0], &whole)
+        })
+    }
+
+    /// Returns a policy with one permission for `web`, and the opposite action as the default.
+    fn with_permission(action: &str, http: &Json) -> Policy {
+        let permissions = decode(&json!([{"Action": action, "HTTP": http}])).unwrap();
+        let web = Intention { permissions, ..intention("web", "", 9) };
+        Policy::new(vec![web], action == "deny", true)
+    }
+
+    #[test]
+    fn allowed_and_denied_headers_are_complements() {
+        let cases = [
+            (json!({"Exact": "ab"}), "ab", "AB"),
+            (json!({"Exact": "ab", "IgnoreCase": true}), "AB", "abc"),
+            (json!({"Prefix": "a"}), "ab", "ba"),
+            (json!({"Suffix": "a"}), "ba", "ab"),
+            (json!({"Contains": "b"}), "abc", "ac"),
+            (json!({"Regex": "a+"}), "aa", "AA"),
+            (json!({"Regex": "a+", "IgnoreCase": true}), "AA", "b"),
+        ];
+        for (mut header, matching, other) in cases {
+            for (action, invert) in
+                [("allow", false), ("allow", true), ("deny", false), ("deny", true)]
+            {
+                (header["Name"], header["Invert"]) = ("x-role".into(), invert.into());
+                let policy = with_permission(action, &json!({"Header": [header]}));
+                let allows_matching = (action == "allow") != invert;
+                let found = [json!({"x-role": matching}), json!({"x-role": other}), json!({})]
+                    .map(|request| allows(&policy, &request));
+                // Leaving the header out neither earns a permission nor avoids an inverted denial.
+                let wanted = [allows_matching, !allows_matching, action == "deny" && !invert];
+                assert_eq!(found, wanted, "{action} {header}");
+            }
+        }
+        let present = json!({"Header": [{"Name": "x-role", "Present": true, "IgnoreCase": true}]});
+        let policy = with_permission("allow", &present);
+        assert!(allows(&policy, &json!({"x-role": "a"})) && !allows(&policy, &json!({})));
+    }
+
+    #[test]
+    fn other_spellings_of_a_host_do_not_avoid_a_denial() {
+        let spellings = ["a.example", "A.Example", "a.example.", "A.example:80", "a.example.:80"];
+        let cases = [
+            (json!({"Exact": "a.example"}), &spellings[..], "ba.example"),
+            (json!({"Suffix": ".example"}), &spellings, "a.examples"),
+            (json!({"Regex": r"a\.example$"}), &spellings, "b.example"),
+            (json!({"Regex": r"a\$"}), &["a$", "A$:80"], "a"),
+            (json!({"Prefix": "a."}), &spellings, "b.example"),
+            (json!({"Exact": "a.example:80"}), &spellings[3..], "a.example:81"),
+        ];
+        for (mut header, denied, other) in cases {
+            for (name, action, invert) in [("Host", "deny", false), (AUTHORITY, "allow", true)] {
+                (header["Name"], header["Invert"]) = (name.into(), invert.into());
+                let policy = with_permission(action, &json!({"Header": [header]}));
+                for host in denied {
+                    assert!(!allows(&policy, &json!({AUTHORITY: host})), "{header} {host}");
+                }
+                for host in [other, ":80"] {
+                    assert!(allows(&policy, &json!({AUTHORITY: host})), "{header} {host}");
+                }
+            }
+        }
+        let exact = json!({"Header": [{"Name": "host", "Exact": "a.example"}]});
+        let policy = with_permission("allow", &exact);
+        assert_eq!(
+            spellings.map(|host| allows(&policy, &json!({AUTHORITY: host}))),
+            [true, false, false, false, false]
+        );
+    }
+
+    #[test]
+    fn other_spellings_of_a_path_do_not_avoid_a_denial() {
+        let policy = with_permission("deny", &json!({"PathPrefix": "/admin"}));
+        for path in ["/admin", "/%61dmin", "//admin", "/x/../admin"] {
+            assert!(!allows(&policy, &json!({":path": path})), "{path}");
+        }
+        assert!(allows(&policy, &json!({":path": "/public"})));
+    }
+
+    #[test]
+    fn callers_of_a_peer_cannot_name_this_mesh() {
+        let web = Intention { source_peer: "west".to_owned(), ..intention("web", "allow", 9) };
+        let policy = Policy::of_peer(vec![web], "west", false, false);
+        let callers = [("y.consul", "web"), ("y.consul", "db"), ("x.consul", "web")];
+        let found =
+            callers.map(|(mesh, name)| allows(&policy, &json!({":caller": uri(mesh, name)})));
+        assert_eq!(found, [true, false, false]);
+    }
+
+    #[test]
+    fn tokens_for_all_services_are_required_unless_the_service_decides() {
+        let jwt = decode(&json!({"Providers": [{"Name": "login"}]})).unwrap();
+        let to = |destination: &str, intention| Intention {
+            destination_name: destination.to_owned(),
+            ..intention
+        };
+        let general = Intention { jwt: Some(jwt), ..to("*", intention("*", "allow", 5)) };
+        let policy =
+            Policy::new(vec![to("api", intention("web", "allow", 9)), general], false, true);
+        let db = uri("x.consul", "db");
+        let requests = [json!({}), json!({":caller": db}), json!({":caller": db, ":token": true})];
+        assert_eq!(requests.map(|request| allows(&policy, &request)), [true, false, true]);
+    }
+
+    #[test]
+    fn only_callers_with_patterns_are_denied_after_a_rejection() {
+        let header = |way: &str| json!({"Header": [{"Name": "x", way: "a"}]});
+        for (http, is_denied) in [
+            (json!({"PathRegex": "/a+"}), true),
+            (header("Regex"), true),
+            (json!({"PathPrefix": "/a"}), false),
+            (header("Exact"), false),
+        ] {
+            let policy = with_permission("deny", &http).without_patterns();
+            assert_eq!(policy.denied() == ["web"], is_denied, "{http}");
+        }
+    }
+
+    #[test]
+    fn methods_are_compared_literally() {
+        let rule = json!({"header": method_matcher(&["GET".to_owned(), "P.T".to_owned()])});
+        let found = ["GET", "P.T", "PUT"].map(|method| admits(&rule, &json!({":method": method})));
+        assert_eq!(found, [true, true, false]);
+    }
+
+    #[test]
+    fn only_the_filter_for_connections_has_the_prefix_that_envoy_requires() {
+        for is_http in [false, true] {
+            let (name, policy) = (filter_name(is_http).to_owned(), Policy::closed());
+            let document = IntentionFilter { name, policy, dry_run: None, is_http }.document("x");
+            assert_eq!(document["typed_config"]["stat_prefix"].is_null(), is_http);
+        }
     }
 }
