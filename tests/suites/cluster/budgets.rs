@@ -177,6 +177,8 @@ fn grpc_connections_without_a_token_are_limited() {
         stream.write_all(&wire::call(0, &[])).expect("a handshake");
         open.push(stream);
     }
+    // The limit has closed it already. Waiting longer would only show the deadline of all connections.
+    open[0].sock.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
     rest(&mut open[0]);
 }
 

@@ -205,6 +205,17 @@ fn a_cached_certificate_needs_the_permission_of_its_service() {
         response => Err(response.text()),
     });
     assert_eq!((leaf("").status, leaf(&reader).status), (403, 403));
+    let writer = token(&agent, "writer", r#"service "web" { policy = "write" }"#);
+    assert_eq!(leaf(&writer).status, 200);
+    let policy = call(&agent, "GET", "/v1/acl/policy/name/writer", MASTER, &Value::Null).json();
+    let path = format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an ID"));
+    assert_eq!(call(&agent, "DELETE", &path, MASTER, &Value::Null).status, 200);
+    tests::eventually("a refusal", std::time::Duration::from_secs(60), || {
+        match leaf(&writer).status {
+            403 => Ok(()),
+            status => Err(status.to_string()),
+        }
+    });
 }
 
 #[test]
@@ -243,8 +254,17 @@ fn raw_values_are_no_pages_and_all_answers_say_what_they_are() {
 
 #[test]
 fn no_route_takes_a_body_without_end() {
-    let agent = Agent::server(&Program::ours(), &[]);
-    let big = vec![b'x'; 9 * 1024 * 1024];
+    let (agent, _dir) = guarded();
+    // Waits until the first token is valid.
+    token(&agent, "any", "");
+    let big = "x".repeat(3 * 1024 * 1024);
+    let bodies = [
+        ("with a length", format!("Content-Length: {}\r\n\r\n{big}", big.len())),
+        (
+            "in chunks",
+            format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{big}\r\n0\r\n\r\n", big.len()),
+        ),
+    ];
     for path in [
         "/v1/event/fire/e",
         "/v1/kv/k",
@@ -273,12 +293,16 @@ fn no_route_takes_a_body_without_end() {
             "/v1/acl/login",
         ];
         let method = if posts.contains(&path) { "POST" } else { "PUT" };
-        // The agent may refuse the request before all data was sent.
-        if let Ok(response) = agent.request(method, path, &big) {
-            assert!(response.status >= 400, "{path}: {} {}", response.status, response.text());
+        let head =
+            format!("{method} {path}?token={MASTER} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n");
+        for (form, body) in &bodies {
+            let response =
+                http::raw(agent.address().port(8500), format!("{head}{body}").as_bytes());
+            let response = response.expect("an answer");
+            assert_eq!(response.status, 413, "{path} {form}: {}", response.text());
         }
     }
-    assert_eq!(agent.get_json("/v1/kv/?keys"), json!([]), "nothing was written");
+    assert_eq!(call(&agent, "GET", "/v1/kv/k", MASTER, &Value::Null).status, 404);
 }
 
 #[test]
@@ -322,6 +346,20 @@ fn the_authoritys_key_is_shown_to_nobody() {
             response.text()
         );
     }
+}
+
+/// The configuration of the authority contains its key if an operator has supplied one.
+#[test]
+fn the_configuration_of_the_authority_needs_write_access() {
+    let (agent, _dir) = guarded();
+    let [reader, writer] =
+        ["read", "write"].map(|it| token(&agent, it, &format!("operator = {it:?}")));
+    let get = |token| call(&agent, "GET", "/v1/connect/ca/configuration", token, &Value::Null);
+    tests::eventually("an authority", std::time::Duration::from_secs(60), || match get(&writer) {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
+    });
+    assert_eq!(get(&reader).status, 403);
 }
 
 /// Uses a valid file as the value of every text field of an auth method. If the agent opened the

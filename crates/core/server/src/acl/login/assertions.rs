@@ -144,7 +144,7 @@ mod tests {
         /// For any agent name, an assertion about the node only matches the claim with exactly this
         /// name.
         #[test]
-        fn no_name_talks_its_way_in(node in ".{0,12}|[a-z]{1,3}\" (or|and) \"?[a-z ]{0,9}(==|!=)? ?\"?[a-z]{0,3}", claimed in "[a-z]{1,4}") {
+        fn no_name_talks_its_way_in(node in ".{0,12}|[a-z]{1,3}\" (or|and) (value[.]node|\"?[a-z ]{0,9}) (==|!=) \"?[a-z]{0,3}", claimed in "[a-z]{1,4}") {
             let rules = Assertions::new(vec!["value.node == \"${node}\"".to_owned()]).expect("a good one");
             if let Ok(name) = AgentName::new(&node, "") {
                 prop_assert_eq!(rules.check(&claims(&claimed), &name).is_ok(), node == claimed);
