@@ -262,7 +262,7 @@ fn a_gateway_closes_its_plain_port_while_it_waits_for_a_certificate() {
     let state = eventually("the new listener", TIMEOUT, || {
         let admin = edge.agent.address().port(19001);
         let dump = http::request(admin, "GET", "/config_dump?resource=dynamic_listeners", &[], b"");
-        let dump = dump.map_err(|error| error.to_string())?.json();
+        let dump = dump?.json();
         let mut all = dump["configs"].as_array().into_iter().flatten();
         all.find(|it| it.to_string().contains("missing")).cloned().ok_or_else(|| dump.to_string())
     });
