@@ -173,6 +173,14 @@ fn the_repair_command_keeps_everything_but_the_damaged_entry() {
     write_keys(&agent, 20..21);
 }
 
+/// Waits until the server's own state has exactly this many keys.
+fn wait_for_copy(agent: &Agent, wanted: usize) {
+    eventually("its copy", TIMEOUT, || match keys(agent, "stale")?.len() {
+        count if count == wanted => Ok(()),
+        count => Err(format!("{count} keys")),
+    });
+}
+
 fn wait_for_log(agent: &Agent, text: &str) {
     eventually(
         text,
@@ -186,10 +194,7 @@ fn a_damaged_leader_returns_by_itself_and_votes_again() {
     let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
     let damaged = cluster.leader();
     write_keys(&cluster.servers[damaged], 0..20);
-    eventually("its copy", TIMEOUT, || match keys(&cluster.servers[damaged], "stale")?.len() {
-        20 => Ok(()),
-        count => Err(format!("{count} keys")),
-    });
+    wait_for_copy(&cluster.servers[damaged], 20);
     cluster.servers[damaged].kill();
     damage_key(&cluster.servers[damaged], "key/003");
     write_keys(&cluster.servers[(damaged + 1) % 3], 20..30);
@@ -224,10 +229,7 @@ fn clients_do_not_notice_the_repair_of_a_follower() {
     let leader = cluster.leader();
     let (address, damaged) = (cluster.servers[leader].address().port(8500), (leader + 1) % 3);
     write_keys(&cluster.servers[leader], 0..20);
-    eventually("its copy", TIMEOUT, || match keys(&cluster.servers[damaged], "stale")?.len() {
-        20 => Ok(()),
-        count => Err(format!("{count} keys")),
-    });
+    wait_for_copy(&cluster.servers[damaged], 20);
     // The writers end when the sender is dropped, also by a panic.
     let writers = [0, 1, 2, 3].map(|writer| {
         let (running, stopped) = mpsc::channel::<()>();
