@@ -70,7 +70,8 @@ impl Names {
                 format!("{name}: {value}").trim_end().to_owned()
             })
             .collect();
-        let mut text = hide_decoder_details(certificates::hide(&response.text()));
+        let mut text =
+            plain_parse_error(hide_decoder_details(certificates::hide(&response.text())));
         // Newer versions include more fields in the hash.
         let hash = response
             .headers
@@ -135,8 +136,9 @@ impl Names {
 /// Replaces the description of an invalid body with its kind. Go's texts describe its own parser
 /// and types, and Concord's name the position or the field; the tests of the decoder check those.
 fn hide_decoder_details(text: String) -> String {
-    const CONTEXTS: [&str; 5] = [
+    const CONTEXTS: [&str; 6] = [
         "decode failed: ",
+        "decoding config: ",
         "decoding failed: ",
         "request body: ",
         "parse body: ",
@@ -167,6 +169,21 @@ fn hide_decoder_details(text: String) -> String {
     } else {
         text
     }
+}
+
+/// Replaces the error of Go's parsers for numbers and booleans with Concord's.
+fn plain_parse_error(text: String) -> String {
+    let parts = text.split_once("strconv.").and_then(|(context, rest)| {
+        let (function, rest) = rest.split_once(": parsing ")?;
+        Some((context, function, rest.rsplit_once(": ")?))
+    });
+    let Some((context, function, (value, cause))) = parts else { return text };
+    let reason = match (function, cause) {
+        ("ParseBool", _) => "is not true or false",
+        (_, "value out of range") => "is out of range",
+        _ => "is not a whole number",
+    };
+    format!("{}{value} {reason}", context.trim_end_matches("__builtin_StringToInt: "))
 }
 
 fn is_unknown_key(line: &str) -> bool {

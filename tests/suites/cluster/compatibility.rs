@@ -1,5 +1,7 @@
 //! Tests of input that Consul accepts, and of commands and fields of its newer versions.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -343,6 +345,33 @@ fn newer_commands_work() {
         (&own["DebugConfig"]["GRPCTLSPort"], &own["xDS"]["Ports"]["TLS"]),
         (&json!(8503), &json!(8503))
     );
+    assert_eq!(own["xDS"]["Port"], 8503);
+    assert!(agent.output_of(&["members", "-partition=default"]).contains("n1"));
+}
+
+#[test]
+fn an_argument_that_is_not_utf8_is_refused() {
+    let mut command = Command::new(Program::ours().path());
+    command.args(["kv", "put", "-http-addr=127.0.0.1:1", "key"]).arg(OsStr::from_bytes(b"caf\xe9"));
+    let output = command.output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("UTF-8"), "{error}");
+}
+
+#[test]
+fn the_agent_says_when_acls_hide_its_services_or_checks() {
+    let agent = server_with_acls();
+    let service = br#"{"Name": "web", "Check": {"TTL": "1h"}}"#;
+    assert_eq!(agent.request("PUT", "/v1/agent/service/register", service).unwrap().status, 200);
+    let token = agent.request("PUT", "/v1/acl/token", b"{}").unwrap();
+    let token: Value = serde_json::from_str(&token.text()).unwrap();
+    for path in ["services", "checks"] {
+        let is_filtered = |secret: &str| {
+            let response = agent.request("GET", &format!("/v1/agent/{path}?token={secret}"), b"");
+            response.unwrap().header("X-Consul-Results-Filtered-By-ACLs").is_some()
+        };
+        assert!(is_filtered(token["SecretID"].as_str().unwrap()) && !is_filtered(ROOT), "{path}");
+    }
 }
 
 #[test]

@@ -472,7 +472,7 @@ fn validate_reads_files_and_dirs() {
     let message = format!(
         "Config validation failed: failed to parse {}: 2 errors occurred:\n\
          \t* invalid config key servr; did you mean \"server\"? (line 1)\n\
-         \t* 'ports.http' expected type 'int', got unconvertible type 'string' (line 1)\n",
+         \t* ports.http: expected a whole number, found a string (line 1)\n",
         file.display()
     );
     assert_eq!(

@@ -207,7 +207,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("mesh-views", &["connect-ca", "model", "state"]),
     ("xds", &["connect-ca", "filter", "model"]),
     ("archive", &["config", "model", "state"]),
-    ("connect-ca", &["model", "state"]),
+    ("connect-ca", &["lenient", "model", "state"]),
     (
         "operator",
         &[
@@ -234,7 +234,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("client", &["model"]),
     ("config", &["filter", "hcl", "lenient", "model"]),
     ("dns", &["model"]),
-    ("operator-api", &["model"]),
+    ("operator-api", &["lenient", "model"]),
     ("state", &["lenient", "model"]),
     ("base2histogram", &[]),
     ("bounded-cache", &[]),

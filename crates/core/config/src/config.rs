@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::{AutopilotConfig, ConfigEntry, Json, TextMap, Token};
 
 use crate::auto_config::AutoConfigSettings;
-use crate::network::Network;
+use crate::network::{Network, with_port};
 use crate::peering::Peering;
 use crate::tls::Tls;
 use crate::xds::Xds;
@@ -605,10 +605,6 @@ impl Config {
     pub fn dns_addrs(&self) -> Vec<SocketAddr> {
         with_port(&self.addresses.dns, self.ports.dns)
     }
-}
-
-pub(crate) fn with_port(ips: &[IpAddr], port: Option<u16>) -> Vec<SocketAddr> {
-    port.map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect()).unwrap_or_default()
 }
 
 /// More about the log than its level.

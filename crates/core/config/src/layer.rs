@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use lenient::parse_bool;
+use lenient::{Decoder, Node, parse_bool};
 use serde_json::{Map, Value};
 
-use crate::closest;
-use crate::definition::{Diagnostics, definitions};
+use crate::decode::{Diagnostics, setting_value, unknown_key};
 use crate::problem::{Origin, Problem};
 use crate::schema::{Kind, Setting, Support, is_section, renamed, setting, settings};
 
@@ -76,7 +75,8 @@ impl Layer {
         match hcl::parse(&source.text) {
             Ok(document) => {
                 let mut walk = Walk { layer: &mut layer, lines: &document.lines, source: name };
-                walk.object(&document.root, "", "");
+                let root = Value::Object(document.root);
+                walk.section(&Decoder::new(&Node::from(&root), &lenient::refuse).with_blocks());
             }
             Err(error) => {
                 layer.refuse(Origin { source: name, line: None }, error.to_string(), true);
@@ -140,78 +140,41 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `path` is the key in the schema, `key_path` the path in the document (with the indexes of
-    /// repeated blocks).
-    fn object(&mut self, object: &Map<String, Value>, path: &str, key_path: &str) {
-        for (key, value) in object {
-            let join =
-                |path: &str| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            let (path, key_path) = (join(path), join(key_path));
-            if value.is_null() {
-                continue;
-            }
+    fn section(&mut self, section: &Decoder<'_>) {
+        let entries = match section.entries() {
+            Ok(entries) => entries,
+            Err(error) => return self.refuse(&section.path(), error.to_string()),
+        };
+        for entry in entries.filter(|entry| *entry.node() != Node::Null) {
+            let path = entry.path();
             if let Some(setting) = setting(&path) {
-                self.setting(setting, value, &key_path);
+                self.setting(setting, entry);
             } else if let Some((row, setting)) =
                 renamed(&path).and_then(|row| Some((row, setting(row.new)?)))
             {
-                self.setting(setting, &(row.convert)(value), &key_path);
-            } else if is_section(&path) {
-                self.section(value, &path, &key_path);
-            } else {
-                self.unknown(&path, &key_path);
-            }
-        }
-    }
-
-    fn section(&mut self, value: &Value, path: &str, key_path: &str) {
-        match value {
-            Value::Object(object) => self.object(object, path, key_path),
-            Value::Array(items) if items.iter().all(Value::is_object) => {
-                for item in items.iter().filter_map(Value::as_object) {
-                    self.object(item, path, key_path);
+                match entry.decode().map(|old| (row.convert)(&old)) {
+                    Ok(new) => self.setting(setting, entry.with_node(&Node::from(&new))),
+                    Err(error) => self.refuse(&path, error.to_string()),
                 }
+            } else if is_section(&path) {
+                self.section(&entry);
+            } else {
+                self.refuse(&path, unknown_key(&path, siblings(&path)));
             }
-            other => self.refuse(
-                key_path,
-                format!("'{key_path}' expected a map, got '{}'", type_name(other)),
-            ),
         }
     }
 
-    fn setting(&mut self, setting: &'static Setting, value: &Value, key_path: &str) {
+    fn setting(&mut self, setting: &'static Setting, given: Decoder<'_>) {
         let mut notes = Diagnostics::default();
-        let value = match setting.kind {
-            Kind::Definitions(fields) => definitions(fields, value, key_path, &mut notes),
-            kind => typed(kind, value, key_path).unwrap_or_else(|text| {
-                notes.wrong.push((key_path.to_owned(), text));
-                Value::Null
-            }),
-        };
+        let value = setting_value(setting.kind, given, &mut notes);
         self.layer.warnings.extend(notes.warnings);
         if notes.wrong.is_empty() {
-            let origin = self.origin(key_path);
+            let origin = self.origin(&given.path());
             self.layer.accept(setting, value, origin);
         }
         for (key_path, text) in notes.wrong {
             self.refuse(&key_path, text);
         }
-    }
-
-    fn unknown(&mut self, path: &str, key_path: &str) {
-        let (parent, last) = path.rsplit_once('.').unwrap_or(("", path));
-        let siblings = settings().flat_map(|row| [row.key, row.alias]).filter_map(|key| {
-            let rest = if parent.is_empty() {
-                key
-            } else {
-                key.strip_prefix(parent)?.strip_prefix('.')?
-            };
-            rest.split('.').next().filter(|name| !name.is_empty())
-        });
-        let hint = closest(last, siblings)
-            .map(|name| format!("; did you mean {name:?}?"))
-            .unwrap_or_default();
-        self.refuse(key_path, format!("invalid config key {key_path}{hint}"));
     }
 
     fn refuse(&mut self, key_path: &str, text: String) {
@@ -224,75 +187,13 @@ impl Walk<'_> {
     }
 }
 
-/// Checks a value's type; single values of structured kinds may come as a list of blocks.
-fn typed(kind: Kind, value: &Value, key_path: &str) -> Result<Value, String> {
-    let expected = |name: &str| {
-        format!(
-            "'{key_path}' expected type '{name}', got unconvertible type '{}'",
-            type_name(value)
-        )
-    };
-    match kind {
-        Kind::Bool if !value.is_boolean() => Err(expected("bool")),
-        Kind::Int => whole(value).map(Value::from).ok_or_else(|| expected("int")),
-        Kind::Float if !value.is_number() => Err(expected("float64")),
-        Kind::Text | Kind::Duration if !value.is_string() => Err(expected("string")),
-        Kind::TextList => match value {
-            Value::Array(items) => {
-                for (index, item) in items.iter().enumerate() {
-                    typed(Kind::Text, item, &format!("{key_path}[{index}]"))?;
-                }
-                Ok(value.clone())
-            }
-            other => Err(format!(
-                "'{key_path}': source data must be an array or slice, got {}",
-                type_name(other)
-            )),
-        },
-        Kind::TextMap | Kind::DurationMap => {
-            let mut merged = Map::new();
-            for object in objects(value)
-                .ok_or_else(|| format!("'{key_path}' expected a map, got '{}'", type_name(value)))?
-            {
-                for (key, item) in object {
-                    merged.insert(
-                        key.clone(),
-                        typed(Kind::Text, item, &format!("{key_path}[{key}]"))?,
-                    );
-                }
-            }
-            Ok(Value::Object(merged))
-        }
-        _ => Ok(value.clone()),
-    }
-}
-
-/// Returns the objects of a value that is an object or a list of objects.
-pub(crate) fn objects(value: &Value) -> Option<Vec<&Map<String, Value>>> {
-    match value {
-        Value::Object(object) => Some(vec![object]),
-        Value::Array(items) => items.iter().map(Value::as_object).collect(),
-        _ => None,
-    }
-}
-
-/// Reads an integer, which can be written as `8500.0`.
-pub(crate) fn whole(value: &Value) -> Option<i64> {
-    value.as_i64().or_else(|| {
-        value.as_f64().filter(|n| n.fract() == 0.0 && n.abs() < 9.0e15).map(|n| n as i64)
+/// Returns the known names in the section of a key.
+fn siblings(path: &str) -> impl Iterator<Item = &'static str> {
+    let parent = path.rsplit_once('.').map(|(parent, _)| parent);
+    settings().flat_map(|row| [row.key, row.alias]).filter_map(move |key| {
+        let rest = parent.map_or(Some(key), |it| key.strip_prefix(it)?.strip_prefix('.'))?;
+        rest.split('.').next().filter(|name| !name.is_empty())
     })
-}
-
-/// Returns Go's name for the type of a value, as in Consul's messages.
-pub(crate) fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "nil",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "float64",
-        Value::String(_) => "string",
-        Value::Array(_) => "[]interface {}",
-        Value::Object(_) => "map[string]interface {}",
-    }
 }
 
 fn flag_value(kind: Kind, text: &str) -> Result<Value, String> {

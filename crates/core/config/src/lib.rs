@@ -7,7 +7,7 @@ mod auto_config;
 mod config;
 mod connect;
 mod debug_config;
-mod definition;
+mod decode;
 mod entry;
 mod host;
 mod layer;

@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::host::Host;
 use crate::layer::{Entry, Format, Layer, Source};
 use crate::problem::{Origin, Problems};
+use crate::read::Values;
 use crate::schema::{DEV_OVERLAY, Kind, Setting, setting, setting_of_flag, settings};
 use crate::validate::validate;
 
@@ -136,9 +137,6 @@ fn is_list(layer: &Layer) -> bool {
     layer.entries.iter().any(|entry| matches!(entry.setting.kind, Kind::TextList))
 }
 
-/// Values by key, after the merge.
-pub(crate) type Values = BTreeMap<&'static str, (Value, Origin)>;
-
 struct Merged {
     values: Values,
     problems: Vec<crate::problem::Problem>,
@@ -212,15 +210,13 @@ mod tests {
 
     #[test]
     fn keys_and_flags_are_unique() {
-        let mut keys: Vec<_> =
+        let keys: Vec<_> =
             settings().flat_map(|row| [row.key, row.alias]).filter(|key| !key.is_empty()).collect();
-        let mut flags: Vec<_> =
+        let flags: Vec<_> =
             settings().map(|row| row.flag).filter(|flag| !flag.is_empty()).collect();
-        for names in [&mut keys, &mut flags] {
-            let all = names.len();
-            names.sort_unstable();
-            names.dedup();
-            assert_eq!(names.len(), all);
+        for names in [keys, flags] {
+            let spellings: BTreeSet<_> = names.iter().map(|name| name.replace('_', "")).collect();
+            assert_eq!(spellings.len(), names.len());
         }
     }
 }

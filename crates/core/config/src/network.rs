@@ -1,7 +1,7 @@
 //! Networks in CIDR form, and which addresses are not of the public internet (RFC 6890).
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -106,6 +106,11 @@ impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.first, self.bits)
     }
+}
+
+/// Returns the addresses with a port; none if the port is off.
+pub(crate) fn with_port(ips: &[IpAddr], port: Option<u16>) -> Vec<SocketAddr> {
+    port.map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect()).unwrap_or_default()
 }
 
 #[cfg(test)]

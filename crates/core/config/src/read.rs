@@ -10,12 +10,14 @@ use model::{TextMap, parse_nanos};
 use serde_json::Value;
 
 use crate::host::Host;
-use crate::load::Values;
 use crate::network::Network;
-use crate::problem::Problem;
+use crate::problem::{Origin, Problem};
 
 /// Port of DNS servers that are given without one.
 const DNS_PORT: u16 = 53;
+
+/// Values by key, after the merge.
+pub(crate) type Values = BTreeMap<&'static str, (Value, Origin)>;
 
 pub(crate) struct Reader<'a> {
     values: &'a Values,

@@ -20,11 +20,10 @@ use crate::listen::{
     addresses, advertise_address, bind_address, check_listeners, other_addresses, ports,
     reachable_at, unix_sockets,
 };
-use crate::load::Values;
 use crate::network::Network;
 use crate::problem::Problem;
 use crate::provider::Provider;
-use crate::read::Reader;
+use crate::read::{Reader, Values};
 
 /// The only provider of metrics for the web page.
 const PROMETHEUS: &str = "prometheus";

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::config::with_port;
+use crate::network::with_port;
 use crate::read::Reader;
 
 const PORT: &str = "ports.grpc";

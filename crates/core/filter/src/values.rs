@@ -59,7 +59,7 @@ fn digits(chars: &mut std::str::Chars<'_>, count: usize, radix: u32, first: u32)
 /// # Errors
 /// Returns the error message of the HTTP API.
 pub(crate) fn integer(text: &str) -> Result<i64, String> {
-    let wrong = || format!("strconv.ParseInt: parsing {text:?}: invalid syntax");
+    let wrong = || format!("{text:?} is not a whole number");
     let (negative, unsigned) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -81,8 +81,7 @@ pub(crate) fn integer(text: &str) -> Result<i64, String> {
         return Err(wrong());
     }
     let signed = if negative { format!("-{plain}") } else { plain };
-    i64::from_str_radix(&signed, radix)
-        .map_err(|_| format!("strconv.ParseInt: parsing {text:?}: value out of range"))
+    i64::from_str_radix(&signed, radix).map_err(|_| format!("{text:?} is out of range"))
 }
 
 /// Parses a boolean in one of the spellings that the API accepts.
@@ -93,6 +92,6 @@ pub(crate) fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {text:?}: invalid syntax")),
+        _ => Err(format!("{text:?} is not true or false")),
     }
 }

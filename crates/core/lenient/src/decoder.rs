@@ -22,6 +22,7 @@ pub struct Decoder<'a> {
     on_ignored: &'a OnIgnored<'a>,
     aliases: &'a [(&'a str, &'a str)],
     is_weak: bool,
+    merges_blocks: bool,
     is_repeated: bool,
 }
 
@@ -35,7 +36,15 @@ impl<'a> Decoder<'a> {
     /// Creates the decoder for a whole input.
     #[must_use]
     pub fn new(node: &'a Node<'a>, on_ignored: &'a OnIgnored<'a>) -> Self {
-        Self { node, parent: None, on_ignored, aliases: &[], is_weak: false, is_repeated: false }
+        Self {
+            node,
+            parent: None,
+            on_ignored,
+            aliases: &[],
+            is_weak: false,
+            merges_blocks: false,
+            is_repeated: false,
+        }
     }
 
     /// Adds the conversions with which Consul reads config entries and free-form configuration:
@@ -43,13 +52,18 @@ impl<'a> Decoder<'a> {
     /// - Numbers and booleans stand for strings, and numbers for booleans. A fraction is cut off,
     ///   but never to zero.
     /// - An empty string is zero, `false` or absent.
-    /// - A list of one stands for its value, and a list of objects for one object, which is how HCL
-    ///   writes blocks.
+    /// - A list of one stands for its value, and [blocks](Self::with_blocks) are merged.
     /// - Variants of enums match like names of fields.
     /// - Of several spellings of a field, the first one that is set counts.
     #[must_use]
     pub fn weak(self) -> Self {
-        Self { is_weak: true, ..self }
+        Self { is_weak: true, ..self.with_blocks() }
+    }
+
+    /// Reads a list of objects as one object, which is how HCL writes repeated blocks.
+    #[must_use]
+    pub fn with_blocks(self) -> Self {
+        Self { merges_blocks: true, ..self }
     }
 
     /// Adds other names of fields, each with the name that it stands for in objects that have no
@@ -57,6 +71,12 @@ impl<'a> Decoder<'a> {
     #[must_use]
     pub fn with_aliases(self, aliases: &'a [(&'a str, &'a str)]) -> Self {
         Self { aliases, ..self }
+    }
+
+    /// Returns the decoder for another value at the same position.
+    #[must_use]
+    pub fn with_node(self, node: &'a Node<'a>) -> Self {
+        Self { node, ..self }
     }
 
     /// Returns whether the value is ignored because another spelling of its field counts.
@@ -130,7 +150,9 @@ impl<'a> Decoder<'a> {
     pub fn entries(&self) -> Result<impl Iterator<Item = Decoder<'_>>, Error> {
         let objects = match self.node {
             Node::Null => &[],
-            Node::List(items) if self.is_weak || (items.len() == 1 && self.parent.is_some()) => {
+            Node::List(items)
+                if self.merges_blocks || (items.len() == 1 && self.parent.is_some()) =>
+            {
                 items.as_slice()
             }
             single => std::slice::from_ref(single),

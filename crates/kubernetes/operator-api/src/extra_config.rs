@@ -46,10 +46,17 @@ pub const RESERVED: &[(&str, &str)] = &[
 pub struct ExtraConfig(pub Map<String, Value>);
 
 impl ExtraConfig {
-    /// Returns the reserved keys that are set.
+    /// Returns the reserved keys that are set, in any spelling that the agent accepts.
     pub fn reserved(&self) -> Vec<&'static str> {
-        RESERVED.iter().map(|(key, _)| *key).filter(|key| self.0.contains_key(*key)).collect()
+        self.0.keys().filter_map(|key| reserved(key)).collect()
     }
+}
+
+/// Returns the reserved key that a key such as `DataDir` or `acl.enabled` sets.
+#[must_use]
+pub fn reserved(key: &str) -> Option<&'static str> {
+    let section = key.split('.').next()?;
+    RESERVED.iter().map(|(name, _)| *name).find(|name| lenient::same_name(name, section))
 }
 
 impl JsonSchema for ExtraConfig {
@@ -81,5 +88,18 @@ fn schema_of(kind: &str) -> Value {
         "array" => serde_json::json!({"type": kind, "items": {"type": "string"}}),
         "object" => serde_json::json!({"type": kind, "x-kubernetes-preserve-unknown-fields": true}),
         _ => serde_json::json!({"type": kind}),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_spellings_of_a_reserved_key_are_found() {
+        let keys = ["ACL", "DataDir", "tls.defaults.verify_incoming", "dns_config"];
+        let config =
+            ExtraConfig(keys.map(|key| (key.to_owned(), Value::Null)).into_iter().collect());
+        assert_eq!(config.reserved(), ["acl", "data_dir", "tls"]);
     }
 }

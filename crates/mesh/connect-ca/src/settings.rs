@@ -1,9 +1,9 @@
-//! Configuration of the certificate authority: case-insensitive keys, with Consul's defaults,
-//! limits and error messages.
+//! Configuration of the certificate authority: its keys, with Consul's defaults and limits.
 
 use std::time::Duration;
 
-use model::{Json, parse_nanos};
+use lenient::{Node, same_name};
+use model::{Json, Nanos};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -85,12 +85,29 @@ pub fn default_config() -> Json {
 pub fn with_defaults(given: &Json) -> Json {
     let mut config = default_config();
     if let (Some(config), Some(given)) = (config.as_object_mut(), given.as_object()) {
-        for (name, value) in given {
-            config.insert(name.clone(), value.clone());
-        }
+        config.retain(|name, _| !given.keys().any(|key| same_name(key, name)));
+        config.extend(given.clone());
         config.sort_keys();
     }
     config
+}
+
+/// Keys of the configuration that all providers have.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Given {
+    cluster_id: String,
+    leaf_cert_ttl: Option<Nanos>,
+    root_cert_ttl: Option<Nanos>,
+    intermediate_cert_ttl: Option<Nanos>,
+    private_key: String,
+    private_key_type: String,
+    private_key_bits: Option<i64>,
+    root_cert: String,
+    csr_max_per_second: Option<f64>,
+    csr_max_concurrent: i64,
+    skip_validate: bool,
+    test_state: Json,
 }
 
 impl CaSettings {
@@ -99,35 +116,29 @@ impl CaSettings {
     /// # Errors
     /// Describes the invalid value.
     pub fn read(config: &Json) -> Result<Self, CaError> {
-        let mut fields = Fields { config, problems: Vec::new() };
-        let defaults = Self::default();
-        let root_ttl = fields.duration("RootCertTTL");
-        let settings = Self {
-            cluster_id: Some(fields.text("cluster_id")).filter(|id| !id.is_empty()),
-            leaf_ttl: fields.duration("LeafCertTTL").unwrap_or(defaults.leaf_ttl),
-            root_ttl: root_ttl.unwrap_or(defaults.root_ttl),
-            private_key: fields.text("PrivateKey"),
-            root_cert: fields.text("RootCert"),
-            requests_per_second: fields
-                .number("CSRMaxPerSecond")
-                .unwrap_or(defaults.requests_per_second),
-            requests_at_once: fields.number("CSRMaxConcurrent").map_or(0, |number| number as i64),
-            curve_bits: None,
-            state: fields.find("test_state").cloned().unwrap_or_default(),
-            intermediate_ttl: fields
-                .duration("IntermediateCertTTL")
-                .unwrap_or(defaults.intermediate_ttl),
-        };
-        let intermediate_ttl = settings.intermediate_ttl;
-        let kind = fields.text("PrivateKeyType");
-        let bits = fields.number("PrivateKeyBits").map_or(256, |bits| bits as i64);
-        // It has no effect, but an invalid value is an error.
-        fields.duration("RotationPeriod");
-        let skips_validation =
-            fields.find("SkipValidate").and_then(Value::as_bool).unwrap_or_default();
-        fields.finish()?;
         let wrong =
             |text: &str| Err(CaError::Settings(format!("error configuring provider: {text}")));
+        let given: Given = match lenient::decode(&Node::from(config), &lenient::ignore) {
+            Ok(given) => given,
+            Err(error) => return wrong(&format!("error decoding config: {error}")),
+        };
+        let defaults = Self::default();
+        let root_ttl = given.root_cert_ttl.map(Nanos::duration);
+        let intermediate_ttl =
+            given.intermediate_cert_ttl.map_or(defaults.intermediate_ttl, Nanos::duration);
+        let settings = Self {
+            cluster_id: Some(given.cluster_id).filter(|id| !id.is_empty()),
+            leaf_ttl: given.leaf_cert_ttl.map_or(defaults.leaf_ttl, Nanos::duration),
+            root_ttl: root_ttl.unwrap_or(defaults.root_ttl),
+            intermediate_ttl,
+            private_key: given.private_key,
+            root_cert: given.root_cert,
+            requests_per_second: given.csr_max_per_second.unwrap_or(defaults.requests_per_second),
+            requests_at_once: given.csr_max_concurrent,
+            curve_bits: None,
+            state: given.test_state,
+        };
+        let (kind, bits) = (given.private_key_type, given.private_key_bits.unwrap_or(256));
         if settings.private_key.is_empty() && !settings.root_cert.is_empty() {
             return wrong("must provide a private key when providing a root cert");
         }
@@ -135,7 +146,7 @@ impl CaSettings {
             ("" | "ec", 256 | 384) => Some(bits.unsigned_abs() as u32),
             _ => None,
         };
-        if skips_validation {
+        if given.skip_validate {
             return Ok(Self { curve_bits, ..settings });
         }
         if settings.leaf_ttl < LEAF_TTL_MIN {
@@ -159,96 +170,5 @@ impl CaSettings {
             return wrong("RootCertTTL must be greater than IntermediateCertTTL");
         }
         Ok(Self { curve_bits, ..settings })
-    }
-}
-
-/// Case-insensitive access to the fields of a configuration. Records the fields that cannot be
-/// parsed.
-struct Fields<'a> {
-    config: &'a Json,
-    problems: Vec<String>,
-}
-
-impl<'a> Fields<'a> {
-    fn find(&self, name: &str) -> Option<&'a Value> {
-        let pairs = self.config.as_object()?;
-        let found = pairs.get(name).or_else(|| {
-            let (_, value) = pairs.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?;
-            Some(value)
-        });
-        found.filter(|value| !value.is_null())
-    }
-
-    fn text(&mut self, name: &'static str) -> String {
-        match self.find(name) {
-            None => String::new(),
-            Some(Value::String(text)) => text.clone(),
-            Some(other) => {
-                self.problems
-                    .push(format!("'{name}' expected type 'string', got '{}'", kind(other)));
-                String::new()
-            }
-        }
-    }
-
-    /// Parses a duration such as `72h`, or a number of nanoseconds.
-    fn duration(&mut self, name: &'static str) -> Option<Duration> {
-        let nanos = match self.find(name)? {
-            Value::String(text) => parse_nanos(text).map_err(|error| error.to_string()),
-            Value::Number(number) => {
-                Ok(number.as_i64().unwrap_or_else(|| number.as_f64().unwrap_or_default() as i64))
-            }
-            other => Err(format!("expected a duration, got '{}'", kind(other))),
-        };
-        match nanos {
-            Ok(nanos) => Some(Duration::from_nanos(u64::try_from(nanos).unwrap_or_default())),
-            Err(error) => {
-                self.problems.push(format!("error decoding '{name}': {error}"));
-                None
-            }
-        }
-    }
-
-    fn number(&mut self, name: &'static str) -> Option<f64> {
-        match self.find(name)? {
-            Value::Number(number) => number.as_f64(),
-            Value::String(text) => {
-                let number = text.parse().ok();
-                if number.is_none() {
-                    let reason = format!("strconv.ParseFloat: parsing {text:?}: invalid syntax");
-                    self.problems.push(format!("cannot parse '{name}' as float: {reason}"));
-                }
-                number
-            }
-            other => {
-                self.problems
-                    .push(format!("'{name}' expected type 'float32', got '{}'", kind(other)));
-                None
-            }
-        }
-    }
-
-    fn finish(self) -> Result<(), CaError> {
-        if self.problems.is_empty() {
-            return Ok(());
-        }
-        let list: String = self.problems.iter().map(|problem| format!("\n* {problem}")).collect();
-        let count = self.problems.len();
-        let text = format!(
-            "error configuring provider: error decoding config: {count} error(s) decoding:\n{list}"
-        );
-        Err(CaError::Settings(text))
-    }
-}
-
-/// Returns Go's name for the type of a value, as in Consul's errors.
-fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "nil",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "float64",
-        Value::String(_) => "string",
-        Value::Array(_) => "[]interface {}",
-        Value::Object(_) => "map[string]interface {}",
     }
 }

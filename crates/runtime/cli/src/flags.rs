@@ -131,9 +131,9 @@ fn suggestion(table: &[Flag], name: &str) -> String {
 fn check(flag: &Flag, value: &str) -> Result<(), String> {
     let name = flag.name;
     match flag.takes {
-        ValueKind::Bool if config::parse_bool(value).is_none() => Err(format!(
-            "invalid boolean value {value:?} for -{name}: strconv.ParseBool: parsing {value:?}: invalid syntax"
-        )),
+        ValueKind::Bool if config::parse_bool(value).is_none() => {
+            Err(format!("invalid boolean value {value:?} for -{name}: use true or false"))
+        }
         ValueKind::Int if value.parse::<i64>().is_err() => {
             Err(format!("invalid value {value:?} for flag -{name}: parse error"))
         }
@@ -189,10 +189,7 @@ mod tests {
             ("---x", "bad flag syntax: ---x"),
             ("-count=x", "invalid value \"x\" for flag -count: parse error"),
             ("-count=-1", "invalid value \"-1\" for flag -count: parse error"),
-            (
-                "-bool=maybe",
-                "invalid boolean value \"maybe\" for -bool: strconv.ParseBool: parsing \"maybe\": invalid syntax",
-            ),
+            ("-bool=maybe", "invalid boolean value \"maybe\" for -bool: use true or false"),
         ] {
             assert_eq!(parse(TABLE, &words(line)).unwrap_err(), message);
         }

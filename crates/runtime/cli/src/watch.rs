@@ -101,9 +101,7 @@ fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
     }
     if let Some(text) = parsed.value("passingonly").filter(|text| !text.is_empty()) {
         let value = config::parse_bool(text).ok_or_else(|| {
-            Failure::new(format!(
-                "Failed to parse passingonly flag: strconv.ParseBool: parsing {text:?}: invalid syntax"
-            ))
+            Failure::new(format!("Failed to parse passingonly flag: {text:?} is not true or false"))
         })?;
         parameters.insert("passingonly".to_owned(), value.into());
     }

@@ -515,10 +515,10 @@ pub fn unexpected(response: &Response) -> Failure {
     Failure::internal(format!("unexpected type of response from the server: {kind}"))
 }
 
-/// Parses an unsigned number, with the error messages of Go.
+/// Parses a whole number without a sign.
 pub fn parse_u64(text: &str) -> Result<u64, String> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"));
+        return Err(format!("{text:?} is not a whole number"));
     }
-    text.parse().map_err(|_| format!("strconv.ParseUint: parsing {text:?}: value out of range"))
+    text.parse().map_err(|_| format!("{text:?} is out of range"))
 }

@@ -45,9 +45,7 @@ fn options(call: &Call<'_>) -> Result<(u8, bool), Failure> {
         "" => 0,
         text => {
             let number: i64 = text.parse().map_err(|_| {
-                bad(format!(
-                    "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
-                ))
+                bad(format!("Error parsing relay factor: {text:?} is not a whole number"))
             })?;
             let range = format!(
                 "Invalid relay-factor: Relay factor must be in range: [0, {RELAY_FACTOR_MAX}]"
@@ -61,9 +59,7 @@ fn options(call: &Call<'_>) -> Result<(u8, bool), Failure> {
     let local_only = match call.query.text("local-only") {
         "" => false,
         text => parse_bool(text).ok_or_else(|| {
-            bad(format!(
-                "Error parsing local-only: strconv.ParseBool: parsing {text:?}: invalid syntax"
-            ))
+            bad(format!("Error parsing local-only: {text:?} is not true or false"))
         })?,
     };
     Ok((relay_factor, local_only))

@@ -150,7 +150,7 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
         "" => false,
         text => parse_bool(text).ok_or_else(|| {
             Failure::internal(format!(
-                "Error parsing 'connect' value: strconv.ParseBool: parsing {text:?}: invalid syntax"
+                "Error parsing 'connect' value: {text:?} is not true or false"
             ))
         })?,
     };
@@ -194,9 +194,8 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
 fn parse_limit(text: &str) -> Result<usize, String> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
+        return Err(format!("{text:?} is not a whole number"));
     }
-    let limit: i64 =
-        text.parse().map_err(|_| format!("strconv.Atoi: parsing {text:?}: value out of range"))?;
+    let limit: i64 = text.parse().map_err(|_| format!("{text:?} is out of range"))?;
     Ok(usize::try_from(limit).unwrap_or(0))
 }

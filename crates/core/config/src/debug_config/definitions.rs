@@ -3,8 +3,7 @@
 use model::{format_duration, parse_nanos};
 use serde_json::{Map, Value, json};
 
-use super::HIDDEN;
-use super::secrets::hide_named;
+use super::secrets::{HIDDEN, hide_named};
 use crate::config::Config;
 
 /// Default limit for the output of a check, in bytes. The agent's own limit also applies.

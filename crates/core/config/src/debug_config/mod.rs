@@ -6,18 +6,14 @@ mod definitions;
 mod secrets;
 mod table;
 
-use std::net::{IpAddr, SocketAddr};
-
 use model::{format_duration, parse_nanos};
 use serde_json::{Map, Value, json};
 
 use crate::config::Config;
 use crate::load::{Loaded, MergedValues};
 use crate::schema::{Kind, setting};
+use secrets::{HIDDEN, is_secret};
 use table::{From, ROWS};
-
-/// Replacement for secrets, even if they are not set.
-const HIDDEN: &str = "hidden";
 
 impl Loaded {
     /// Returns the configuration for `/v1/agent/self`, without runtime values.
@@ -105,26 +101,4 @@ fn without_secrets(item: &Value) -> Value {
         return item.clone();
     };
     secrets::hide_arguments(text).into()
-}
-
-/// Returns whether a value with this name is a secret, by Consul's rule.
-fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    ["key", "token", "secret", "password"].iter().any(|part| name.contains(part))
-}
-
-/// Returns listening addresses as URLs.
-fn urls(scheme: &str, ips: &[IpAddr], port: Option<u16>) -> Vec<Value> {
-    let Some(port) = port else { return Vec::new() };
-    ips.iter().map(|ip| format!("{scheme}://{}", SocketAddr::new(*ip, port)).into()).collect()
-}
-
-/// Returns the one listening address as a URL; empty when it is off.
-fn url(ip: IpAddr, port: Option<u16>) -> Value {
-    urls("tcp", &[ip], port).pop().unwrap_or_else(|| "".into())
-}
-
-/// Returns a port; -1 when it is off.
-fn port(port: Option<u16>) -> Value {
-    port.map_or(-1, i64::from).into()
 }

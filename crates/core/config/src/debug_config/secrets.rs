@@ -4,7 +4,14 @@
 use model::without_password;
 use serde_json::Value;
 
-use super::{HIDDEN, is_secret};
+/// Replacement for secrets, even if they are not set.
+pub(super) const HIDDEN: &str = "hidden";
+
+/// Returns whether a value with this name is a secret, by Consul's rule.
+pub(super) fn is_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    ["key", "token", "secret", "password"].iter().any(|part| name.contains(part))
+}
 
 /// Names of secrets that Consul's rule misses.
 const MORE_NAMES: [&str; 4] = ["authorization", "cookie", "credential", "jwt"];

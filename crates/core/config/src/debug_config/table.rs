@@ -1,9 +1,11 @@
 //! Sources of the values in the effective configuration.
 
+use std::net::{IpAddr, SocketAddr};
+
 use serde_json::{Map, Value, json};
 
 use super::secrets::hide_named;
-use super::{cipher_suites, definitions, port, url, urls};
+use super::{cipher_suites, definitions};
 use crate::config::Config;
 use crate::load::MergedValues;
 
@@ -391,4 +393,20 @@ fn cache(_: &Config, settings: &MergedValues) -> Value {
         "EntryFetchMaxBurst": given.get("entry_fetch_max_burst").cloned().unwrap_or_else(|| 2.into()),
         "EntryFetchRate": given.get("entry_fetch_rate").cloned().unwrap_or_else(|| f64::MAX.into()),
     })
+}
+
+/// Returns listening addresses as URLs.
+fn urls(scheme: &str, ips: &[IpAddr], port: Option<u16>) -> Vec<Value> {
+    let Some(port) = port else { return Vec::new() };
+    ips.iter().map(|ip| format!("{scheme}://{}", SocketAddr::new(*ip, port)).into()).collect()
+}
+
+/// Returns the one listening address as a URL; empty when it is off.
+fn url(ip: IpAddr, port: Option<u16>) -> Value {
+    urls("tcp", &[ip], port).pop().unwrap_or_else(|| "".into())
+}
+
+/// Returns a port; -1 when it is off.
+fn port(port: Option<u16>) -> Value {
+    port.map_or(-1, i64::from).into()
 }

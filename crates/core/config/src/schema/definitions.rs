@@ -1,6 +1,8 @@
 //! The fields of service and check definitions: their names in files and in the HTTP registration
 //! they turn into.
 
+use lenient::same_name;
+
 /// One field of a definition.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
@@ -64,15 +66,8 @@ const ALIASES: [(&str, &str); 3] =
 /// Returns the field of a name, which may be written as in files (`tls_skip_verify`) or as in the
 /// HTTP API (`TLSSkipVerify`), in any letter case.
 pub(crate) fn field_named<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
-    let find = |name: &str| fields.iter().find(|field| is_same(field.name, name));
-    find(name).or_else(|| find(ALIASES.iter().find(|(alias, _)| is_same(alias, name))?.1))
-}
-
-fn is_same(one: &str, other: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = u8> {
-        name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
-    }
-    letters(one).eq(letters(other))
+    let find = |name: &str| fields.iter().find(|field| same_name(field.name, name));
+    find(name).or_else(|| find(ALIASES.iter().find(|(alias, _)| same_name(alias, name))?.1))
 }
 
 /// Fields of a service definition.

@@ -26,7 +26,7 @@ pub static RENAMED: &[Renamed] = &[
     with("advertise_addrs.serf_lan", "advertise_addr", host),
     with("advertise_addrs.serf_wan", "advertise_addr_wan", host),
     with("advertise_addrs.rpc", "advertise_addr", host),
-    with("recursor", "recursors", list),
+    same("recursor", "recursors"),
     with("retry_join_ec2", "retry_join", |given| provider("aws", given)),
     with("retry_join_gce", "retry_join", |given| provider("gce", given)),
     with("retry_join_azure", "retry_join", |given| provider("azure", given)),
@@ -41,9 +41,9 @@ pub static RENAMED: &[Renamed] = &[
     same("telemetry.statsite_prefix", "telemetry.metrics_prefix"),
 ];
 
-/// Returns the row of an old name, in any letter case.
+/// Returns the row of an old name, in any spelling.
 pub(crate) fn renamed(key: &str) -> Option<&'static Renamed> {
-    RENAMED.iter().find(|row| row.old.eq_ignore_ascii_case(key))
+    RENAMED.iter().find(|row| lenient::same_name(row.old, key))
 }
 
 /// Returns the host of `host:port`.
@@ -51,10 +51,6 @@ fn host(given: &Value) -> Value {
     let Some(text) = given.as_str() else { return given.clone() };
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     host.trim_matches(['[', ']']).into()
-}
-
-fn list(given: &Value) -> Value {
-    if given.is_string() { vec![given.clone()].into() } else { given.clone() }
 }
 
 /// Converts a block of arguments to an entry of `retry_join`.
@@ -85,7 +81,6 @@ mod tests {
         for (old, given, wanted) in [
             ("advertise_addrs.serf_lan", json!("10.0.0.1:8301"), json!("10.0.0.1")),
             ("Advertise_Addrs.rpc", json!("[::1]:8300"), json!("::1")),
-            ("recursor", json!("8.8.8.8"), json!(["8.8.8.8"])),
             ("recursor", json!(["8.8.8.8"]), json!(["8.8.8.8"])),
             (
                 "retry_join_ec2",

@@ -162,23 +162,23 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "ServicePort == abc",
-        r##"Failed to coerce value "abc" for selector "ServicePort": strconv.ParseInt: parsing "abc": invalid syntax"##,
+        r##"Failed to coerce value "abc" for selector "ServicePort": "abc" is not a whole number"##,
     ),
     (
         "ServicePort == 80.0",
-        r##"Failed to coerce value "80.0" for selector "ServicePort": strconv.ParseInt: parsing "80.0": invalid syntax"##,
+        r##"Failed to coerce value "80.0" for selector "ServicePort": "80.0" is not a whole number"##,
     ),
     (
         "ServicePort == 1.5",
-        r##"Failed to coerce value "1.5" for selector "ServicePort": strconv.ParseInt: parsing "1.5": invalid syntax"##,
+        r##"Failed to coerce value "1.5" for selector "ServicePort": "1.5" is not a whole number"##,
     ),
     (
         r##"ServicePort == """##,
-        r##"Failed to coerce value "" for selector "ServicePort": strconv.ParseInt: parsing "": invalid syntax"##,
+        r##"Failed to coerce value "" for selector "ServicePort": "" is not a whole number"##,
     ),
     (
         "ServicePort == 99999999999999999999",
-        r##"Failed to coerce value "99999999999999999999" for selector "ServicePort": strconv.ParseInt: parsing "99999999999999999999": value out of range"##,
+        r##"Failed to coerce value "99999999999999999999" for selector "ServicePort": "99999999999999999999" is out of range"##,
     ),
     ("ServicePort == 0x50", r##"1:17 (16): rule "number": Invalid number literal"##),
     ("ServiceTags == v1", r##"Invalid match operator "Equal" for selector "ServiceTags""##),
@@ -250,11 +250,11 @@ const REFUSED: &[(&str, &str)] = &[
     ("ModifyIndex == 1", r##"Selector "ModifyIndex" is not valid"##),
     (
         "ServiceEnableTagOverride == nope",
-        r##"Failed to coerce value "nope" for selector "ServiceEnableTagOverride": strconv.ParseBool: parsing "nope": invalid syntax"##,
+        r##"Failed to coerce value "nope" for selector "ServiceEnableTagOverride": "nope" is not true or false"##,
     ),
     (
         "ServiceEnableTagOverride == tRUE",
-        r##"Failed to coerce value "tRUE" for selector "ServiceEnableTagOverride": strconv.ParseBool: parsing "tRUE": invalid syntax"##,
+        r##"Failed to coerce value "tRUE" for selector "ServiceEnableTagOverride": "tRUE" is not true or false"##,
     ),
     (
         "ServiceEnableTagOverride is empty",
@@ -302,7 +302,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "ServiceProxy.Upstreams.LocalBindPort == x",
-        r##"Failed to coerce value "x" for selector "ServiceProxy.Upstreams.LocalBindPort": strconv.ParseInt: parsing "x": invalid syntax"##,
+        r##"Failed to coerce value "x" for selector "ServiceProxy.Upstreams.LocalBindPort": "x" is not a whole number"##,
     ),
     ("ServiceKind is empty", r##"Invalid match operator "Is Empty" for selector "ServiceKind""##),
     ("notServiceID == w1", r##"Selector "notServiceID" is not valid"##),

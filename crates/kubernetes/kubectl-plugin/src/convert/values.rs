@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use operator_api::ConsulClusterSpec;
-use operator_api::extra_config::RESERVED;
+use operator_api::extra_config::reserved;
 use serde_json::{Value, json};
 
 use super::Conversion;
@@ -224,8 +224,10 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
         else {
             continue;
         };
-        for (key, _) in RESERVED.iter().filter(|(key, _)| config.remove(*key).is_some()) {
-            let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(key);
+        let managed: Vec<_> = config.keys().filter_map(|key| reserved(key)).collect();
+        config.retain(|key, _| reserved(key).is_none());
+        for key in managed {
+            let is_protective = ["acl", "tls", "encrypt", "ports", "client_addr"].contains(&key);
             conversion.lose(
                 format!("{agents}.extraConfig.{key}"),
                 "the operator manages this setting",

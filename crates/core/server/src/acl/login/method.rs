@@ -168,9 +168,7 @@ fn decode<T: DeserializeOwned + Default>(
     config: &Json,
     known: &[&[&str]],
 ) -> Result<T, RequestError> {
-    let wrong = |reason: String| {
-        failure!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {reason}")
-    };
+    let wrong = |reason: String| failure!("Invalid Auth Method: error decoding config: {reason}");
     if config.is_null() {
         return Ok(T::default());
     }

@@ -34,7 +34,7 @@ enum Value {
 /// Reason why a calculation has no result.
 #[derive(Debug, thiserror::Error)]
 enum NumberError {
-    #[error("__builtin_StringToInt: strconv.ParseInt: parsing {0:?}: invalid syntax")]
+    #[error("{0:?} is not a whole number")]
     Text(String),
     #[error("divide by zero or overflow")]
     Overflow,
