@@ -5,46 +5,14 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use proxy::follow::{Resource, follow, pause};
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::NodeProxy;
 use crate::limits::{ADDRESSES_PER_MESSAGE, FAILURES_LOGGED};
-
-/// Addresses of pods and Services.
-pub(crate) type Addresses = Arc<BTreeSet<IpAddr>>;
-
-/// Destinations of the mesh.
-#[derive(Clone, Default)]
-pub(crate) struct Destinations {
-    pub addresses: Addresses,
-    /// The `mesh` entry is known, and allows other destinations.
-    pub allows_others: bool,
-}
-
-/// Rules for the outgoing connections of a pod.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub(crate) struct Redirection {
-    /// Ports to which no connection is redirected.
-    pub direct: Vec<u16>,
-    /// Only connections to the addresses of the mesh are redirected.
-    pub is_selective: bool,
-    pub has_ipv6: bool,
-}
-
-/// A change of the addresses in a pod.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub(crate) struct Change {
-    /// Removes all addresses first.
-    pub clears: bool,
-    pub added: Vec<IpAddr>,
-    pub removed: Vec<IpAddr>,
-    pub has_ipv6: bool,
-}
+use crate::redirection::{Addresses, Change, Destinations, Redirection};
+use crate::shared::NodeProxy;
 
 /// Follows whether the `mesh` entry allows destinations outside of the mesh. Never ends.
 pub(crate) async fn follow_entry(node: &NodeProxy) {

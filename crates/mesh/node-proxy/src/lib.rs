@@ -16,76 +16,34 @@ mod netfilter;
 pub mod plugin;
 mod pod;
 mod pods;
+mod redirection;
 mod removal;
 mod routing;
 mod serving;
+mod shared;
 mod sockets;
 mod unserved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::Client;
+use proxy::CentralConfig;
 use proxy::follow::{Resource, follow};
 use proxy::metrics::Metrics;
-use proxy::{CentralConfig, Identity};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use destinations::Destinations;
 use limits::OUTSIDE_INTERVAL;
 use pods::{FILTER, Pods};
 use serving::Serving;
+use shared::NodeProxy;
 use sockets::Sockets;
 use unserved::Unserved;
-
-/// State that all pods share.
-struct NodeProxy {
-    client: Client,
-    central: CentralConfig,
-    sockets: Sockets,
-    /// Another connection to the helper, so that changes of destinations do not delay new
-    /// connections.
-    rules: tokio::sync::Mutex<Sockets>,
-    destinations: watch::Sender<Destinations>,
-    /// Addresses of proxies that could not be reached, with the time of the failure.
-    ejected: Mutex<BTreeMap<String, Instant>>,
-    pods: RwLock<Arc<Pods>>,
-    /// Services of the pods on this node.
-    identities: Mutex<BTreeMap<String, Arc<Identity>>>,
-    /// UIDs of the pods that are served.
-    joined: watch::Sender<BTreeSet<String>>,
-    unserved: Unserved,
-    metrics: Arc<Metrics>,
-    connections: TaskTracker,
-}
-
-impl NodeProxy {
-    /// Returns the pods of the mesh.
-    fn pods(&self) -> Arc<Pods> {
-        Arc::clone(&self.pods.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Returns a service that pods of this node represent.
-    fn identity(&self, service: &str) -> Arc<Identity> {
-        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(
-            identities
-                .entry(service.to_owned())
-                .or_insert_with(|| Identity::new(&self.client, service, &self.central)),
-        )
-    }
-
-    /// Drops the certificates of other services than these.
-    fn retain_identities(&self, services: &BTreeSet<String>) {
-        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
-        identities.retain(|service, _| services.contains(service));
-    }
-}
 
 /// Start and stop signals of a node proxy.
 pub struct Lifecycle {

@@ -66,8 +66,8 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
 };
 
-use crate::destinations::{Change, Redirection};
 use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
+use crate::redirection::{Change, Redirection};
 
 const TABLE: &str = "concord-mesh";
 const OUTPUT: &str = "output";

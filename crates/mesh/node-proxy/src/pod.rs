@@ -15,13 +15,13 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::NodeProxy;
 use crate::destinations::PodDestinations;
 use crate::limits::{
     AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER,
     OUTBOUND_PORT,
 };
 use crate::pods::{Pod, Ports, port_of};
+use crate::shared::NodeProxy;
 use crate::sockets::Listeners;
 
 /// Serves a pod until `stop` is cancelled, then removes its redirection. Open connections continue.

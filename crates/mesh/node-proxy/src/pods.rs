@@ -8,7 +8,7 @@ use model::{CheckServiceNode, Json, Status, VIRTUAL_ADDRESS_TAG, mesh_pod};
 use proxy::Instance;
 use serde::{Deserialize, Serialize};
 
-use crate::destinations::Redirection;
+use crate::redirection::Redirection;
 
 /// Filter expression for the registrations of pods, and for those that name the namespaces.
 pub(crate) const FILTER: &str = "(Service.Kind == \"connect-proxy\" and \"concord-pod-uid\" in Service.Meta) \

@@ -11,10 +11,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::NodeProxy;
 use crate::limits::{REGISTRATION_TIMEOUT, UNREGISTERED_MAX};
 use crate::pod;
 use crate::pods::Pod;
+use crate::shared::NodeProxy;
 
 /// The pods of this node.
 pub(crate) struct Serving {

@@ -18,9 +18,9 @@ use rustix::net::{
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
 
-use crate::destinations::{Change, Redirection};
 use crate::limits::{HELPER_TIMEOUT, MESSAGE_BYTES_MAX};
 use crate::pods::Ports;
+use crate::redirection::{Change, Redirection};
 
 /// Sockets in one message.
 const SOCKETS_MAX: usize = 4;

@@ -10,8 +10,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::time::{Instant, sleep};
 
-use crate::NodeProxy;
 use crate::limits::{ENDED_INTERVAL, RELEASE_INTERVAL};
+use crate::shared::NodeProxy;
 
 /// Namespaces of the pods, with the times at which they were last known to exist, by UID.
 #[derive(Default)]

@@ -1,0 +1,60 @@
+//! State that all pods of a node share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Instant;
+
+use client::Client;
+use proxy::metrics::Metrics;
+use proxy::{CentralConfig, Identity};
+use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+
+use crate::pods::Pods;
+use crate::redirection::Destinations;
+use crate::sockets::Sockets;
+use crate::unserved::Unserved;
+
+/// State that all pods share.
+pub(crate) struct NodeProxy {
+    pub client: Client,
+    pub central: CentralConfig,
+    pub sockets: Sockets,
+    /// Another connection to the helper, so that changes of destinations do not delay new
+    /// connections.
+    pub rules: tokio::sync::Mutex<Sockets>,
+    pub destinations: watch::Sender<Destinations>,
+    /// Addresses of proxies that could not be reached, with the time of the failure.
+    pub ejected: Mutex<BTreeMap<String, Instant>>,
+    pub pods: RwLock<Arc<Pods>>,
+    /// Services of the pods on this node.
+    pub identities: Mutex<BTreeMap<String, Arc<Identity>>>,
+    /// UIDs of the pods that are served.
+    pub joined: watch::Sender<BTreeSet<String>>,
+    pub unserved: Unserved,
+    pub metrics: Arc<Metrics>,
+    pub connections: TaskTracker,
+}
+
+impl NodeProxy {
+    /// Returns the pods of the mesh.
+    pub(crate) fn pods(&self) -> Arc<Pods> {
+        Arc::clone(&self.pods.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns a service that pods of this node represent.
+    pub(crate) fn identity(&self, service: &str) -> Arc<Identity> {
+        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(
+            identities
+                .entry(service.to_owned())
+                .or_insert_with(|| Identity::new(&self.client, service, &self.central)),
+        )
+    }
+
+    /// Drops the certificates of other services than these.
+    pub(crate) fn retain_identities(&self, services: &BTreeSet<String>) {
+        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        identities.retain(|service, _| services.contains(service));
+    }
+}
