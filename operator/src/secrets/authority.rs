@@ -13,7 +13,7 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, SerialNumber,
 };
 
-use super::{is_intact, sealed};
+use super::data::{is_intact, sealed};
 
 /// Percentage of their lifetime after which certificates and CAs are renewed.
 const RENEW_PERCENT: i64 = 67;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use super::Data;
+use super::data::Data;
 
 /// Maximum number of copies; a cluster has up to six. When it is reached, all copies are discarded
 /// and the next reconciliations store them again.

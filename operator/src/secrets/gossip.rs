@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use client::{KeyChange, KeyringPool};
 use rand::RngCore as _;
 
-use super::{is_intact, sealed};
+use super::data::{is_intact, sealed};
 
 /// Length of a key in bytes.
 const KEY_BYTES: usize = 32;

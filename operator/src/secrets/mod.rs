@@ -6,11 +6,11 @@
 pub mod acl;
 pub mod authority;
 pub mod copies;
+mod data;
 pub mod gossip;
 mod recovery;
 pub mod shared;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
@@ -22,24 +22,20 @@ use model::Token;
 use operator_api::duration::Span;
 use operator_api::names::{MANAGER, Names};
 use operator_api::{ConsulCluster, DeletionPolicy, TlsMode};
-use serde_json::json;
 use thiserror::Error;
 
 use self::authority::{CertificateAuthority, Leaf, Subject, new_authority};
 use self::copies::SecretCopies;
+use self::data::{Data, is_intact};
 use self::gossip::Keys;
 use self::recovery::InUse;
 use crate::cluster::plan::{time_seconds, time_text};
 use crate::cluster::request::{Act, Request};
 use crate::connect::{TOKEN_KEY, connect};
-use crate::kubernetes::hash::hash;
 
 /// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute
 /// and caches Secrets for another minute.
 const SPREAD_SECONDS: i64 = 180;
-
-/// Key of the checksum in a Secret, which detects manual changes.
-const SEAL: &str = "hash";
 
 /// Error of a Secret.
 #[derive(Debug, Error)]
@@ -124,8 +120,6 @@ pub struct Store<'a> {
     /// The cluster as the owner of new Secrets, if they are deleted with it.
     owner: Option<OwnerReference>,
 }
-
-type Data = BTreeMap<String, String>;
 
 impl<'a> Store<'a> {
     /// Returns access to the Secrets of a cluster.
@@ -442,20 +436,6 @@ pub fn names(names: &Names) -> [String; 6] {
         names.management_token(),
         names.agent_token(),
     ]
-}
-
-/// Adds a checksum, which detects manual changes.
-fn sealed(mut data: Data) -> Data {
-    data.remove(SEAL);
-    let seal = hash(&json!(data));
-    data.insert(SEAL.to_owned(), seal);
-    data
-}
-
-/// Reports whether the data matches its checksum. Data without a checksum was created by others and
-/// is valid.
-fn is_intact(data: &Data) -> bool {
-    data.get(SEAL).is_none_or(|seal| sealed(data.clone()).get(SEAL) == Some(seal))
 }
 
 fn refused(name: &str, source: kube::Error) -> SecretError {

@@ -4,7 +4,7 @@
 use operator_api::names::SECRET_FILE;
 use serde_json::Value;
 
-use super::Data;
+use super::data::Data;
 
 /// Keys and tokens in the servers' settings.
 #[derive(Clone, Debug, Default, PartialEq)]

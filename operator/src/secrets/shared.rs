@@ -8,7 +8,8 @@ use operator_api::names::Names;
 use operator_api::{ConsulCluster, ConsulClusterSpec, TlsMode};
 
 use super::authority::CertificateAuthority;
-use super::{Data, SecretError, Store, refused};
+use super::data::Data;
+use super::{SecretError, Store, refused};
 
 /// Function that returns the name of a cluster's Secret.
 type Naming = fn(&Names) -> String;

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::Input;
+use super::input::Input;
 use crate::secrets::subject;
 
 /// Returns the `Certificate` of the agents of a component.

@@ -10,7 +10,8 @@ use operator_api::objects::{metadata, some};
 use operator_api::{AclPolicy, ConsulClusterSpec, ExtraConfig, HttpMode, TlsMode};
 use serde_json::{Map, Value, json};
 
-use super::{Input, hash};
+use super::input::Input;
+use crate::kubernetes::hash::hash;
 use operator_api::names::{
     CLUSTER_META, Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN,
 };

@@ -15,7 +15,8 @@ use operator_api::objects::{
 };
 use operator_api::{Cni, Plaintext, Resources};
 
-use super::{Input, pods, workloads};
+use super::input::Input;
+use super::{pods, workloads};
 
 /// Directory with the socket between a proxy and its helper.
 const SOCKETS: &str = "/run/concord";

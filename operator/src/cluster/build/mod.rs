@@ -6,6 +6,7 @@
 
 pub mod certificates;
 pub mod config;
+mod input;
 pub mod mesh;
 pub mod monitors;
 pub mod pods;
@@ -16,24 +17,11 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::{Resource, ResourceExt};
 use operator_api::names::Names;
 use operator_api::objects::{metadata, to_json};
-use operator_api::{
-    ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode,
-};
+use operator_api::{ConsulCluster, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::plan::PlanState;
-use crate::kubernetes::hash::hash;
-use crate::secrets::SecretValues;
-
-/// Inputs besides the spec.
-#[derive(Clone, Debug)]
-pub struct Defaults {
-    /// The operator's own image, `repository:tag` or `repository@digest`.
-    pub image: String,
-    /// The operator's own version.
-    pub version: String,
-}
+pub use input::{Defaults, Input};
 
 /// All objects that the cluster should have, in the order to apply them, and those that it must not
 /// have.
@@ -43,36 +31,6 @@ pub struct Objects {
     pub desired: Vec<Value>,
     /// Objects to delete if they exist, as (apiVersion, kind, name): the spec disables them.
     pub unwanted: Vec<(String, String, String)>,
-}
-
-/// Inputs for building the objects.
-#[derive(Clone)]
-pub struct Input<'a> {
-    /// The cluster resource.
-    pub cluster: &'a ConsulCluster,
-    /// Names of its objects.
-    pub names: Names,
-    /// The operator's own image and version.
-    pub defaults: &'a Defaults,
-    /// Decisions of earlier reconciliations.
-    pub plan_state: &'a PlanState,
-    /// Keys and tokens.
-    pub secret_values: &'a SecretValues,
-    /// Address of the DNS Service, once Kubernetes has assigned it.
-    pub dns_address: Option<&'a str>,
-    /// The Prometheus operator is installed.
-    pub has_monitors: bool,
-    /// Client agents can store their data on their nodes.
-    pub allows_host_path: bool,
-    /// Creation time of the namespace.
-    pub namespace_created: &'a str,
-}
-
-impl Input<'_> {
-    /// Returns the spec of the cluster.
-    pub fn spec(&self) -> &ConsulClusterSpec {
-        &self.cluster.spec
-    }
 }
 
 /// Builds every object of a cluster.

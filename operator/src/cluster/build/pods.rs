@@ -21,7 +21,7 @@ use operator_api::{
 use serde_json::Value;
 
 use super::config::{TLS_DIR, restart_hash};
-use super::{Defaults, Input};
+use super::input::{Defaults, Input};
 
 /// Data directory of an agent.
 const DATA_DIR: &str = "/consul/data";

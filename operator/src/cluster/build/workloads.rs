@@ -16,7 +16,8 @@ use operator_api::{ConsulClusterSpec, PodTemplate, Storage};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Input, config, pods};
+use super::input::Input;
+use super::{config, pods};
 
 /// Returns the StatefulSet of the servers. All pods start at the same time, because none is ready
 /// before a majority runs. Only the operator deletes pods to replace them, because the order

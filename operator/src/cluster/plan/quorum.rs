@@ -4,7 +4,10 @@
 use operator_api::names::PORT_RPC;
 use operator_api::status::RaftRecovery;
 
-use super::{Action, PlanInputs, RequestOutcome, Step, time_seconds, update};
+use super::inputs::PlanInputs;
+use super::step::{Action, RequestOutcome, Step};
+use super::time::time_seconds;
+use super::update;
 use crate::cluster::fetch::{Observed, ServerPod};
 use crate::cluster::request::Act;
 

@@ -1,7 +1,8 @@
 //! Requests that end as soon as the cluster has a leader. Rotations of keys and certificates are
 //! executed with the Secrets, and a recovery in `quorum`.
 
-use super::{PlanInputs, RequestOutcome};
+use super::inputs::PlanInputs;
+use super::step::RequestOutcome;
 use crate::cluster::request::Act;
 
 /// Returns the result of the request, if it has ended.

@@ -1,6 +1,7 @@
 //! Scaling up and down, and replacement of servers whose volume is lost.
 
-use super::{Action, PlanInputs, Step};
+use super::inputs::PlanInputs;
+use super::step::{Action, Step};
 
 const DOWN: &str = "ScaleDown";
 const UP: &str = "ScaleUp";

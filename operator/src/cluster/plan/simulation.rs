@@ -9,7 +9,7 @@ use model::{RaftConfiguration, RaftServer};
 use proptest::prelude::{Just, ProptestConfig, Strategy, prop, prop_oneof, proptest};
 
 use super::*;
-use crate::cluster::fetch::{Claim, Workload};
+use crate::cluster::fetch::{Claim, ServerPod, Workload};
 
 /// Seconds between two reconciliations.
 const PASS: i64 = 2;

@@ -3,8 +3,8 @@
 use model::{RaftConfiguration, RaftServer};
 
 use super::*;
-use crate::cluster::fetch::{Claim, Workload};
-use crate::cluster::request::Act;
+use crate::cluster::fetch::{Claim, ServerPod, Workload};
+use crate::cluster::request::{Act, Request};
 
 const NOW: i64 = 1_800_000_000;
 

@@ -2,7 +2,8 @@
 //! followers. The leader is last and transfers leadership first. A healthy server is only restarted
 //! while all others are healthy.
 
-use super::{Action, PlanInputs, Step};
+use super::inputs::PlanInputs;
+use super::step::{Action, Step};
 use crate::cluster::fetch::ServerPod;
 
 const UPDATE: &str = "Update";

@@ -1,0 +1,173 @@
+//! Inputs of a plan: the spec, the observed state and the decisions of earlier reconciliations.
+
+use kube::ResourceExt;
+use model::RaftServer;
+use operator_api::names::Names;
+use operator_api::status::{Operation, RaftRecovery};
+use operator_api::{ConsulCluster, OnScaleDown, Replace, Strategy};
+
+use super::windows;
+use crate::cluster::fetch::{Observed, ServerPod};
+use crate::cluster::request::Request;
+
+/// Time in seconds for which all servers must have been ready before the next healthy one is
+/// restarted. In the meantime, clients notice the restarted server.
+pub const SETTLED_SECONDS: i64 = 3;
+
+/// Parts of the spec that are relevant for planning.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PlanSpec {
+    /// The cluster's name.
+    pub cluster: String,
+    /// Name of the StatefulSet, which is the prefix of the pods' names.
+    pub servers: String,
+    /// Number of servers.
+    pub replicas: i32,
+    /// Time in seconds after which a server without its volume is replaced; `None` disables it.
+    pub replace_after: Option<i64>,
+    /// Delete the volume of a removed server.
+    pub deletes_volumes: bool,
+    /// Leave the restart of the leader to a `ConsulOperation`.
+    pub supervised: bool,
+    /// Healthy servers can be restarted now.
+    pub window_open: bool,
+    /// The cluster can contain servers that this operator does not manage.
+    pub has_others: bool,
+    /// Another datacenter provides the keys.
+    pub follows: bool,
+    /// One-time operation, if requested.
+    pub request: Option<Request>,
+}
+
+impl PlanSpec {
+    /// Returns the relevant parts of the spec.
+    pub fn of(cluster: &ConsulCluster, request: Option<Request>, now: i64) -> Self {
+        let spec = &cluster.spec;
+        Self {
+            cluster: cluster.name_any(),
+            servers: Names::of(cluster).server(),
+            replicas: spec.server.replicas,
+            replace_after: match spec.recovery.replace_lost_server {
+                Replace::Auto => Some(spec.recovery.replace_after.seconds()),
+                Replace::Manual => None,
+            },
+            deletes_volumes: spec.server.storage.on_scale_down == OnScaleDown::Delete,
+            supervised: spec.update.strategy == Strategy::Supervised,
+            window_open: windows::is_open(&spec.update.windows, now),
+            has_others: !spec.join.is_empty(),
+            follows: spec.federation.follows(),
+            request,
+        }
+    }
+}
+
+impl PlanState {
+    /// Returns the earlier decisions from the status.
+    pub fn of(cluster: &ConsulCluster) -> Self {
+        let status = cluster.status.clone().unwrap_or_default();
+        Self {
+            size: status.replicas,
+            bootstrapped: status.bootstrapped,
+            voters: status.voter_ids,
+            operation: status.operation,
+            recovery: status.recovery,
+        }
+    }
+
+    /// Returns the number of servers to build.
+    pub fn size_or(&self, replicas: i32) -> i32 {
+        if self.size == 0 { replicas } else { self.size }
+    }
+}
+
+/// Decisions of earlier reconciliations.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PlanState {
+    /// Current target number of servers, which approaches the requested number. 0 before the first
+    /// reconciliation.
+    pub size: i32,
+    /// The cluster was bootstrapped. After that, no server may bootstrap another one.
+    pub bootstrapped: bool,
+    /// IDs of the voters when there was last a leader.
+    pub voters: Vec<String>,
+    /// Operation in progress.
+    pub operation: Option<Operation>,
+    /// Servers that remain after the majority was lost.
+    pub recovery: Option<RaftRecovery>,
+}
+
+/// Common inputs of all parts of a plan.
+pub(super) struct PlanInputs<'a> {
+    pub desired: &'a PlanSpec,
+    pub observed: &'a Observed,
+    pub plan_state: &'a PlanState,
+    pub now: i64,
+}
+
+impl PlanInputs<'_> {
+    pub(super) fn pod(&self, name: &str) -> Option<&ServerPod> {
+        self.observed.pods.iter().find(|pod| pod.name == name)
+    }
+
+    pub(super) fn name(&self, ordinal: i32) -> String {
+        format!("{}-{ordinal}", self.desired.servers)
+    }
+
+    pub(super) fn peers(&self) -> &[RaftServer] {
+        self.observed.raft.as_ref().map_or(&[], |raft| &raft.servers)
+    }
+
+    /// Returns the server of a pod in the Raft configuration, by its ID, or by its name until the
+    /// ID is known.
+    pub(super) fn peer_of(&self, name: &str) -> Option<&RaftServer> {
+        let id = self.pod(name).and_then(|pod| pod.id.as_deref());
+        self.peers().iter().find(|peer| match id {
+            Some(id) => *peer.id == *id,
+            None => peer.node == name,
+        })
+    }
+
+    pub(super) fn is_well(&self, peer: &RaftServer) -> bool {
+        let pod = self.observed.pods.iter().find(|pod| pod.id.as_deref() == Some(&*peer.id));
+        pod.is_some_and(|pod| pod.ready && !pod.terminating)
+    }
+
+    /// Reports whether all requested servers exist, vote and are ready.
+    pub(super) fn all_well(&self) -> bool {
+        let size = usize::try_from(self.plan_state.size).unwrap_or_default();
+        self.observed.leader().is_some()
+            && self.observed.healthy_count() == size
+            && self.observed.voters() >= size
+    }
+
+    /// Reports whether all servers have been healthy for [`SETTLED_SECONDS`].
+    pub(super) fn all_settled(&self) -> bool {
+        let settled = |pod: &ServerPod| {
+            pod.ready_since.is_some_and(|since| self.now - since >= SETTLED_SECONDS)
+        };
+        self.all_well() && self.observed.pods.iter().all(settled)
+    }
+
+    /// Returns the best new leader other than `but`: a healthy voter, preferably with the current
+    /// template.
+    pub(super) fn successor(&self, but: &str) -> Option<String> {
+        let current = |peer: &&RaftServer| {
+            let pod = self.observed.pods.iter().find(|pod| pod.id.as_deref() == Some(&*peer.id));
+            pod.is_some_and(|pod| pod.revision == self.observed.revision)
+        };
+        let able: Vec<&RaftServer> = self
+            .peers()
+            .iter()
+            .filter(|peer| peer.voter && peer.node != but && self.is_well(peer))
+            .collect();
+        able.iter()
+            .copied()
+            .find(current)
+            .or_else(|| able.first().copied())
+            .map(|peer| peer.id.to_string())
+    }
+
+    pub(super) fn operation(&self, type_: &str) -> Option<&Operation> {
+        self.plan_state.operation.as_ref().filter(|operation| operation.type_ == type_)
+    }
+}

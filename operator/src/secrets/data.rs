@@ -1,0 +1,26 @@
+//! Data of a Secret, with a checksum that detects manual changes.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use crate::kubernetes::hash::hash;
+
+/// Key of the checksum in a Secret, which detects manual changes.
+const SEAL: &str = "hash";
+
+pub(super) type Data = BTreeMap<String, String>;
+
+/// Adds a checksum, which detects manual changes.
+pub(super) fn sealed(mut data: Data) -> Data {
+    data.remove(SEAL);
+    let seal = hash(&json!(data));
+    data.insert(SEAL.to_owned(), seal);
+    data
+}
+
+/// Reports whether the data matches its checksum. Data without a checksum was created by others and
+/// is valid.
+pub(super) fn is_intact(data: &Data) -> bool {
+    data.get(SEAL).is_none_or(|seal| sealed(data.clone()).get(SEAL) == Some(seal))
+}
