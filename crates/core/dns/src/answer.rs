@@ -7,12 +7,13 @@ use model::{CheckServiceNode, Node, NodeService, QueryExecution, VIRTUAL_ADDRESS
 use rand::Rng;
 use rand::seq::index;
 
+use crate::Name;
 use crate::address::{Address, preference};
 use crate::choices::{Choices, is_usable};
-use crate::draft::{Data, Draft, Group, Owner, Rcode, Record, soa};
+use crate::context::Context;
+use crate::draft::{Data, Draft, Group, Owner, Record, soa};
 use crate::limits::NAME_SERVERS_MAX;
-use crate::question::RecordType;
-use crate::{Context, Name};
+use crate::question::{Rcode, RecordType};
 
 /// Returns the instances that have a port with this name, and makes it their main port.
 #[must_use]

@@ -7,12 +7,12 @@ use model::CheckServiceNode;
 use rand::Rng;
 use rand::seq::{IndexedRandom as _, index};
 
-use crate::Context;
 use crate::address::Address;
 use crate::answer::{Zone, address_data, host_data, node_meta};
-use crate::draft::{Data, Draft, Group, Owner, Rcode, Record};
+use crate::context::Context;
+use crate::draft::{Data, Draft, Group, Owner, Record};
 use crate::pack::answers_wanted;
-use crate::question::RecordType;
+use crate::question::{Rcode, RecordType};
 
 /// Records for responses about one name and type.
 #[derive(Clone, Debug)]

@@ -2,40 +2,9 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::question::RecordType;
-use crate::{Context, Name};
-
-/// DNS response codes in use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rcode {
-    /// The name exists.
-    NoError,
-    /// The request is malformed.
-    FormatError,
-    /// The lookup failed.
-    ServerFailure,
-    /// The name does not exist.
-    NameError,
-    /// The type of request is not supported.
-    NotImplemented,
-    /// The name is outside the zone and cannot be resolved.
-    Refused,
-}
-
-impl Rcode {
-    /// Returns the number in the wire format.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        match self {
-            Self::NoError => 0,
-            Self::FormatError => 1,
-            Self::ServerFailure => 2,
-            Self::NameError => 3,
-            Self::NotImplemented => 4,
-            Self::Refused => 5,
-        }
-    }
-}
+use crate::Name;
+use crate::context::Context;
+use crate::question::{Rcode, RecordType};
 
 /// Owner of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,6 +14,7 @@
 mod address;
 pub mod answer;
 mod choices;
+mod context;
 mod draft;
 pub mod limits;
 mod name;
@@ -24,24 +25,10 @@ mod settings;
 mod writer;
 
 pub use choices::{Choices, is_usable};
-pub use draft::{Data, Draft, Group, Owner, Rcode, Record};
+pub use context::{Context, Transport};
+pub use draft::{Data, Draft, Group, Owner, Record};
 pub use name::{Name, WrongName};
-pub use pack::{Transport, pack, request};
+pub use pack::{pack, request};
 pub use plan::{Lookup, Plan, Target, plan};
-pub use question::{ClientSubnet, Edns, Question, RecordType, Rejected};
+pub use question::{ClientSubnet, Edns, Question, Rcode, RecordType, Rejected};
 pub use settings::{DnsSettings, ServiceTtls, Soa};
-
-/// Inputs of a response besides the rows.
-#[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
-    /// Request.
-    pub question: &'a Question,
-    /// DNS settings of the agent.
-    pub settings: &'a DnsSettings,
-    /// Client address, if known.
-    pub client: Option<std::net::IpAddr>,
-    /// Transport of the response.
-    pub transport: Transport,
-    /// Seconds since 1970, used as the serial number of the zone.
-    pub unix_seconds: u32,
-}

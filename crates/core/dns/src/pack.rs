@@ -4,22 +4,14 @@
 //! even one answer fits with its additional records, one answer is sent with those that fit. If no
 //! answer fits, the response has none and sets TC.
 
+use crate::context::{Context, Transport};
 use crate::draft::{Draft, Group, Record};
 use crate::limits::{RECORD_BYTES_MIN, TCP_BYTES_MAX, UDP_BYTES_MAX, UDP_BYTES_PLAIN};
 use crate::question::Edns;
 use crate::writer::{Full, Writer};
-use crate::{Context, DnsSettings, Question};
+use crate::{DnsSettings, Question};
 
 const RECURSION_DESIRED: u8 = 1;
-
-/// Transport of the response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transport {
-    /// UDP datagram.
-    Udp,
-    /// TCP stream, with messages of up to 64 KiB.
-    Tcp,
-}
 
 /// Encodes a response.
 #[must_use]

@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::draft::{Data, Draft, Owner, Rcode};
-use crate::question::RecordType;
-use crate::{Context, Name};
+use crate::Name;
+use crate::context::Context;
+use crate::draft::{Data, Draft, Owner};
+use crate::question::{Rcode, RecordType};
 
 /// Method of answering a question.
 #[derive(Clone, Debug, PartialEq, Eq)]

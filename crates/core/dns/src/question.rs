@@ -1,7 +1,7 @@
 //! Parsing of requests. For any input the result is a question, an error response or no response.
 
+use crate::Name;
 use crate::limits::{HEADER_BYTES, NAME_BYTES_MAX, POINTERS_MAX, REQUEST_RECORDS_MAX};
-use crate::{Name, Rcode};
 
 /// Request with one question.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -271,4 +271,36 @@ fn client_subnet(options: &[u8]) -> Option<Option<ClientSubnet>> {
         }
     }
     Some(found)
+}
+
+/// DNS response codes in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rcode {
+    /// The name exists.
+    NoError,
+    /// The request is malformed.
+    FormatError,
+    /// The lookup failed.
+    ServerFailure,
+    /// The name does not exist.
+    NameError,
+    /// The type of request is not supported.
+    NotImplemented,
+    /// The name is outside the zone and cannot be resolved.
+    Refused,
+}
+
+impl Rcode {
+    /// Returns the number in the wire format.
+    #[must_use]
+    pub fn number(self) -> u8 {
+        match self {
+            Self::NoError => 0,
+            Self::FormatError => 1,
+            Self::ServerFailure => 2,
+            Self::NameError => 3,
+            Self::NotImplemented => 4,
+            Self::Refused => 5,
+        }
+    }
 }

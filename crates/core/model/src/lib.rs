@@ -104,8 +104,8 @@ pub use migration::{MigrationPhase, MigrationStatus};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
 pub use peering::{
-    ExportVersion, ImportedService, MeshPeer, PeerMeta, Peering, PeeringState,
-    is_peering_server_name, peering_server_name,
+    ExportVersion, ImportedService, MeshPeer, Peering, PeeringState, is_peering_server_name,
+    peering_server_name,
 };
 pub use port::{InvalidPorts, ServicePort, default_port, validate_ports};
 pub use prepared_query::{
@@ -114,7 +114,8 @@ pub use prepared_query::{
 };
 pub use proxy::{
     ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs, ConnectSettings, ENVOY_VERSION, EnvoyExtension,
-    Expose, ExposedPath, MeshGatewayConfig, ProxyMode, ProxySettings, TransparentProxy, Upstream,
+    Expose, ExposedPath, MeshGatewayConfig, PeerMeta, ProxyMode, ProxySettings, TransparentProxy,
+    Upstream,
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};

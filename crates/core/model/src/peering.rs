@@ -139,27 +139,3 @@ pub struct MeshPeer {
     /// Services of the other cluster in its mesh; only for mesh gateways.
     pub imported: Vec<String>,
 }
-
-/// Way to call an exported service: `Connect.PeerMeta` of its mesh endpoints, as in Consul.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct PeerMeta {
-    /// Server names for TLS, by which gateways and proxies recognize the service and the peer.
-    #[serde(rename = "SNI")]
-    pub server_names: Vec<String>,
-    /// URIs in the certificates of the service.
-    #[serde(rename = "SpiffeID")]
-    pub uris: Vec<String>,
-    /// Protocol of the service.
-    #[serde(rename = "Protocol")]
-    pub protocol: String,
-}
-
-impl PeerMeta {
-    /// Returns the server name with which a peer calls a service of the mesh with this trust
-    /// domain.
-    #[must_use]
-    pub fn server_name(service: &str, peer: &str, trust_domain: &str) -> String {
-        format!("{service}.default.default.{peer}.external.{trust_domain}").to_lowercase()
-    }
-}

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::field::{is_default, keywords, null_as_default, shared_default};
-use crate::{FreeForm, Json, NodeService, Open, PeerMeta, ServiceKind, ServiceName, ServicePort};
+use crate::{FreeForm, Json, NodeService, Open, ServiceKind, ServiceName, ServicePort};
 
 /// Version of Envoy that the tests run.
 pub const ENVOY_VERSION: &str = "1.40.2";
@@ -430,6 +430,30 @@ impl Upstream {
             "[type=\"{kind}\", name=\"{}\", namespace=\"{}\", datacenter=\"{}\"{peer}]",
             self.destination_name, self.destination_namespace, self.datacenter
         )
+    }
+}
+
+/// Way to call an exported service: `Connect.PeerMeta` of its mesh endpoints, as in Consul.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PeerMeta {
+    /// Server names for TLS, by which gateways and proxies recognize the service and the peer.
+    #[serde(rename = "SNI")]
+    pub server_names: Vec<String>,
+    /// URIs in the certificates of the service.
+    #[serde(rename = "SpiffeID")]
+    pub uris: Vec<String>,
+    /// Protocol of the service.
+    #[serde(rename = "Protocol")]
+    pub protocol: String,
+}
+
+impl PeerMeta {
+    /// Returns the server name with which a peer calls a service of the mesh with this trust
+    /// domain.
+    #[must_use]
+    pub fn server_name(service: &str, peer: &str, trust_domain: &str) -> String {
+        format!("{service}.default.default.{peer}.external.{trust_domain}").to_lowercase()
     }
 }
 

@@ -10,8 +10,8 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{
-    ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, ProxySettings, ServiceAddress,
-    ServicePort, TextMap, Weights, is_default,
+    ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, Proximity, ProxySettings,
+    ServiceAddress, ServicePort, TextMap, Weights, is_default,
 };
 
 /// Service instance with its node and checks, in the format of `/v1/health/service/:service`.
@@ -27,6 +27,20 @@ pub struct CheckServiceNode {
 }
 
 impl CheckServiceNode {
+    /// Returns the distance of the instance from an origin. The instance is where its node is,
+    /// unless it has its own locality.
+    #[must_use]
+    pub fn proximity(&self, origin: &Locality) -> Proximity {
+        match self.service.locality.as_ref().or(self.node.locality.as_ref()) {
+            Some(own) if origin.region.is_empty() || own.region != origin.region => {
+                Proximity::Elsewhere
+            }
+            Some(own) if !origin.zone.is_empty() && own.zone == origin.zone => Proximity::Zone,
+            Some(_) => Proximity::Region,
+            None => Proximity::Elsewhere,
+        }
+    }
+
     /// Returns the host and port of the instance; from another datacenter, those for the WAN.
     /// `None` without a port.
     #[must_use]

@@ -15,9 +15,9 @@ use model::{ConfigEntry, EntryKind, Json, common_host, is_default};
 use serde_json::json;
 
 use crate::envoy::{
-    all_of, any, extension, literal_pattern, parameters_of, secret, tls_parameters,
+    ServerTls, all_of, any, extension, literal_pattern, parameters_of, secret, tls_parameters,
 };
-use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
+use crate::gateway::{self, Destination, GatewayListener, Traffic};
 
 use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, is_host};

@@ -9,10 +9,9 @@ use model::protection::authorization::{
 use model::protection::{Extension, ExtensionKind};
 use serde_json::json;
 
-use crate::clusters::{fixed_cluster, with_protocol};
-use crate::envoy::{address, extension};
+use crate::envoy::extension;
+use crate::routes;
 use crate::snapshot::Snapshot;
-use crate::{routes, terminating_gateway};
 
 const TIMEOUT_DEFAULT: &str = "1s";
 
@@ -25,47 +24,21 @@ pub(crate) fn of(extension: &Extension) -> Option<ExternalAuthorization> {
     is_one.then(|| ExternalAuthorization::read(&extension.arguments).ok())?
 }
 
-/// Returns the locations of the services that the proxy asks, each with its protocol.
-fn targets(snapshot: &Snapshot<'_>) -> Vec<(AuthorizationTarget, &'static str)> {
-    let of_services = terminating_gateway::settings_of_services(snapshot);
-    let all = of_services
-        .iter()
-        .chain([&snapshot.settings])
-        .flat_map(|it| Extension::all(&it.proxy.envoy_extensions))
-        .filter_map(|it| of(&it));
-    all.filter_map(|it| Some((it.target()?.clone(), protocol(&it)))).collect()
-}
-
-fn protocol(settings: &ExternalAuthorization) -> &'static str {
+pub(crate) fn protocol(settings: &ExternalAuthorization) -> &'static str {
     if settings.grpc_service.is_some() { "grpc" } else { "http" }
 }
 
-fn upstream_id(service: &str, protocol: &str) -> String {
+pub(crate) fn upstream_id(service: &str, protocol: &str) -> String {
     format!("ext_authz~{protocol}~{service}")
-}
-
-/// Returns the services of the mesh that the proxy asks: the ID of the upstream, its name and its
-/// protocol.
-pub(crate) fn upstreams(snapshot: &Snapshot<'_>) -> Vec<(String, String, &'static str)> {
-    let services = targets(snapshot)
-        .into_iter()
-        .filter_map(|(target, protocol)| Some((target.service?.name, protocol)));
-    services.map(|(name, protocol)| (upstream_id(&name, protocol), name, protocol)).collect()
-}
-
-/// Returns the clusters of the services outside of the mesh that the proxy asks.
-pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
-    let cluster = |(target, protocol): (AuthorizationTarget, &str)| {
-        let (host, port) = target.address()?;
-        let name = cluster_name(snapshot, &target, protocol);
-        Some(with_protocol(fixed_cluster(&name, &address(host, port.into())), protocol))
-    };
-    targets(snapshot).into_iter().filter_map(cluster).collect()
 }
 
 /// Returns the cluster of a service. It does not exist if the chain of the service cannot be
 /// compiled.
-fn cluster_name(snapshot: &Snapshot<'_>, target: &AuthorizationTarget, protocol: &str) -> String {
+pub(crate) fn cluster_name(
+    snapshot: &Snapshot<'_>,
+    target: &AuthorizationTarget,
+    protocol: &str,
+) -> String {
     let Some(service) = &target.service else {
         let (host, port) = target.address().unwrap_or_default();
         return format!("local_ext_authz~{protocol}~{}~{port}", host.replace(':', "_"));

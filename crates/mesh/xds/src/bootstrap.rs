@@ -8,8 +8,7 @@ use model::protection::decode_valid;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::clusters::{fixed_cluster, with_protocol};
-use crate::envoy::{address, extension, pipe};
+use crate::envoy::{HTTP_MANAGER, address, extension, fixed_cluster, pipe, with_protocol};
 use crate::limits::PATTERN_SIZE_MAX;
 
 /// Cluster of the agent.
@@ -424,7 +423,7 @@ fn page_listener(name: &str, bind: SocketAddr, path: &str, (cluster, page): (&st
     let hosts = json!([{"name": name, "domains": ["*"], "routes": [route]}]);
     let router = extension("router", "envoy.extensions.filters.http.router.v3.Router", json!({}));
     let manager = json!({"stat_prefix": name, "route_config": {"virtual_hosts": hosts}, "http_filters": [router]});
-    let filter = extension("http", crate::filters::HTTP_MANAGER, manager);
+    let filter = extension("http", HTTP_MANAGER, manager);
     json!({"name": name, "address": socket(bind), "filter_chains": [{"filters": [filter]}]})
 }
 

@@ -1,54 +1,33 @@
 //! Clusters and their endpoints: the local service, and one cluster for each target of the
 //! upstreams.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 
 use model::entry::{BalancerPolicy, LeastRequest, LoadBalancer, RingHash};
 use model::protection::limit;
 use model::{
-    ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Locality,
-    LocalityPolicy, Proximity, QueryExecution, ServiceKind, Status,
+    ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, Json, LocalityPolicy,
+    QueryExecution, ServiceKind,
 };
 
 use serde_json::json;
 
-use crate::envoy::{address, any, extension, outbound_tls, pipe, text, this_stream};
+use crate::cluster_names::{
+    cluster_of, exposed_cluster, failover_name, local_name, query_cluster, target_name,
+};
+use crate::envoy::{
+    CONNECT_TIMEOUT, address, extension, fixed_cluster, outbound_tls, pipe, text, this_stream,
+    with_protocol,
+};
 use crate::inputs::InputKey;
 use crate::peers::Imported;
-use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
+use crate::settings::{DnsDiscovery, PassiveHealthCheck, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
-use crate::{authorization, jwt, mesh_gateway, overrides, terminating_gateway, transparent};
-
-/// Default timeout for connecting.
-pub(crate) const CONNECT_TIMEOUT: &str = "5s";
+use crate::targets::{Endpoint, TargetCluster, healthy, healthy_from, limits, load_assignment};
+use crate::{authorizers, jwt, mesh_gateway, overrides, terminating_gateway, transparent};
 
 /// Default of Envoy for the smallest hash ring.
 const RING_SIZE_DEFAULT: u64 = 1024;
-
-/// Instances that a sidecar or gateway calls.
-#[derive(Clone, Default)]
-pub(crate) struct TargetCluster {
-    pub name: String,
-    pub config: UpstreamConfig,
-    pub protocol: String,
-    pub connect_timeout: String,
-    pub load_balancer: Option<LoadBalancer>,
-    /// Transport socket; null for none.
-    pub tls: Json,
-    /// Options of its connections; null for none.
-    pub options: Json,
-    pub endpoints: Vec<Endpoint>,
-}
-
-#[derive(Clone)]
-pub(crate) struct Endpoint {
-    host: String,
-    port: i64,
-    weight: i64,
-    /// Only endpoints at the same distance share traffic. The others are used if these fail.
-    proximity: Proximity,
-}
 
 /// Returns all clusters.
 pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
@@ -67,7 +46,7 @@ pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
         }
     }
     clusters.extend(transparent::clusters(snapshot));
-    clusters.extend(authorization::clusters(snapshot));
+    clusters.extend(authorizers::clusters(snapshot));
     clusters.extend(jwt::clusters(snapshot.inputs));
     let mut names = BTreeSet::new();
     let named = clusters.into_iter().map(|cluster| (text(&cluster, "name").to_owned(), cluster));
@@ -79,16 +58,6 @@ pub(crate) fn endpoints(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     let clusters = target_clusters(snapshot);
     let separate = clusters.iter().filter(|cluster| !cluster.has_host_names());
     separate.map(|cluster| (cluster.name.clone(), load_assignment(cluster))).collect()
-}
-
-/// Returns the name of the cluster of the local service, also in metrics.
-pub(crate) fn local_name<'s>(snapshot: &'s Snapshot<'_>) -> &'s str {
-    snapshot
-        .config
-        .envoy_local_cluster_json
-        .as_ref()
-        .and_then(|own| own.0["name"].as_str())
-        .unwrap_or("local_app")
 }
 
 fn local_service(snapshot: &Snapshot<'_>) -> Json {
@@ -111,105 +80,6 @@ fn local_service(snapshot: &Snapshot<'_>) -> Json {
         cluster["circuit_breakers"] = json!({"thresholds": [{"max_connections": connections}]});
     }
     config.envoy_local_cluster_json.as_ref().map_or(cluster, |own| own.0.clone())
-}
-
-/// Returns a cluster with one address, which may have a host name.
-pub(crate) fn fixed_cluster(name: &str, address: &Json) -> Json {
-    let endpoints = json!([{"lb_endpoints": [{"endpoint": {"address": address}}]}]);
-    let is_name = address["socket_address"]["address"]
-        .as_str()
-        .is_some_and(|host| host.parse::<IpAddr>().is_err());
-    let mut cluster = json!({
-        "name": name,
-        "type": if is_name { "STRICT_DNS" } else { "STATIC" },
-        "connect_timeout": CONNECT_TIMEOUT,
-        "load_assignment": {"cluster_name": name, "endpoints": endpoints},
-    });
-    if is_name {
-        cluster["dns_lookup_family"] = "V4_PREFERRED".into();
-    }
-    cluster
-}
-
-/// Returns the name of the cluster behind an exposed path.
-pub(crate) fn exposed_cluster(path: &ExposedPath) -> String {
-    format!("exposed_cluster_{}", path.local_path_port)
-}
-
-/// Adds that a service speaks HTTP/2, if it does.
-pub(crate) fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
-    if matches!(protocol, "http2" | "grpc") {
-        let message = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
-        let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
-        cluster["typed_extension_protocol_options"] = json!({ message: options });
-    }
-    cluster
-}
-
-/// Returns the name of the cluster for a target. Overrides of the caller make another cluster.
-fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
-    let name = match target.peer.as_str() {
-        "" => target.name.clone(),
-        peer => format!("peer~{peer}~{}", target.service),
-    };
-    match chain.customization_hash.as_str() {
-        "" => name,
-        hash => format!("{hash}~{name}"),
-    }
-}
-
-/// Gives an upstream its own clusters if it would share one with different settings or instances.
-/// Two upstreams can lead to one service, and the service `v1.api` has the name of the subset `v1`
-/// of `api`. The upstream for a service keeps the usual names, whatever leads there too.
-pub(crate) fn separate(upstreams: &mut [Upstream]) {
-    let (mut owners, mut conflicts) = (BTreeMap::new(), BTreeSet::new());
-    for of_own_service in [true, false] {
-        for (at, upstream) in upstreams.iter().enumerate() {
-            let Some(chain) = &upstream.chain else { continue };
-            let is_own =
-                |it: &ChainTarget| it.service == chain.service_name && !it.service.contains('.');
-            for target in chain.targets.values().filter(|it| is_own(it) == of_own_service) {
-                let place = (&target.service, &target.service_subset, &target.datacenter);
-                let (owner, owned, config) = *owners.entry(target_name(chain, target)).or_insert((
-                    at,
-                    place,
-                    &upstream.config,
-                ));
-                if owner != at && (owned != place || !config.has_same_clusters(&upstream.config)) {
-                    conflicts.insert(at);
-                }
-            }
-        }
-    }
-    for at in conflicts {
-        let Upstream { id, chain, .. } = &mut upstreams[at];
-        if let Some(chain) = chain {
-            chain.customization_hash = id.bytes().map(|byte| format!("{byte:02x}")).collect();
-        }
-    }
-}
-
-/// Returns the name of the cluster for a resolver; `None` for a target that the chain does not
-/// have.
-pub(crate) fn cluster_of(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<String> {
-    let name = target_name(chain, chain.targets.get(&resolver.target)?);
-    // Envoy would use a changed list of targets before they are ready. Routes move to a new name
-    // only afterwards.
-    Some(match resolver.targets().count() {
-        1 => name,
-        count => format!("failover~{count}~{name}"),
-    })
-}
-
-/// Returns the cluster for connections, which no route or split applies to.
-pub(crate) fn first_cluster(chain: &DiscoveryChain) -> Option<String> {
-    cluster_of(chain, chain.nodes.get(&chain.start_node)?.resolver.as_ref()?)
-}
-
-/// Returns the name of the cluster for a prepared query; `None` for other upstreams.
-pub(crate) fn query_cluster(upstream: &Upstream) -> Option<String> {
-    let InputKey::PreparedQuery { name, datacenter } = &upstream.input else { return None };
-    upstream.blocked_by.is_none().then(|| format!("{name}.default.{datacenter}.query"))
 }
 
 /// Returns the clusters of all targets, each name once.
@@ -278,10 +148,6 @@ fn chain_targets(
         }
     }
     clusters
-}
-
-fn failover_name(position: usize, name: &str) -> String {
-    format!("failover-target~{position}~{name}")
 }
 
 /// Returns a cluster that uses the first of several others with a healthy instance; `None` without
@@ -410,44 +276,6 @@ fn gateway_endpoints(snapshot: &Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoi
     healthy(&snapshot.inputs.rows(gateways), is_remote, false)
 }
 
-/// Returns the healthy instances in a response of `/v1/health`.
-pub(crate) fn healthy(
-    rows: &[CheckServiceNode],
-    is_remote: bool,
-    only_passing: bool,
-) -> Vec<Endpoint> {
-    healthy_from(None, rows, is_remote, only_passing)
-}
-
-/// Like [`healthy`], with their distances from an origin.
-fn healthy_from(
-    origin: Option<&Locality>,
-    rows: &[CheckServiceNode],
-    is_remote: bool,
-    only_passing: bool,
-) -> Vec<Endpoint> {
-    rows.iter().filter_map(|row| endpoint(row, origin, is_remote, only_passing)).collect()
-}
-
-fn endpoint(
-    row: &CheckServiceNode,
-    origin: Option<&Locality>,
-    is_remote: bool,
-    only_passing: bool,
-) -> Option<Endpoint> {
-    let service = &row.service;
-    let has = |status: Status| row.checks.iter().any(|check| check.status == status);
-    let weight = match (has(Status::Critical), has(Status::Warning)) {
-        (true, _) => return None,
-        (_, true) if only_passing => return None,
-        (_, true) => service.weights.warning,
-        _ => service.weights.passing,
-    };
-    let (host, port) = row.address(is_remote)?;
-    let proximity = origin.map_or(Proximity::Elsewhere, |origin| origin.proximity(row));
-    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1), proximity })
-}
-
 /// Returns the input with the mesh gateways in front of the result of a prepared query, if it is
 /// called through some.
 fn query_gateways(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<InputKey> {
@@ -490,31 +318,6 @@ fn query_target(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<TargetCl
         endpoints: gateways.map_or(instances, |gateways| gateway_endpoints(snapshot, &gateways)),
         ..TargetCluster::default()
     })
-}
-
-impl TargetCluster {
-    /// Returns whether an instance has a host name, which Envoy resolves itself. Such endpoints
-    /// cannot be sent separately.
-    fn has_host_names(&self) -> bool {
-        self.endpoints.iter().any(|endpoint| endpoint.host.parse::<IpAddr>().is_err())
-    }
-}
-
-fn load_assignment(cluster: &TargetCluster) -> Json {
-    let endpoint = |endpoint: &Endpoint| {
-        let address = address(&endpoint.host, endpoint.port);
-        json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight})
-    };
-    let mut groups: BTreeMap<Proximity, Vec<Json>> = BTreeMap::new();
-    for it in &cluster.endpoints {
-        groups.entry(it.proximity).or_default().push(endpoint(it));
-    }
-    let mut groups = groups.into_values();
-    let nearest = json!({"lb_endpoints": groups.next().unwrap_or_default()});
-    let others = groups
-        .zip(1..)
-        .map(|(endpoints, priority)| json!({"lb_endpoints": endpoints, "priority": priority}));
-    json!({"cluster_name": cluster.name, "endpoints": std::iter::once(nearest).chain(others).collect::<Vec<_>>()})
 }
 
 fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
@@ -596,20 +399,6 @@ fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {
     cluster["lb_policy"] = policy.into();
     if let Some((field, details)) = details {
         cluster[field] = details;
-    }
-}
-
-/// Returns the circuit breakers of a cluster; null without limits.
-pub(crate) fn limits(limits: &Limits) -> Json {
-    let Limits { max_connections, max_pending_requests, max_concurrent_requests } = limits;
-    let given = |limit: &Option<i64>| {
-        limit.filter(|limit| *limit >= 0).map(|limit| limit.min(u32::MAX.into()))
-    };
-    match [max_connections, max_pending_requests, max_concurrent_requests].map(given) {
-        [None, None, None] => Json::Null,
-        [connections, pending, requests] => json!({"thresholds": [
-            {"max_connections": connections, "max_pending_requests": pending, "max_requests": requests},
-        ]}),
     }
 }
 

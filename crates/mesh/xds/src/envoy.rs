@@ -1,11 +1,12 @@
 //! Parts that several resources of Envoy have in common.
 
+use std::net::IpAddr;
+
 use model::Json;
 use model::entry::{GatewayTls, Mesh, TlsParameters, TlsVersion};
 use serde_json::json;
 
 use crate::encode::TYPE_PREFIX;
-use crate::gateway::ServerTls;
 
 /// Name of the secret with the certificate of the proxy's service.
 pub(crate) const LEAF: &str = "leaf";
@@ -188,4 +189,76 @@ pub(crate) fn text<'j>(json: &'j Json, field: &str) -> &'j str {
 /// Returns the elements of a field of Envoy's JSON; none when absent.
 pub(crate) fn list<'j>(json: &'j Json, field: &str) -> &'j [Json] {
     json[field].as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns a message with the names of its fields in snake case, so that a field that is set here
+/// replaces the user's.
+pub(crate) fn snake_case_fields(message: Json) -> Json {
+    let Json::Object(message) = message else { return Json::Object(serde_json::Map::new()) };
+    let snake =
+        |c: char| c.is_ascii_uppercase().then_some('_').into_iter().chain([c.to_ascii_lowercase()]);
+    Json::Object(
+        message
+            .into_iter()
+            .map(|(name, value)| (name.chars().flat_map(snake).collect(), value))
+            .collect(),
+    )
+}
+
+/// TLS settings of a listener.
+#[derive(Debug)]
+pub(crate) struct ServerTls {
+    /// References to the secrets with its certificates.
+    pub certificates: Vec<Json>,
+    /// Versions and cipher suites, in Envoy's form.
+    pub parameters: Json,
+}
+
+/// Default timeout for connecting.
+pub(crate) const CONNECT_TIMEOUT: &str = "5s";
+
+/// Returns a cluster with one address, which may have a host name.
+pub(crate) fn fixed_cluster(name: &str, address: &Json) -> Json {
+    let endpoints = json!([{"lb_endpoints": [{"endpoint": {"address": address}}]}]);
+    let is_name = address["socket_address"]["address"]
+        .as_str()
+        .is_some_and(|host| host.parse::<IpAddr>().is_err());
+    let mut cluster = json!({
+        "name": name,
+        "type": if is_name { "STRICT_DNS" } else { "STATIC" },
+        "connect_timeout": CONNECT_TIMEOUT,
+        "load_assignment": {"cluster_name": name, "endpoints": endpoints},
+    });
+    if is_name {
+        cluster["dns_lookup_family"] = "V4_PREFERRED".into();
+    }
+    cluster
+}
+
+/// Adds that a service speaks HTTP/2, if it does.
+pub(crate) fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
+    if matches!(protocol, "http2" | "grpc") {
+        let message = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
+        let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
+        cluster["typed_extension_protocol_options"] = json!({ message: options });
+    }
+    cluster
+}
+
+pub(crate) const HTTP_MANAGER: &str =
+    "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+
+pub(crate) fn listener(
+    name: &str,
+    host: &str,
+    port: i64,
+    direction: &str,
+    chains: &[Json],
+) -> Json {
+    json!({
+        "name": format!("{name}:{host}:{port}"),
+        "address": address(host, port),
+        "traffic_direction": direction,
+        "filter_chains": chains,
+    })
 }

@@ -5,18 +5,15 @@ use model::protection::{Direction, limit};
 use model::{Json, MergedProxy};
 use serde_json::json;
 
-use crate::envoy::{extension, separate_filter, this_stream};
+use crate::envoy::{HTTP_MANAGER, extension, separate_filter, snake_case_fields, this_stream};
 use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, NETWORK_FILTER};
 use crate::limits::HEADERS_KB_MAX;
 use crate::settings::{ProxyConfig, milliseconds};
-use crate::snapshot::Snapshot;
-use crate::{extensions, jwt, rate_limits, routes};
+use crate::snapshot::{Snapshot, Upstream};
+use crate::{cluster_names, extensions, jwt, rate_limits, routes};
 
 const TCP_PROXY: &str = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy";
-pub(crate) const HTTP_MANAGER: &str =
-    "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
-
 /// A service whose callers a sidecar or a terminating gateway admits.
 pub(crate) struct Inbound<'a> {
     pub snapshot: &'a Snapshot<'a>,
@@ -123,7 +120,7 @@ pub(crate) fn normalize_requests(snapshot: &Snapshot<'_>, manager: &mut Json) {
     }
     if let Some(action) = Some(headers_with_underscores_action).filter(|action| !action.is_empty())
     {
-        let mut options = crate::overrides::fields(manager["common_http_protocol_options"].take());
+        let mut options = snake_case_fields(manager["common_http_protocol_options"].take());
         options["headers_with_underscores_action"] = action.into();
         manager["common_http_protocol_options"] = options;
     }
@@ -188,4 +185,24 @@ pub(crate) fn http_manager(
         "tracing": snapshot.config.envoy_listener_tracing_json.clone().map(|own| own.0).or_else(of_bootstrap),
         "http_filters": filters,
     })
+}
+
+/// Returns the filters for connections to an upstream; `None` if it cannot be called.
+pub(crate) fn upstream_filters(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Vec<Json>> {
+    let statistics = match &upstream.chain {
+        Some(chain) => {
+            format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter)
+        }
+        None => cluster_names::query_cluster(upstream)
+            .map(|_| format!("upstream.{}", upstream.id.replace(':', "_")))?,
+    };
+    if upstream.is_http() {
+        let manager = outbound_requests(snapshot, &statistics, &upstream.id, Vec::new());
+        return Some(vec![extension("http", HTTP_MANAGER, manager)]);
+    }
+    let cluster = upstream
+        .chain
+        .as_ref()
+        .map_or_else(|| cluster_names::query_cluster(upstream), cluster_names::first_cluster)?;
+    Some(outbound_connections(snapshot, &statistics, &cluster))
 }

@@ -1,22 +1,20 @@
-//! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two
-//! ways: listeners for callers outside of the mesh, and the services behind them.
+//! Parts that several kinds of gateways have in common: listeners, destinations, resolvers,
+//! addresses and certificates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::entry::{
-    CertificateService, EntryBody, EntryFields, ServiceDefaults, ServiceResolver, Subset,
-    UpstreamLimits,
+    CertificateService, EntryBody, EntryFields, ServiceResolver, Subset, UpstreamLimits,
 };
 use model::{ConfigEntry, EntryKind, FreeForm, Json};
 use serde_json::json;
 
-use crate::clusters::{CONNECT_TIMEOUT, Endpoint, TargetCluster};
-
+use crate::envoy::{CONNECT_TIMEOUT, ServerTls};
 use crate::inputs::InputKey;
 use crate::settings::{BindAddress, milliseconds};
-use crate::snapshot::{Role, Snapshot};
-use crate::{api_gateway, ingress_gateway};
+use crate::snapshot::Snapshot;
+use crate::targets::{Endpoint, TargetCluster};
 
 /// A listener for callers outside of the mesh.
 #[derive(Debug)]
@@ -44,20 +42,11 @@ pub(crate) enum Traffic {
     Connections(String),
 }
 
-/// TLS settings of a listener.
-#[derive(Debug)]
-pub(crate) struct ServerTls {
-    /// References to the secrets with its certificates.
-    pub certificates: Vec<Json>,
-    /// Versions and cipher suites, in Envoy's form.
-    pub parameters: Json,
-}
-
 /// A service behind a gateway, with the settings of the connections to it.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Destination {
     pub service: String,
-    limits: UpstreamLimits,
+    pub limits: UpstreamLimits,
 }
 
 impl Destination {
@@ -81,7 +70,7 @@ impl Destination {
     }
 
     /// Adds other limits for the same service. The lower ones apply.
-    fn restrict(&mut self, other: &UpstreamLimits) {
+    pub(crate) fn restrict(&mut self, other: &UpstreamLimits) {
         let own = &mut self.limits;
         for (own, other) in [
             (&mut own.max_connections, other.max_connections),
@@ -192,64 +181,9 @@ pub(crate) fn bind_addresses(
     all.into_iter().filter(|(host, _)| host.parse::<IpAddr>().is_ok()).map(with_port).collect()
 }
 
-/// Returns the services behind a gateway into the mesh; none for other proxies. A service has one
-/// cluster, with the lowest limits of its listeners, its routes and the gateway's `defaults`.
-pub(crate) fn destinations(
-    snapshot: &Snapshot<'_>,
-    defaults: &ServiceDefaults,
-) -> Vec<Destination> {
-    let all = match snapshot.role {
-        Role::ApiGateway => api_gateway::destinations(snapshot),
-        Role::IngressGateway => ingress_gateway::destinations(snapshot),
-        Role::Sidecar | Role::TerminatingGateway | Role::MeshGateway => Vec::new(),
-    };
-    let mut merged: BTreeMap<String, Destination> = BTreeMap::new();
-    for destination in all {
-        let name = destination.service.clone();
-        merged.entry(name).and_modify(|it| it.restrict(&destination.limits)).or_insert(destination);
-    }
-    for (name, destination) in &mut merged {
-        let central = || defaults.upstream_config.iter().flat_map(|it| it.of_upstream(name, ""));
-        let limits = central().filter_map(|it| it.limits.clone()).last().unwrap_or_default();
-        let passive_health_check =
-            central().filter_map(|it| it.passive_health_check.clone()).last();
-        destination.restrict(&UpstreamLimits { passive_health_check, ..limits });
-    }
-    merged.into_values().collect()
-}
-
-/// Returns the listeners of a gateway into the mesh; none for other proxies.
-pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
-    match snapshot.role {
-        Role::ApiGateway => api_gateway::listeners(snapshot),
-        Role::IngressGateway => ingress_gateway::listeners(snapshot),
-        Role::Sidecar | Role::TerminatingGateway | Role::MeshGateway => Vec::new(),
-    }
-}
-
 /// Returns the config entry of a gateway.
 pub(crate) fn entry<T: EntryFields>(snapshot: &Snapshot<'_>) -> T {
     snapshot.inputs.entry(&InputKey::ConfigEntry { kind: T::KIND, name: snapshot.service.clone() })
-}
-
-/// Returns the host names that the certificate of the gateway's service must have.
-pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
-    if snapshot.role == Role::IngressGateway {
-        ingress_gateway::host_names(snapshot)
-    } else {
-        Vec::new()
-    }
-}
-
-/// Returns the config entries with certificates that the listeners use, by the names of their
-/// secrets.
-pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
-    let Role::ApiGateway = snapshot.role else { return Vec::new() };
-    let names = api_gateway::certificates(&entry(snapshot));
-    names
-        .into_iter()
-        .map(|(kind, name)| (secret_name(kind, &name), InputKey::ConfigEntry { kind, name }))
-        .collect()
 }
 
 /// Returns the name of the secret with the certificate of a config entry.

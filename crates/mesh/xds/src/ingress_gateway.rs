@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 
 use model::entry::{
     CertificateService, IngressDefaults, IngressGateway, IngressListener, IngressService,
-    PassiveHealthCheck, TrafficChanges, UpstreamLimits,
+    PassiveHealthCheck, TrafficChanges, UpstreamLimits, is_http,
 };
 use model::{GatewayLink, Json, WILDCARD};
 use serde_json::json;
 
-use crate::envoy::{LEAF, parameters_of, secret, tls_parameters};
-use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
+use crate::envoy::{LEAF, ServerTls, parameters_of, secret, tls_parameters};
+use crate::gateway::{self, Destination, GatewayListener, Traffic};
 use crate::inputs::InputKey;
 use crate::routes;
-use crate::snapshot::{Snapshot, is_http};
+use crate::snapshot::Snapshot;
 
 /// Returns the services behind the gateway. The servers have replaced `*` by names.
 fn links(snapshot: &Snapshot<'_>) -> Vec<GatewayLink> {

@@ -13,8 +13,7 @@ use model::{EntryKind, Json};
 
 use serde_json::json;
 
-use crate::clusters::fixed_cluster;
-use crate::envoy::{address, all_of, any_of, extension, list};
+use crate::envoy::{address, all_of, any_of, extension, fixed_cluster, list};
 use crate::inputs::{InputKey, Inputs};
 use crate::settings::milliseconds;
 

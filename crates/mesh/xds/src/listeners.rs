@@ -6,16 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{ExposedPath, Json, PeerMeta};
 use serde_json::json;
 
+use crate::callers::{self, Callers};
 use crate::envoy::{
-    LEAF, address, extension, inbound_tls, list, pipe, server_tls, text, tls_inspector,
+    HTTP_MANAGER, LEAF, extension, inbound_tls, list, listener, pipe, server_tls, text,
+    tls_inspector,
 };
-use crate::filters::{self, HTTP_MANAGER, Inbound};
+use crate::filters::{self, Inbound, upstream_filters};
 use crate::gateway::{self, GatewayListener, Traffic};
 use crate::inputs::InputKey;
-use crate::peers::{self, Callers};
 use crate::settings::Balance;
 use crate::snapshot::{Bind, Role, Snapshot, Upstream};
-use crate::{clusters, mesh_gateway, overrides, routes, terminating_gateway, transparent};
+use crate::{
+    cluster_names, edge, mesh_gateway, overrides, routes, terminating_gateway, transparent,
+};
 
 /// Name of the listener for callers, also in metrics.
 const PUBLIC: &str = "public_listener";
@@ -91,7 +94,7 @@ fn of_gateway(
 fn of_edge(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let mut ports: BTreeMap<i64, Vec<GatewayListener>> = BTreeMap::new();
     for listener in
-        gateway::listeners(snapshot).into_iter().filter(|listener| listener.blocked_by.is_none())
+        edge::listeners(snapshot).into_iter().filter(|listener| listener.blocked_by.is_none())
     {
         ports.entry(listener.port).or_default().push(listener);
     }
@@ -132,7 +135,7 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
             filters.push(extension("http", HTTP_MANAGER, manager));
         }
         Traffic::Connections(service) => {
-            let cluster = clusters::first_cluster(snapshot.chain_of(service)?)?;
+            let cluster = cluster_names::first_cluster(snapshot.chain_of(service)?)?;
             filters.extend(filters::outbound_connections(snapshot, &listener.name, &cluster));
         }
     }
@@ -158,11 +161,11 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
         return overrides::public_listener(&own.0, &inbound, &chain).filter(|_| !loses_limits);
     }
     let filters = |inbound: &Inbound<'_>| {
-        inbound.filters(PUBLIC, json!({"cluster": clusters::local_name(snapshot)}))
+        inbound.filters(PUBLIC, json!({"cluster": cluster_names::local_name(snapshot)}))
     };
     chain["filters"] = filters(&inbound).into();
     let mut chains = vec![chain];
-    for callers in peers::callers(snapshot, service) {
+    for callers in callers::callers(snapshot, service) {
         let Callers::Peer(peer) = callers else { continue };
         let (inbound, mut chain) = public_chain(snapshot, callers);
         chain["filters"] = filters(&inbound).into();
@@ -237,26 +240,6 @@ fn outbound(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> {
     Some(balanced(found, upstream.config.balance_outbound_connections))
 }
 
-/// Returns the filters for connections to an upstream; `None` if it cannot be called.
-pub(crate) fn upstream_filters(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Vec<Json>> {
-    let statistics = match &upstream.chain {
-        Some(chain) => {
-            format!("upstream.{}.default.default.{}", chain.service_name, chain.datacenter)
-        }
-        None => clusters::query_cluster(upstream)
-            .map(|_| format!("upstream.{}", upstream.id.replace(':', "_")))?,
-    };
-    if upstream.is_http() {
-        let manager = filters::outbound_requests(snapshot, &statistics, &upstream.id, Vec::new());
-        return Some(vec![extension("http", HTTP_MANAGER, manager)]);
-    }
-    let cluster = upstream
-        .chain
-        .as_ref()
-        .map_or_else(|| clusters::query_cluster(upstream), clusters::first_cluster)?;
-    Some(filters::outbound_connections(snapshot, &statistics, &cluster))
-}
-
 /// Returns the listener for a path that can be requested without a certificate.
 fn exposed_path(snapshot: &Snapshot<'_>, path: &ExposedPath) -> Json {
     let plain: String = path.path.chars().filter(char::is_ascii_alphanumeric).collect();
@@ -273,19 +256,4 @@ fn exposed_path(snapshot: &Snapshot<'_>, path: &ExposedPath) -> Json {
     let sources = [json!({"source_type": "SAME_IP_OR_LOOPBACK"})].into_iter().chain(of_agent);
     let chains = if path.parsed_from_check { sources.map(from).collect() } else { vec![chain] };
     listener(&name, &snapshot.bind_host(), path.listener_port, "INBOUND", &chains)
-}
-
-pub(crate) fn listener(
-    name: &str,
-    host: &str,
-    port: i64,
-    direction: &str,
-    chains: &[Json],
-) -> Json {
-    json!({
-        "name": format!("{name}:{host}:{port}"),
-        "address": address(host, port),
-        "traffic_direction": direction,
-        "filter_chains": chains,
-    })
 }

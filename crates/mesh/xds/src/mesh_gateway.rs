@@ -10,7 +10,6 @@ use model::{EntryKind, Json, PeerMeta, ServiceKind, same_name};
 
 use serde_json::json;
 
-use crate::clusters::{self, TargetCluster};
 use crate::envoy::extension;
 use crate::filters;
 use crate::gateway::Resolver;
@@ -18,6 +17,7 @@ use crate::inputs::InputKey;
 use crate::peers::Imported;
 use crate::settings::ProxyConfig;
 use crate::snapshot::Snapshot;
+use crate::targets::{self, TargetCluster};
 
 const RESOLVERS: InputKey = InputKey::ConfigEntries { kind: EntryKind::ServiceResolver };
 /// Inputs from which all others follow.
@@ -140,7 +140,7 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     let mut all = Vec::new();
     for datacenter in other_datacenters(snapshot) {
         let name = suffix(snapshot, &datacenter);
-        let endpoints = clusters::healthy(
+        let endpoints = targets::healthy(
             &snapshot.inputs.rows(&InputKey::Gateways { datacenter }),
             true,
             false,
@@ -167,7 +167,7 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
             all.push(resolver.cluster(
                 snapshot,
                 name,
-                clusters::healthy(&rows, false, subset.only_passing),
+                targets::healthy(&rows, false, subset.only_passing),
             ));
         }
     }

@@ -4,34 +4,20 @@
 use model::Json;
 
 use crate::encode::TYPE_PREFIX;
-use crate::envoy::{list, text};
-use crate::filters::{HTTP_MANAGER, Inbound};
-
-/// Returns a message with the names of its fields in snake case, so that a field that is set here
-/// replaces the user's.
-pub(crate) fn fields(message: Json) -> Json {
-    let Json::Object(message) = message else { return Json::Object(serde_json::Map::new()) };
-    let snake =
-        |c: char| c.is_ascii_uppercase().then_some('_').into_iter().chain([c.to_ascii_lowercase()]);
-    Json::Object(
-        message
-            .into_iter()
-            .map(|(name, value)| (name.chars().flat_map(snake).collect(), value))
-            .collect(),
-    )
-}
+use crate::envoy::{HTTP_MANAGER, list, snake_case_fields, text};
+use crate::filters::Inbound;
 
 /// Returns a user's listener for callers, in which each chain has the fields of `base` and the
 /// guards of the service. `None` if a chain of an HTTP service has no HTTP manager, which enforces
 /// its intentions.
 pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) -> Option<Json> {
     let guarded = |chain: &Json| {
-        let mut chain = fields(chain.clone());
+        let mut chain = snake_case_fields(chain.clone());
         let mut filters = inbound.connection_guards();
-        filters.extend(list(&chain, "filters").iter().cloned().map(fields));
+        filters.extend(list(&chain, "filters").iter().cloned().map(snake_case_fields));
         if inbound.config.is_http() {
             let manager = &mut filters.last_mut()?["typed_config"];
-            *manager = fields(manager.take());
+            *manager = snake_case_fields(manager.take());
             if text(manager, "@type").strip_prefix(TYPE_PREFIX) != Some(HTTP_MANAGER) {
                 return None;
             }
@@ -49,7 +35,7 @@ pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) 
         chain["transport_socket"] = base["transport_socket"].clone();
         Some(chain)
     };
-    let mut listener = fields(given.clone());
+    let mut listener = snake_case_fields(given.clone());
     listener["filter_chains"] =
         list(&listener, "filter_chains").iter().map(guarded).collect::<Option<_>>()?;
     if !listener["default_filter_chain"].is_null() {
@@ -61,7 +47,7 @@ pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) 
 /// Returns a user's cluster with the name and TLS of the one that it replaces, and with its limits
 /// and protocol unless the user's has some.
 pub(crate) fn cluster(given: &Json, replaced: &Json) -> Json {
-    let mut cluster = fields(given.clone());
+    let mut cluster = snake_case_fields(given.clone());
     for field in ["name", "transport_socket", "transport_socket_matches"] {
         cluster[field] = replaced[field].clone();
     }

@@ -7,42 +7,19 @@ use std::collections::BTreeMap;
 use model::entry::Mesh;
 use model::{
     ChainNode, ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, Json,
-    MeshGatewayConfig, MeshPeer, PeerMeta, same_name,
+    MeshGatewayConfig, MeshPeer, PeerMeta,
 };
 
-use crate::clusters::{self, CONNECT_TIMEOUT, Endpoint};
-use crate::envoy::{ROOTS, outbound_tls_with};
+use crate::callers::Callers;
+use crate::envoy::{CONNECT_TIMEOUT, ROOTS, outbound_tls_with};
 use crate::inputs::{InputKey, Inputs};
 use crate::limits::SERVER_NAME_MAX;
 use crate::settings::{UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot};
+use crate::targets::{self, Endpoint};
 
 /// URI that no certificate has. Envoy accepts any certificate if there is none to compare with.
 const NOBODY: &str = "spiffe://unknown.invalid";
-
-/// Origin of the callers that a filter chain admits.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Callers<'a> {
-    /// The mesh of the proxy, with all its datacenters.
-    Local,
-    /// The peer with this name.
-    Peer(&'a str),
-}
-
-impl Callers<'_> {
-    /// Returns the name of the secret with their roots.
-    pub(crate) fn roots(self) -> String {
-        self.name(ROOTS)
-    }
-
-    /// Returns the name of their variant of a resource.
-    pub(crate) fn name(self, local: &str) -> String {
-        match self {
-            Self::Local => local.to_owned(),
-            Self::Peer(peer) => format!("peer/{peer}/{local}"),
-        }
-    }
-}
 
 /// Returns the input with the peers of a proxy.
 pub(crate) fn input(role: Role) -> InputKey {
@@ -57,16 +34,6 @@ pub(crate) fn read(inputs: &Inputs, role: Role) -> Vec<MeshPeer> {
         peer.exported.retain(|service| !service.contains('*'));
     }
     peers
-}
-
-/// Returns the origins of the callers of a service: the local mesh, and then the peers to which it
-/// is exported.
-pub(crate) fn callers<'s>(snapshot: &'s Snapshot<'_>, service: &str) -> Vec<Callers<'s>> {
-    let peers = snapshot
-        .peers
-        .iter()
-        .filter(|peer| peer.exported.iter().any(|name| same_name(name, service)));
-    std::iter::once(Callers::Local).chain(peers.map(|peer| Callers::Peer(&peer.name))).collect()
 }
 
 /// A service that a peer exports to this cluster.
@@ -113,7 +80,7 @@ impl Imported {
 
     /// Returns its healthy endpoints in the other cluster.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.meta.as_ref().map(|_| clusters::healthy(&self.rows, true, false)).unwrap_or_default()
+        self.meta.as_ref().map(|_| targets::healthy(&self.rows, true, false)).unwrap_or_default()
     }
 
     /// Returns the TLS settings for connections to it. They accept no server while it cannot be

@@ -5,11 +5,11 @@ use model::{CaRoots, Json};
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::callers::Callers;
 use crate::envoy::{LEAF, ROOTS};
 use crate::inputs::InputKey;
-use crate::peers::Callers;
 use crate::snapshot::Snapshot;
-use crate::{gateway, terminating_gateway};
+use crate::{edge, gateway, terminating_gateway};
 
 /// Certificate of a service with its key.
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
             json!({"name": name, "validation_context": {"trusted_ca": {"inline_string": roots}}});
         secrets.push((name, secret));
     }
-    for (name, key) in gateway::certificates(snapshot) {
+    for (name, key) in edge::certificates(snapshot) {
         let secret = snapshot.inputs.read(&key).and_then(|entry| gateway::secret(&name, &entry));
         secrets.extend(secret.map(|secret| (name, secret)));
     }

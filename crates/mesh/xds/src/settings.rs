@@ -177,7 +177,7 @@ impl ProxyConfig {
 
     /// Returns whether the service speaks a protocol with HTTP requests.
     pub(crate) fn is_http(&self) -> bool {
-        crate::snapshot::is_http(&self.protocol)
+        model::entry::is_http(&self.protocol)
     }
 }
 

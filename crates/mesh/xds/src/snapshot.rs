@@ -1,32 +1,19 @@
-//! The configuration of one proxy, computed from its registration and inputs. Pure: the same inputs
-//! give the same resources.
+//! The registration and the inputs of one proxy, in the form in which its resources need them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use connect_ca::Identity;
-pub(crate) use model::entry::is_http;
-use model::entry::{Mesh, ServiceDefaults};
+use model::entry::{Mesh, is_http};
 use model::{
-    CaRoots, ChainResponse, DiscoveryChain, EntryKind, ExposedPath, FreeForm, Intention, Json,
-    MergedProxy, MeshPeer, NodeService, ProxyMode, ServiceKind, merge_central_config,
-    upstream_config,
+    DiscoveryChain, ExposedPath, Intention, Json, MergedProxy, MeshPeer, NodeService, ServiceKind,
 };
 use serde::de::IgnoredAny;
 
-use crate::encode::EncodeError;
-
-use crate::inputs::{ChainKey, InputKey, Inputs};
-use crate::intentions::{self, IntentionFilter, Policy};
-use crate::peers::{self, Callers, Imported};
-use crate::resource::{Kind, OnRejection, Resource};
-use crate::settings::{Decoded, ProxyConfig, UpstreamConfig};
-use crate::transparent::{self, Dialed};
-use crate::{
-    access_log, authorization, clusters, gateway, jwt, listeners, mesh_gateway, protections,
-    routes, secrets, terminating_gateway,
-};
+use crate::access_log;
+use crate::inputs::{InputKey, Inputs};
+use crate::settings::{ProxyConfig, UpstreamConfig};
 
 /// A proxy and its place.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,7 +42,7 @@ impl Proxy {
         self.service.mesh_destination().map(|service| service.to_string()).unwrap_or_default()
     }
 
-    fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         match self.service.kind.known() {
             Some(ServiceKind::IngressGateway) => Role::IngressGateway,
             Some(ServiceKind::ApiGateway) => Role::ApiGateway,
@@ -131,262 +118,7 @@ pub struct Snapshot<'a> {
     pub(crate) dialed: Option<Vec<Dialed>>,
 }
 
-/// Returns the inputs that a proxy needs, based on the known ones. Call it again whenever an input
-/// changes.
-#[must_use]
-pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
-    // The others follow from these.
-    let mut first = vec![InputKey::ServiceDefaults, InputKey::ProxyDefaults];
-    let mut wanted = BTreeSet::from([InputKey::Roots, mesh_entry(), peers::input(proxy.role())]);
-    let entry = |kind| InputKey::ConfigEntry { kind, name: proxy.identity() };
-    match proxy.role() {
-        Role::Sidecar => {
-            wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]);
-        }
-        Role::IngressGateway => {
-            first.extend([entry(EntryKind::IngressGateway), InputKey::GatewayServices]);
-        }
-        Role::TerminatingGateway => {
-            first.extend([entry(EntryKind::TerminatingGateway), InputKey::GatewayServices]);
-        }
-        Role::ApiGateway => {
-            first.push(entry(EntryKind::ApiGateway));
-            first.extend(
-                [EntryKind::HttpRoute, EntryKind::TcpRoute]
-                    .map(|kind| InputKey::ConfigEntries { kind }),
-            );
-        }
-        Role::MeshGateway => first.extend(mesh_gateway::FIRST_INPUTS),
-    }
-    let are_known = first.iter().all(|key| inputs.has(key));
-    wanted.extend(first);
-    if !are_known {
-        return wanted;
-    }
-    let snapshot = Snapshot::new(proxy, inputs);
-    match snapshot.role {
-        Role::MeshGateway => wanted.extend(mesh_gateway::inputs(&snapshot)),
-        Role::Sidecar if !snapshot.config.is_http() => wanted.extend([snapshot.leaf()]),
-        Role::IngressGateway => wanted.extend([snapshot.leaf()]),
-        Role::Sidecar | Role::ApiGateway | Role::TerminatingGateway => {
-            wanted.extend([snapshot.leaf(), jwt::PROVIDERS]);
-        }
-    }
-    wanted.extend(gateway::certificates(&snapshot).into_iter().map(|(_, key)| key));
-    wanted.extend(terminating_gateway::inputs(&snapshot));
-    if snapshot.dialed.is_some() {
-        wanted.extend(transparent::inputs(&snapshot));
-    }
-    for upstream in &snapshot.upstreams {
-        wanted.insert(upstream.input.clone());
-        wanted.extend(clusters::inputs(&snapshot, upstream));
-    }
-    wanted
-}
-
-/// Returns whether the result of [`required_inputs`] depends on an input.
-#[must_use]
-pub fn leads_to_others(key: &InputKey) -> bool {
-    match key {
-        InputKey::ServiceDefaults
-        | InputKey::ProxyDefaults
-        | InputKey::ConfigEntry { .. }
-        | InputKey::ConfigEntries { .. }
-        | InputKey::GatewayServices
-        | InputKey::ServiceNames
-        | InputKey::Datacenters
-        | InputKey::IntentionsFrom
-        | InputKey::Addresses { .. }
-        | InputKey::PreparedQuery { .. }
-        | InputKey::Peers { .. }
-        | InputKey::Imported { .. }
-        | InputKey::Chain(_) => true,
-        InputKey::Roots
-        | InputKey::Leaf { .. }
-        | InputKey::LeafOf { .. }
-        | InputKey::Intentions
-        | InputKey::IntentionsOf { .. }
-        | InputKey::Instances { .. }
-        | InputKey::InstancesOutside { .. }
-        | InputKey::Gateways { .. } => false,
-    }
-}
-
-/// Returns the kinds of resources that depend on an input.
-#[must_use]
-pub fn affected(key: &InputKey) -> &'static [Kind] {
-    match key {
-        InputKey::Roots
-        | InputKey::ServiceDefaults
-        | InputKey::ProxyDefaults
-        | InputKey::ConfigEntry { .. }
-        | InputKey::ConfigEntries { .. }
-        | InputKey::Peers { .. }
-        | InputKey::GatewayServices => &Kind::ALL,
-        InputKey::Leaf { .. } | InputKey::LeafOf { .. } => &[Kind::Secret],
-        // Listeners of TCP services close connections that are no longer allowed.
-        InputKey::Intentions | InputKey::IntentionsOf { .. } => &[Kind::Filter, Kind::Listener],
-        InputKey::Chain(_)
-        | InputKey::ServiceNames
-        | InputKey::Datacenters
-        | InputKey::IntentionsFrom
-        | InputKey::Imported { .. }
-        | InputKey::Addresses { .. } => {
-            &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes]
-        }
-        // Instances with a host name are part of their cluster.
-        InputKey::Instances { .. }
-        | InputKey::InstancesOutside { .. }
-        | InputKey::Gateways { .. }
-        | InputKey::PreparedQuery { .. } => &[Kind::Cluster, Kind::Endpoints],
-    }
-}
-
-impl<'a> Snapshot<'a> {
-    /// Reads the inputs. Missing ones are omitted and never make anything reachable.
-    #[must_use]
-    pub fn new(proxy: &'a Proxy, inputs: &'a Inputs) -> Self {
-        let (defaults, mut global) =
-            (inputs.entry(&InputKey::ServiceDefaults), inputs.entry(&InputKey::ProxyDefaults));
-        protections::retain_extensions_of(proxy, &mut global);
-        let settings = merge_central_config(&proxy.service.proxy, &defaults, &global);
-        let is_transparent =
-            proxy.role() == Role::Sidecar && settings.proxy.mode == ProxyMode::Transparent;
-        let Decoded { config, ignored, blocked_by } = ProxyConfig::read(&settings);
-        let mut snapshot = Self {
-            proxy,
-            inputs,
-            role: proxy.role(),
-            service: proxy.identity(),
-            trust_domain: inputs
-                .read::<CaRoots>(&InputKey::Roots)
-                .unwrap_or_default()
-                .trust_domain
-                .to_lowercase(),
-            settings,
-            config,
-            ignored,
-            invalid_protection: blocked_by,
-            mesh: inputs.entry(&mesh_entry()),
-            peers: peers::read(inputs, proxy.role()),
-            upstreams: Vec::new(),
-            dialed: None,
-        };
-        snapshot.dialed = is_transparent.then(|| transparent::dialed(&snapshot));
-        snapshot.upstreams = snapshot.all_upstreams(&defaults);
-        clusters::separate(&mut snapshot.upstreams);
-        snapshot
-    }
-
-    /// Returns the upstreams of the registration, and the services that the proxy calls without
-    /// being told.
-    fn all_upstreams(&self, defaults: &ServiceDefaults) -> Vec<Upstream> {
-        let registered = self.settings.proxy.upstreams.iter();
-        let mut all: Vec<Upstream> =
-            registered.filter_map(|upstream| self.registered_upstream(upstream)).collect();
-        let behind = gateway::destinations(self, defaults)
-            .into_iter()
-            .map(|it| (it.service.clone(), it.service.clone(), it.config()));
-        let dialed = self.dialed.iter().flatten().map(|Dialed { service, .. }| {
-            (
-                service.clone(),
-                service.clone(),
-                upstream_config(&self.proxy.service.proxy, defaults, service),
-            )
-        });
-        let authorizing = authorization::upstreams(self).into_iter();
-        let authorizing = authorizing.map(|(id, name, protocol)| {
-            let mut config = FreeForm::default();
-            config.set("protocol", protocol);
-            (id, name, config)
-        });
-        let mut ids: BTreeSet<String> = all.iter().map(|upstream| upstream.id.clone()).collect();
-        for (id, name, config) in
-            behind.chain(dialed).chain(authorizing).filter(|(id, ..)| ids.insert(id.clone()))
-        {
-            all.push(self.read_upstream(
-                id,
-                None,
-                &model::Upstream { destination_name: name, config, ..Default::default() },
-            ));
-        }
-        all
-    }
-
-    /// Reads an upstream; `None` if it has no listener.
-    fn registered_upstream(&self, upstream: &model::Upstream) -> Option<Upstream> {
-        let bind = match (
-            upstream.local_bind_socket_path.as_str(),
-            upstream.local_bind_address.as_str(),
-        ) {
-            ("", host) => {
-                let port = Some(upstream.local_bind_port).filter(|port| *port != 0)?;
-                Bind::Port {
-                    host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(),
-                    port,
-                }
-            }
-            (path, _) => {
-                let mode = u32::from_str_radix(upstream.local_bind_socket_mode.as_str(), 8).ok();
-                Bind::Socket { path: path.to_owned(), mode }
-            }
-        };
-        let (name, datacenter) = (upstream.destination_name.as_str(), upstream.datacenter.as_str());
-        let location = match (upstream.destination_peer.as_str(), datacenter) {
-            ("", "") => String::new(),
-            ("", datacenter) => format!("?dc={datacenter}"),
-            (peer, _) => format!("?peer={peer}"),
-        };
-        let kind = if is_query(upstream) { "prepared_query:" } else { "" };
-        Some(self.read_upstream(format!("{kind}{name}{location}"), Some(bind), upstream))
-    }
-
-    fn read_upstream(&self, id: String, bind: Option<Bind>, given: &model::Upstream) -> Upstream {
-        let Decoded { mut config, ignored, blocked_by } = UpstreamConfig::read(&given.config);
-        let modes = [
-            given.mesh_gateway.mode.as_str(),
-            &config.mesh_gateway.mode,
-            &self.settings.proxy.mesh_gateway.mode,
-        ];
-        let mode = modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
-        config.mesh_gateway.mode = mode;
-        let name = given.destination_name.clone();
-        let datacenter = Some(given.datacenter.as_str())
-            .filter(|it| !it.is_empty())
-            .unwrap_or(&self.proxy.datacenter);
-        let peer = given.destination_peer.as_str();
-        let (input, chain) = if !peer.is_empty() {
-            (Imported::input(peer, &name), Some(peers::chain(self, peer, &name, &config)))
-        } else if is_query(given) {
-            (InputKey::PreparedQuery { name, datacenter: datacenter.to_owned() }, None)
-        } else {
-            let input = InputKey::Chain(ChainKey {
-                service: name,
-                datacenter: datacenter.to_owned(),
-                protocol: config.protocol.clone(),
-                connect_timeout_ms: config.connect_timeout_ms,
-                mesh_gateway: config.mesh_gateway.mode.clone(),
-            });
-            let chain = self.inputs.read::<ChainResponse>(&input).map(|response| response.chain);
-            (input, chain)
-        };
-        let mut upstream = Upstream { id, bind, config, input, chain, blocked_by, ignored };
-        let has_own_port = upstream.bind.as_ref().is_some_and(|bind| self.listens_on(bind));
-        upstream.blocked_by = (upstream.blocked_by.take())
-            .or_else(|| self.blocks_upstream(&upstream, &given.config))
-            .or_else(|| has_own_port.then(|| "the proxy's own port as LocalBindPort".to_owned()));
-        // Without a chain, it gets no resources.
-        upstream.chain.take_if(|_| upstream.blocked_by.is_some());
-        upstream
-    }
-
-    /// Returns whether the listener for callers occupies an address.
-    fn listens_on(&self, bind: &Bind) -> bool {
-        let Bind::Port { host, port } = bind else { return false };
-        let own = self.bind_host();
-        *port == self.bind_port() && (*host == own || host == "0.0.0.0" || own == "0.0.0.0")
-    }
-
+impl Snapshot<'_> {
     /// Returns an upstream by its ID.
     pub(crate) fn upstream(&self, id: &str) -> Option<&Upstream> {
         self.upstreams.iter().find(|upstream| upstream.id == id)
@@ -395,11 +127,6 @@ impl<'a> Snapshot<'a> {
     /// Returns the chain of an upstream; `None` if it cannot be called.
     pub(crate) fn chain_of(&self, id: &str) -> Option<&DiscoveryChain> {
         self.upstream(id)?.chain.as_ref()
-    }
-
-    /// Returns the input with the certificate of the proxy's service.
-    pub(crate) fn leaf(&self) -> InputKey {
-        InputKey::Leaf { host_names: gateway::host_names(self) }
     }
 
     /// Returns the names of the services in this datacenter.
@@ -454,211 +181,19 @@ impl<'a> Snapshot<'a> {
         matching.remove(&model::qualified_name(service)).map(Option::unwrap_or_default)
     }
 
-    /// Returns the policy for callers of a service, and the policy including dry-run intentions if
-    /// there are any.
-    pub(crate) fn policies(
-        &self,
-        intentions: &InputKey,
-        service: &str,
-        callers: Callers<'_>,
-        is_http: bool,
-    ) -> (Policy, Option<Policy>) {
-        // The unknown intentions could deny any caller.
-        let Some(all) = self.intentions(intentions, service) else {
-            return (Policy::closed(), None);
-        };
-        let policy = |intentions| match callers {
-            Callers::Local => Policy::new(intentions, self.proxy.allows_by_default, is_http),
-            Callers::Peer(peer) => {
-                Policy::of_peer(intentions, peer, self.proxy.allows_by_default, is_http)
-            }
-        };
-        let enforced: Vec<Intention> =
-            all.iter().filter(|intention| !intention.dry_run).cloned().collect();
-        let has_dry_run = enforced.len() < all.len();
-        (policy(enforced), has_dry_run.then(|| policy(all)))
-    }
-
-    /// Returns the policies for callers of the proxy's service.
-    pub(crate) fn own_policies(&self, callers: Callers<'_>) -> (Policy, Option<Policy>) {
-        if self.blocks_callers().is_some() {
-            return (Policy::closed(), None);
-        }
-        self.policies(&InputKey::Intentions, &self.service, callers, self.config.is_http())
-    }
-
-    /// Returns the filters that enforce intentions.
-    fn intention_filters(&self) -> Vec<IntentionFilter> {
-        if self.role != Role::Sidecar {
-            return terminating_gateway::intention_filters(self);
-        }
-        let filter = |callers: Callers<'_>| {
-            let ((policy, dry_run), is_http) = (self.own_policies(callers), self.config.is_http());
-            IntentionFilter {
-                name: callers.name(intentions::filter_name(is_http)),
-                policy,
-                dry_run,
-                is_http,
-            }
-        };
-        peers::callers(self, &self.service).into_iter().map(filter).collect()
-    }
-
     /// Returns the access logs for listeners.
     pub(crate) fn access_logs(&self) -> Json {
         access_log::access_logs(&self.settings.proxy.access_logs)
     }
-
-    /// Returns all resources of a kind as JSON, with their names.
-    #[must_use]
-    pub fn documents(&self, kind: Kind) -> Vec<(String, Json)> {
-        match kind {
-            Kind::Cluster => clusters::clusters(self),
-            Kind::Endpoints => clusters::endpoints(self),
-            Kind::Secret => secrets::secrets(self),
-            Kind::Filter => self
-                .intention_filters()
-                .iter()
-                .map(|it| (it.name.clone(), it.document(&self.trust_domain)))
-                .collect(),
-            Kind::Listener => listeners::listeners(self),
-            Kind::Routes => routes::routes(self),
-        }
-    }
-
-    /// Returns all resources of a kind, encoded, and the errors of those that cannot be: only
-    /// settings that users write as JSON of Envoy can cause them.
-    #[must_use]
-    pub fn resources(&self, kind: Kind) -> (Vec<Resource>, Vec<(String, EncodeError)>) {
-        let encoded: Vec<_> = if kind == Kind::Filter {
-            self.intention_filters()
-                .iter()
-                .map(|filter| (filter.name.clone(), self.encode_filter(filter)))
-                .collect()
-        } else {
-            let encode = |(name, document): (String, Json)| {
-                let resource = self.encode(kind, &name, &document);
-                (name, resource)
-            };
-            self.documents(kind).into_iter().map(encode).collect()
-        };
-        let (mut resources, mut errors) = (Vec::new(), Vec::new());
-        for (name, resource) in encoded {
-            match resource {
-                Ok(resource) => resources.push(resource),
-                Err(error) => errors.push((name, error)),
-            }
-        }
-        (resources, errors)
-    }
-
-    fn encode(&self, kind: Kind, name: &str, document: &Json) -> Result<Resource, EncodeError> {
-        let last = self.on_rejection(kind, document);
-        let replacements = match (kind, &last) {
-            // Envoy keeps routes that are removed.
-            (Kind::Routes, OnRejection::Remove) => routes::replacements(name, document),
-            (Kind::Listener, _) => {
-                Vec::from_iter(access_log::without_logs(&self.settings.proxy.access_logs, document))
-            }
-            _ => Vec::new(),
-        };
-        with_replacements(kind, name, document, (&replacements, last))
-    }
-
-    /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy
-    /// refuses all callers.
-    fn encode_filter(&self, filter: &IntentionFilter) -> Result<Resource, EncodeError> {
-        let document = filter.document(&self.trust_domain);
-        let replacements = filter.replacements(&self.trust_domain);
-        with_replacements(
-            Kind::Filter,
-            &filter.name,
-            &document,
-            (&replacements, OnRejection::Remove),
-        )
-    }
 }
 
-/// Encodes a resource with what Envoy gets, in order, if it rejects the previous one.
-fn with_replacements(
-    kind: Kind,
-    name: &str,
-    document: &Json,
-    (replacements, mut on_rejection): (&[Json], OnRejection),
-) -> Result<Resource, EncodeError> {
-    for replacement in replacements.iter().rev() {
-        let resource = Resource { on_rejection, ..Resource::new(kind, name, replacement)? };
-        on_rejection = OnRejection::Replace(Box::new(resource));
-    }
-    Ok(Resource { on_rejection, ..Resource::new(kind, name, document)? })
-}
-
-fn is_query(upstream: &model::Upstream) -> bool {
-    upstream.destination_type.as_str() == "prepared_query"
-}
-
-fn mesh_entry() -> InputKey {
-    InputKey::ConfigEntry { kind: EntryKind::Mesh, name: "mesh".to_owned() }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn proxy(kind: ServiceKind) -> Proxy {
-        let proxy = serde_json::from_value(json!({"DestinationServiceName": "api"})).unwrap();
-        Proxy {
-            service: Arc::new(NodeService { kind: kind.into(), proxy, ..NodeService::default() }),
-            datacenter: "dc1".to_owned(),
-            dns_domain: "consul".to_owned(),
-            allows_by_default: true,
-            exposed_checks: Vec::new(),
-            agent_address: None,
-        }
-    }
-
-    #[test]
-    fn a_terminating_gateway_uses_the_default_protocol_unless_a_service_has_one() {
-        let (proxy, mut inputs) =
-            (proxy(model::ServiceKind::TerminatingGateway), Inputs::default());
-        let mut filter_after = |key, document: Json| {
-            inputs.set(key, Some(document.to_string().into()));
-            Snapshot::new(&proxy, &inputs).documents(Kind::Filter).remove(0).0
-        };
-        let mut link = model::GatewayLink::default();
-        link.service.name = "db".to_owned();
-        assert_eq!(filter_after(InputKey::GatewayServices, json!([link])), "intentions-tcp/db");
-        assert_eq!(
-            filter_after(
-                InputKey::ProxyDefaults,
-                json!({"Kind": "proxy-defaults", "Config": {"protocol": "http"}})
-            ),
-            "intentions-http/db"
-        );
-        let own = InputKey::ConfigEntry {
-            kind: model::EntryKind::ServiceDefaults,
-            name: "db".to_owned(),
-        };
-        assert_eq!(
-            filter_after(own, json!({"Kind": "service-defaults", "Protocol": "tcp"})),
-            "intentions-tcp/db"
-        );
-    }
-
-    #[test]
-    fn unreadable_intentions_deny_all_callers() {
-        for (document, denied) in
-            [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")]
-        {
-            let (proxy, mut inputs) = (proxy(model::ServiceKind::ConnectProxy), Inputs::default());
-            inputs.set(InputKey::Intentions, document.map(Into::into));
-            assert_eq!(
-                Snapshot::new(&proxy, &inputs).own_policies(Callers::Local).0.denied().concat(),
-                denied,
-                "{document:?}"
-            );
-        }
-    }
+/// A service of the mesh with the addresses that mean it.
+#[derive(Debug)]
+pub(crate) struct Dialed {
+    pub service: String,
+    pub virtual_addresses: Vec<IpAddr>,
+    /// Addresses of the instances that callers may choose themselves.
+    pub instances: Vec<IpAddr>,
+    /// Addresses that another service also claims. Connections to them are closed.
+    pub contested: Vec<IpAddr>,
 }

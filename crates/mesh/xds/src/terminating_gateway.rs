@@ -12,16 +12,16 @@ use model::{
 };
 use serde_json::json;
 
-use crate::clusters::{self, TargetCluster};
+use crate::callers::{self, Callers};
 use crate::envoy::{extension, inbound_tls};
 use crate::filters::Inbound;
 use crate::gateway::{self, Resolver};
 use crate::inputs::InputKey;
 use crate::intentions::{self, IntentionFilter, Policy};
-use crate::peers::{self, Callers};
 use crate::routes;
 use crate::settings::ProxyConfig;
 use crate::snapshot::{Role, Snapshot};
+use crate::targets::{self, TargetCluster};
 
 /// Returns the services behind the gateway; none for other proxies. The servers have replaced `*`
 /// by names.
@@ -80,7 +80,7 @@ pub(crate) fn chains(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let of = |it: Outside<'_>| {
         let local =
             it.resolver.all_subsets().map(|(subset, _)| it.chain(subset, Callers::Local, &entry));
-        let of_peers = peers::callers(snapshot, it.service()).into_iter().skip(1);
+        let of_peers = callers::callers(snapshot, it.service()).into_iter().skip(1);
         local.chain(of_peers.map(|callers| it.chain("", callers, &entry))).collect::<Vec<_>>()
     };
     services(snapshot).flat_map(of).collect()
@@ -92,7 +92,7 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     for outside in services(snapshot) {
         for (name, subset) in outside.resolver.all_subsets() {
             let rows = snapshot.inputs.rows(&outside.instances(&subset.filter));
-            let endpoints = clusters::healthy(&rows, false, subset.only_passing);
+            let endpoints = targets::healthy(&rows, false, subset.only_passing);
             let cluster = outside.resolver.cluster(snapshot, outside.server_name(name), endpoints);
             all.push(TargetCluster {
                 protocol: outside.config.protocol.clone(),
@@ -116,7 +116,7 @@ pub(crate) fn intention_filters(snapshot: &Snapshot<'_>) -> Vec<IntentionFilter>
                 is_http: outside.config.is_http(),
             }
         };
-        peers::callers(snapshot, outside.service()).into_iter().map(filter).collect::<Vec<_>>()
+        callers::callers(snapshot, outside.service()).into_iter().map(filter).collect::<Vec<_>>()
     };
     services(snapshot).flat_map(filters).collect()
 }

@@ -12,11 +12,11 @@ use model::{
 
 use serde_json::json;
 
-use crate::envoy::{extension, outbound_tls};
+use crate::envoy::{self, CONNECT_TIMEOUT, extension, outbound_tls};
 use crate::inputs::InputKey;
 
-use crate::snapshot::Snapshot;
-use crate::{clusters, filters, listeners};
+use crate::snapshot::{Dialed, Snapshot};
+use crate::{cluster_names, filters, targets};
 
 /// Default port to which outgoing connections are redirected.
 pub const OUTBOUND_PORT: u16 = 15_001;
@@ -25,17 +25,6 @@ const OUTSIDE: &str = "original-destination";
 /// Tagged address with which a platform names its own virtual address of a service.
 const PLATFORM_ADDRESS_TAG: &str = "virtual";
 const DEFAULTS: InputKey = InputKey::ConfigEntries { kind: EntryKind::ServiceDefaults };
-
-/// A service of the mesh with the addresses that mean it.
-#[derive(Debug)]
-pub(crate) struct Dialed {
-    pub service: String,
-    virtual_addresses: Vec<IpAddr>,
-    /// Addresses of the instances that callers may choose themselves.
-    instances: Vec<IpAddr>,
-    /// Addresses that another service also claims. Connections to them are closed.
-    contested: Vec<IpAddr>,
-}
 
 /// Returns the inputs of a transparent proxy.
 pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
@@ -167,7 +156,7 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
         let upstream = snapshot.upstream(service);
         chains.extend(chain(
             virtual_addresses,
-            upstream.and_then(|it| listeners::upstream_filters(snapshot, it)),
+            upstream.and_then(|it| filters::upstream_filters(snapshot, it)),
         ));
         let may_connect =
             snapshot.enforcer(&snapshot.settings).blocks_upstream(&Json::Null, false).is_none();
@@ -179,8 +168,7 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
         chains.extend(chain(instances, direct));
     }
     let port = outbound_port(&snapshot.settings.proxy).into();
-    let mut found =
-        listeners::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &chains);
+    let mut found = envoy::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &chains);
     let outside =
         || filters::outbound_connections(snapshot, &format!("upstream.{OUTSIDE}"), OUTSIDE);
     found["default_filter_chain"] = json!({"filters": may_leave_mesh(snapshot).then(outside)});
@@ -201,8 +189,11 @@ pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) 
     let is_permissive = snapshot.dialed.is_some()
         && snapshot.settings.mutual_tls_mode == Some(MutualTlsMode::Permissive);
     let port = port.filter(|_| is_permissive && snapshot.blocks_callers().is_none())?;
-    let proxy =
-        filters::tcp_proxy(snapshot, "permissive_public_listener", clusters::local_name(snapshot));
+    let proxy = filters::tcp_proxy(
+        snapshot,
+        "permissive_public_listener",
+        cluster_names::local_name(snapshot),
+    );
     let filters: Vec<Json> =
         filters::connection_limit(&snapshot.settings).into_iter().chain([proxy]).collect();
     if let Some(chains) = listener["filter_chains"].as_array_mut() {
@@ -216,7 +207,7 @@ pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) 
 pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let Some(dialed) = &snapshot.dialed else { return Vec::new() };
     let cluster = |name: &str| {
-        let timeout = clusters::CONNECT_TIMEOUT;
+        let timeout = CONNECT_TIMEOUT;
         json!({"name": name, "type": "ORIGINAL_DST", "lb_policy": "CLUSTER_PROVIDED", "connect_timeout": timeout})
     };
     let direct =
@@ -227,7 +218,7 @@ pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
                 (snapshot.server_name("", service, datacenter), snapshot.uri(service, datacenter));
             found["transport_socket"] = outbound_tls(&snapshot.mesh, &name, &[uri]);
             found["circuit_breakers"] =
-                snapshot.upstream(service).map(|it| clusters::limits(&it.config.limits)).into();
+                snapshot.upstream(service).map(|it| targets::limits(&it.config.limits)).into();
             found
         });
     direct.chain(may_leave_mesh(snapshot).then(|| cluster(OUTSIDE))).collect()

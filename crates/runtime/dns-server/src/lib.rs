@@ -20,19 +20,15 @@ mod tests;
 
 pub use bind::{BindError, Listener, bind};
 pub use recursor::Recursors;
-pub use server::{DnsServer, Freshness};
+pub use server::{Current, DnsServer, Freshness};
 pub use settings::{server_of, settings};
 
 use std::io;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-/// Current DNS server, replaced when the configuration is reloaded.
-pub type Current = ArcSwap<DnsServer>;
 
 /// Serves requests on all sockets until `stop` is canceled.
 ///

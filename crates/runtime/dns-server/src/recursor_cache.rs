@@ -20,7 +20,7 @@ use super::limits::{RECURSOR_BYTES_MAX, RECURSOR_RESPONSES_MAX, RECURSOR_TTL_MAX
 const TYPE_AND_CLASS_BYTES: usize = 4;
 
 /// Cached response.
-struct Answer {
+struct CachedResponse {
     packet: Vec<u8>,
     received: Instant,
     ttls: Ttls,
@@ -29,7 +29,7 @@ struct Answer {
 /// Cache key: the request without its ID, and whether it uses TCP.
 type Key = (Vec<u8>, bool);
 /// Response that concurrent requests wait for; `None` if no recursor responded.
-type Slot = Arc<OnceCell<Option<Answer>>>;
+type Slot = Arc<OnceCell<Option<CachedResponse>>>;
 
 /// Cache of recursor responses.
 pub(super) struct RecursorCache(BoundedCache<Key, Slot>);
@@ -66,7 +66,7 @@ impl RecursorCache {
         let found = slot
             .get_or_init(async || {
                 let packet = fetch().await?;
-                Some(Answer {
+                Some(CachedResponse {
                     ttls: Ttls::read(&packet).unwrap_or_default(),
                     packet,
                     received: now,
@@ -80,7 +80,7 @@ impl RecursorCache {
     }
 }
 
-impl Answer {
+impl CachedResponse {
     fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.received)
     }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use arc_swap::ArcSwap;
 use backend::Backend;
 use backend::cache::{CachedBody, Key, ResponseCache};
 use backend::query_cache::{Execution, QueryCache};
@@ -259,8 +260,8 @@ impl DnsServer {
             datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&self.settings.datacenter);
         let Some(own) = self.locality.as_ref().filter(|_| is_local) else { return rows };
         let usable = || rows.iter().filter(|row| dns::is_usable(row, self.settings.only_passing));
-        let nearest = usable().map(|row| own.proximity(row)).min();
-        let is_nearest = |row: &&CheckServiceNode| Some(own.proximity(row)) == nearest;
+        let nearest = usable().map(|row| row.proximity(own)).min();
+        let is_nearest = |row: &&CheckServiceNode| Some(row.proximity(own)) == nearest;
         if usable().all(|row| is_nearest(&row))
             || self.locality_policy(service).await != Some(LocalityPolicy::Failover)
         {
@@ -552,3 +553,6 @@ fn unix_seconds() -> u32 {
     // The serial number of a DNS zone wraps around by definition (RFC 1982).
     since.as_secs() as u32
 }
+
+/// Current DNS server, replaced when the configuration is reloaded.
+pub type Current = ArcSwap<DnsServer>;

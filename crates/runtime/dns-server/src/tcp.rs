@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::Current;
 use super::limits::{ACCEPT_PAUSE, TCP_CONNECTIONS_MAX, TCP_IDLE, TCP_PER_CLIENT_MAX};
+use super::server::Current;
 
 /// Accepts connections until `stop` is canceled. At the connection limit, new connections wait to
 /// be accepted; connections above the limit per client are closed.

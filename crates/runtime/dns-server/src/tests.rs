@@ -17,7 +17,8 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Current, DnsServer, Freshness, Recursors, bind, serve};
+use super::server::Current;
+use super::{DnsServer, Freshness, Recursors, bind, serve};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const WAIT: Duration = Duration::from_secs(20);

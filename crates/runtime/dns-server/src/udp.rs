@@ -20,8 +20,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::Current;
 use super::limits::{UDP_REQUEST_BYTES_MAX, UDP_WAITING_MAX};
+use super::server::Current;
 
 /// UDP socket with the limit for pending requests.
 pub(super) struct Socket {

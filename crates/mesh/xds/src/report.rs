@@ -1,0 +1,74 @@
+//! Report of the settings that a proxy ignores, and of the traffic that it denies because it cannot
+//! enforce a setting.
+
+use model::DEFAULT_NAMESPACE;
+use model::protection::unknown_keys;
+
+use crate::snapshot::{Role, Snapshot};
+use crate::{edge, listeners, mesh_gateway, terminating_gateway};
+
+impl Snapshot<'_> {
+    /// Returns the settings that have no effect although they are given, because they are invalid
+    /// or not supported.
+    #[must_use]
+    pub fn ignored(&self) -> Vec<String> {
+        let of_upstreams =
+            self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
+        let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
+        let proxy = &self.settings.proxy;
+        let has_namespace = |it: &model::Upstream| {
+            !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE)
+        };
+        let unsupported = [
+            ("DestinationNamespace", proxy.upstreams.iter().any(has_namespace)),
+            ("DestinationPort", proxy.upstreams.iter().any(|it| !it.destination_port.is_empty())),
+            ("LocalServicePorts", !proxy.local_service_ports.is_empty()),
+        ];
+        let unsupported =
+            unsupported.into_iter().filter_map(|(field, is_given)| is_given.then_some(field));
+        self.ignored
+            .iter()
+            .cloned()
+            .chain(unknown_keys(&self.proxy.service.proxy.config, &crate::proxy_keys()))
+            .chain(unsupported.map(str::to_owned))
+            .chain(of_upstreams)
+            .chain(crate::peers::unreachable(self))
+            .collect()
+    }
+
+    /// Returns the traffic that the proxy denies because it cannot enforce a setting, each with
+    /// that setting.
+    #[must_use]
+    pub fn blocked(&self) -> Vec<(String, String)> {
+        let own = match self.role {
+            Role::Sidecar => self.blocks_callers().or_else(|| {
+                let is_lost = self.config.envoy_public_listener_json.is_some()
+                    && listeners::public(self).is_none();
+                is_lost.then(|| "the rules for requests in envoy_public_listener_json".to_owned())
+            }),
+            Role::MeshGateway => mesh_gateway::blocked_by(self),
+            Role::IngressGateway | Role::ApiGateway | Role::TerminatingGateway => None,
+        };
+        let mut callers = Vec::from_iter(own.map(|setting| (self.service.clone(), setting)));
+        callers.extend(terminating_gateway::blocked(self));
+        let is_custom =
+            self.role == Role::Sidecar && self.config.envoy_public_listener_json.is_some();
+        if is_custom && crate::callers::callers(self, &self.service).len() > 1 {
+            callers.push((
+                format!("{} in peered clusters", self.service),
+                "envoy_public_listener_json".to_owned(),
+            ));
+        }
+        let callers = callers
+            .into_iter()
+            .map(|(service, setting)| (format!("callers of {service}"), setting));
+        let upstreams = self
+            .upstreams
+            .iter()
+            .filter_map(|it| Some((format!("calls of {}", it.id), it.blocked_by.clone()?)));
+        let listeners = edge::listeners(self).into_iter();
+        let listeners = listeners
+            .filter_map(|it| Some((format!("port {}", it.port), it.blocked_by?.to_owned())));
+        callers.chain(upstreams).chain(listeners).collect()
+    }
+}

@@ -1,0 +1,101 @@
+//! Route tables of a proxy: one for each HTTP upstream, or for each HTTP listener of a gateway.
+
+use std::collections::BTreeSet;
+
+use model::Json;
+use model::entry::{HeaderMatch, HttpMatch};
+use serde_json::json;
+
+use crate::envoy::list;
+use crate::gateway::{self, Traffic};
+use crate::limits::HOST_GROUPS_MAX;
+use crate::paths::{PathRule, traversal};
+use crate::routes::{ambiguous, configuration, response, routes_of};
+use crate::snapshot::{Role, Snapshot, Upstream};
+use crate::{cluster_names, edge};
+
+/// Returns the routes of each HTTP upstream, or of each HTTP listener of a gateway.
+pub(crate) fn routes(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
+    if snapshot.role != Role::Sidecar {
+        return edge::listeners(snapshot).into_iter().filter_map(of_gateway).collect();
+    }
+    let of_upstream = |upstream: &Upstream| {
+        let routes = match &upstream.chain {
+            Some(chain) => routes_of(chain)?,
+            None => vec![
+                json!({"match": {"prefix": "/"}, "route": {"cluster": cluster_names::query_cluster(upstream)?}}),
+            ],
+        };
+        Some((upstream.id.clone(), configuration(&upstream.id, &routes)))
+    };
+    snapshot
+        .upstreams
+        .iter()
+        .filter(|upstream| upstream.is_http())
+        .filter_map(of_upstream)
+        .collect()
+}
+
+fn of_gateway(listener: gateway::GatewayListener) -> Option<(String, Json)> {
+    let Traffic::Requests { mut hosts, guards: _ } = listener.traffic else { return None };
+    // Envoy rejects all routes for a domain that is repeated or has a line break.
+    let mut taken = BTreeSet::new();
+    hosts.retain_mut(|host| {
+        let Some(domains) = host["domains"].as_array_mut() else { return false };
+        domains.retain(|domain| {
+            let domain = domain.as_str().unwrap_or_default();
+            !domain.is_empty()
+                && !domain.contains(char::is_control)
+                && taken.insert(domain.to_lowercase())
+        });
+        !domains.is_empty()
+    });
+    for routes in hosts.iter_mut().filter_map(|host| host["routes"].as_array_mut()) {
+        // The paths of the routes decide what callers outside of the mesh can reach.
+        if routes.iter().any(|route| route["match"]["prefix"] != "/") {
+            routes.insert(0, ambiguous(PathRule::Pattern(&traversal()).route_match()));
+        }
+    }
+    if hosts.len() > 1 {
+        hosts.iter_mut().for_each(refuse_ambiguous_hosts);
+    }
+    // A `Host` header has the port, unless it is that of the protocol.
+    let routes = json!({"name": listener.name, "virtual_hosts": hosts, "ignore_port_in_host_matching": true});
+    Some((listener.name, routes))
+}
+
+/// Keeps `admin.test..` and `user@admin.test` away from the routes for all other hosts, because a
+/// service may take them for `admin.test`.
+fn refuse_ambiguous_hosts(host: &mut Json) {
+    let is_wildcard = |domain: &Json| domain.as_str().is_some_and(|it| it.starts_with('*'));
+    if !list(host, "domains").iter().any(is_wildcard) {
+        return;
+    }
+    let unusual = HeaderMatch {
+        name: "host".to_owned(),
+        regex: r"(?:[^@:%]*[^@:%.]|\[[^@]*\])(?::[0-9]+)?".to_owned(),
+        invert: true,
+        ..HeaderMatch::default()
+    };
+    let http = HttpMatch { header: [unusual].into_iter().collect(), ..HttpMatch::default() };
+    if let Some(routes) = host["routes"].as_array_mut() {
+        routes.insert(0, response(&http, 400, "the host is ambiguous"));
+    }
+}
+
+/// Returns what a gateway tries, in order, if Envoy rejects its routes: the routes with one group
+/// of hosts closed, and finally none. So the routes of one service cannot close all others. A
+/// closed host keeps its names, because its requests must not get the routes for other hosts.
+pub(crate) fn replacements(name: &str, routes: &Json) -> Vec<Json> {
+    let groups = list(routes, "virtual_hosts").len().min(HOST_GROUPS_MAX);
+    let closed = response(&HttpMatch::default(), 503, "the routes of this host are invalid");
+    let without = |group: usize| {
+        let mut routes = routes.clone();
+        let hosts = routes["virtual_hosts"].as_array_mut().into_iter().flatten();
+        for host in hosts.skip(group).step_by(groups) {
+            *host = json!({"name": host["name"], "domains": host["domains"], "routes": [closed]});
+        }
+        routes
+    };
+    (0..groups).map(without).chain([json!({"name": name})]).collect()
+}
