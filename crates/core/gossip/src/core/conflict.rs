@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::GossipCore;
-use super::outgoing_queries::{QueryRequest, QueryResponses};
+use super::outgoing_queries::QueryRequest;
+use super::pending::QueryResponses;
 use crate::member::PoolEvent;
 use crate::wire::serf::SerfMessage;
 

@@ -1,16 +1,13 @@
 //! Key operations requested by members through queries: install, use, remove and list. A change is
 //! acknowledged after the caller has stored it, so that it survives a restart.
 
+use super::pending::KeyChange;
 use super::{GossipCore, Output};
 use crate::limits::{KEY_CHANGES_MAX, QUERY_RESPONSE_BYTES_MAX};
 use crate::time::Time;
 use crate::wire::serf::{Query, QueryResponse, SerfMessage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-
-/// Identifier of a key change that has to be stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct KeyChange(u64);
 
 impl GossipCore {
     /// Handles `install-key`, `use-key`, `remove-key` and `list-keys`.

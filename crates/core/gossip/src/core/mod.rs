@@ -11,6 +11,7 @@ mod leave;
 mod membership;
 mod outgoing_queries;
 mod peer;
+mod pending;
 mod probe;
 mod query;
 mod serf;
@@ -19,8 +20,8 @@ mod survey;
 
 pub use admission::{Admission, is_concord};
 pub use encryption::Encryption;
-pub use keys::KeyChange;
-pub use outgoing_queries::{QueryId, QueryRequest, QueryResponses};
+pub use outgoing_queries::QueryRequest;
+pub use pending::{KeyChange, QueryId, QueryResponses};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -50,8 +51,8 @@ use crate::wire::swim::Message;
 use crate::wire::tags::Tags;
 use crate::wire::{WireError, packet};
 use ids::NodeIds;
-use outgoing_queries::PendingQuery;
 use peer::{Peer, Swim};
+use pending::{PendingQuery, Probe, Relay, StreamPurpose};
 
 /// Identity of this node.
 #[derive(Clone, Debug)]
@@ -242,9 +243,9 @@ pub struct GossipCore {
     key_changes: BTreeMap<KeyChange, Query>,
     next_key_change: u64,
     last_warning: Option<Time>,
-    probe: Option<probe::Probe>,
-    relays: BTreeMap<u32, probe::Relay>,
-    streams: BTreeMap<StreamId, streams::StreamPurpose>,
+    probe: Option<Probe>,
+    relays: BTreeMap<u32, Relay>,
+    streams: BTreeMap<StreamId, StreamPurpose>,
     next_stream: u64,
     forced: Vec<(String, BroadcastId, Time)>,
     timers: BTreeSet<(Time, Timer)>,

@@ -1,12 +1,13 @@
 //! Queries sent by this node. A query is sent to all members; responses are collected until all
 //! members have responded or the timeout expires.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use rand::Rng;
 
+use super::pending::{PendingQuery, QueryId, QueryResponses};
 use super::{CommandError, GossipCore, Output, Timer};
 use crate::limits::{QUERIES_MAX, QUERY_BYTES_MAX, QUERY_RESENDS_MAX, QUERY_RESPONSES_MAX};
 use crate::time::Time;
@@ -30,30 +31,6 @@ pub struct QueryRequest {
     pub relay_factor: u8,
     /// Timeout; the default depends on the size of the pool.
     pub timeout: Option<Duration>,
-}
-
-/// Identifier of a query sent by this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct QueryId(u64);
-
-/// Result of a query.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct QueryResponses {
-    /// Number of nodes that were alive when the query was sent.
-    pub asked: usize,
-    /// Nodes that acknowledged the query.
-    pub acks: Vec<String>,
-    /// Responses by node.
-    pub responses: BTreeMap<String, Vec<u8>>,
-}
-
-/// Query in progress.
-#[derive(Debug)]
-pub(super) struct PendingQuery {
-    query: Query,
-    wanted: usize,
-    end: Time,
-    responses: QueryResponses,
 }
 
 impl GossipCore {

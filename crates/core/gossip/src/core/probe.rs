@@ -3,38 +3,14 @@
 //! member becomes suspect.
 
 use super::peer::Swim;
-use super::streams::StreamPurpose;
+use super::pending::{Probe, Relay, StreamPurpose};
 use super::{GossipCore, Timer};
 use crate::coordinate::Coordinate;
 use crate::limits::{LAG_STEPS_PROBE, LAG_STEPS_SHORT, RELAYS_MAX};
-use crate::time::Time;
 use crate::wire::swim::{Ack, FailureReport, IndirectPing, Message, Ping};
 use rand::seq::SliceRandom;
 use std::net::SocketAddr;
 use std::sync::Arc;
-
-/// Probe in progress.
-#[derive(Debug)]
-pub(super) struct Probe {
-    seq: u32,
-    name: Arc<str>,
-    sent: Time,
-    end: Time,
-    nacks_expected: u32,
-    nacks: u32,
-    /// Indirect probes were sent, so the response time does not measure the direct route.
-    indirect: bool,
-    /// The TCP ping was acknowledged: datagrams are lost, but the member is alive.
-    stream_answered: bool,
-}
-
-/// Ping on behalf of another member.
-#[derive(Debug)]
-pub(super) struct Relay {
-    requester: SocketAddr,
-    requester_seq: u32,
-    nack: bool,
-}
 
 impl GossipCore {
     pub(super) fn probe_next(&mut self) {

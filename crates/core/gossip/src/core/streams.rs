@@ -2,6 +2,7 @@
 //! and the TCP ping as a fallback of a probe.
 
 use super::peer::Swim;
+use super::pending::StreamPurpose;
 use super::{GossipCore, Lifecycle, Output, StreamId, Timer};
 use crate::broadcast::BroadcastQueue;
 use crate::limits::{QUIET_JOIN_MEMBERS, STREAMS_MAX};
@@ -11,21 +12,6 @@ use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};
 use crate::wire::swim::{FailureReport, Message};
 use rand::Rng;
 use std::net::SocketAddr;
-
-/// Purpose of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StreamPurpose {
-    /// Join requested by a user; the result is reported.
-    Join,
-    /// Request for the state of this node, before a join through it.
-    Survey(SocketAddr),
-    /// Ping of the address at which the pool knows this node, before a join through `to`.
-    PingTwin { to: Option<SocketAddr>, twin: SocketAddr, seq: u32 },
-    /// Periodic state exchange.
-    PushPull,
-    /// TCP ping of a probe.
-    Ping(u32),
-}
 
 impl GossipCore {
     /// Starts to join through the node at `to`. [`Output::Joined`] returns the result.

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use rand::Rng as _;
 
 use super::admission::Admission;
-use super::streams::StreamPurpose;
+use super::pending::StreamPurpose;
 use super::{GossipCore, Output, StreamId};
 use crate::member::PoolEvent;
 use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};

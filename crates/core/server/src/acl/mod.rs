@@ -6,6 +6,7 @@
 
 pub(crate) mod check;
 pub mod dry_run;
+mod fields;
 mod guard;
 mod links;
 pub mod login;

@@ -12,8 +12,8 @@ use model::{AclExplanation, LegacyAclToken, ListedPolicy};
 use serde::Serialize;
 use state::{Source, Table, View};
 
+use super::fields::check_id;
 use super::guard::Caller;
-use super::write::check_id;
 use super::{HIDDEN, denied, links, not_found, templates};
 use crate::request::RequestError;
 pub use crate::request::acl::{AclQuery, AclResponse, CallerPermissions};

@@ -7,7 +7,7 @@ use acl::{NAME_VARIABLE, Template};
 use model::PolicyTemplate;
 use model::{AclPolicy, Json, TemplatedPolicy, hex};
 
-use super::write::{fingerprint, is_identity};
+use super::fields::{fingerprint, is_identity};
 use crate::request::RequestError;
 
 /// Returns the name of a templated policy for explanations of decisions.

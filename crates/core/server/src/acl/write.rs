@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use model::{
-    ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, Blob, Json, MANAGEMENT_POLICY_ID,
+    ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, Json, MANAGEMENT_POLICY_ID,
     MANAGEMENT_POLICY_NAME, NodeIdentity, READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME,
     ServiceIdentity, Timestamp, Token, format_duration,
 };
-use ring::digest::{SHA256, digest};
-use serde::Serialize;
 use state::{AclCommand, View};
 
+use super::fields::{check_id, fingerprint, is_identity, is_name, is_uuid};
 use super::guard::Caller;
 use super::query::{self, own_token};
 use super::{denied, links, login, not_found, nothing_to_delete, templates};
@@ -161,45 +160,6 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
         | AclResponse::CallerPermissions(_)
         | AclResponse::StoredToken(_) => Err(not_found()),
     }
-}
-
-pub(super) fn is_uuid(text: &str) -> bool {
-    let is_group_end = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-    text.len() == 36
-        && text.bytes().enumerate().all(|(at, byte)| {
-            if is_group_end(at) { byte == b'-' } else { byte.is_ascii_hexdigit() }
-        })
-}
-
-/// Returns an error if an ID is not a UUID, with the text of Consul's state store.
-pub(super) fn check_id(kind: &str, id: &str) -> Result<(), RequestError> {
-    match is_uuid(id) {
-        true => Ok(()),
-        false => Err(RequestError::failed(format!(
-            "failed acl {kind} lookup: index error: UUID must be 36 characters"
-        ))),
-    }
-}
-
-pub(super) fn is_name(text: &str, longest: usize) -> bool {
-    let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    !text.is_empty() && text.len() <= longest && text.chars().all(fits)
-}
-
-/// Returns whether a text is a valid name of a service or node identity: lower case, starting and
-/// ending with a letter or digit.
-pub(super) fn is_identity(text: &str) -> bool {
-    is_name(text, 256)
-        && !text.chars().any(|c| c.is_ascii_uppercase())
-        && !text.starts_with(['-', '_'])
-        && !text.ends_with(['-', '_'])
-}
-
-/// Returns a hash of the user-defined fields, which allows clients to detect changes.
-pub(super) fn fingerprint(value: &impl Serialize) -> Blob {
-    let bytes =
-        serde_json::to_vec(value).expect("the model serializes into memory without failing");
-    Blob::new(digest(&SHA256, &bytes).as_ref().to_vec())
 }
 
 pub(super) fn complete_token(view: &View, given: &AclToken) -> Result<AclToken, RequestError> {

@@ -10,7 +10,7 @@ use model::{
 };
 use state::{Instance, View};
 
-use super::{has_meta, has_tags};
+use super::matching::{has_meta, has_tags};
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
 use crate::acl::rows::can_read;

@@ -7,7 +7,7 @@ use filter::Filter;
 use model::{HealthCheck, TextMap};
 use state::{Instance, View};
 
-use super::{has_meta, has_tags, join_json};
+use super::matching::{has_meta, has_tags};
 use crate::acl::Caller;
 use crate::acl::rows::can_read_check;
 use crate::acl::visibility::can_read_instance;
@@ -97,4 +97,20 @@ pub(super) fn checks_in_state(view: &View, state: &str, selection: &CheckSelecti
         return selection.collect(view, view.checks());
     }
     selection.collect(view, view.checks_in(state).filter(|check| check.status.as_str() == state))
+}
+
+/// Joins encoded rows into a JSON array.
+fn join_json<'a>(rows: impl Iterator<Item = &'a Bytes>) -> Bytes {
+    let rows: Vec<&Bytes> = rows.collect();
+    let length = rows.iter().map(|row| row.len() + 1).sum::<usize>();
+    let mut json = Vec::with_capacity(length + 2);
+    json.push(b'[');
+    for (number, row) in rows.iter().enumerate() {
+        if number > 0 {
+            json.push(b',');
+        }
+        json.extend_from_slice(row);
+    }
+    json.push(b']');
+    json.into()
 }

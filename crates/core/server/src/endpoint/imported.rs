@@ -7,7 +7,8 @@ use filter::Filter;
 use model::{HealthCheck, NodeServices, TextMap};
 use state::{Instance, Source, Table, View};
 
-use super::{catalog, has_meta, health};
+use super::matching::has_meta;
+use super::{catalog, health};
 use crate::filter_rows::{CheckRow, NodeRow, ServiceInstanceRow};
 use crate::request::{ErrorKind, Query, RequestError, Rows};
 

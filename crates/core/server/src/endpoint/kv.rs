@@ -7,8 +7,8 @@ use acl::{Level, Resource};
 use model::{Key, KvChange, KvEntry, KvVerb, TimedKvEntry, format_duration};
 use state::View;
 
-use super::WriteContext;
 use super::session::check_id;
+use super::write_context::WriteContext;
 use crate::acl::Caller;
 use crate::limits::{KEY_TTL_MAX, KEY_TTL_MIN};
 use crate::request::{ErrorKind, Query, RequestError, Rows};

@@ -8,23 +8,21 @@ mod health;
 mod imported;
 mod kv;
 mod kv_history;
+mod matching;
 mod page;
 mod prepared_query;
 mod session;
 mod txn;
 mod ui;
+mod write_context;
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use filter::{Filter, Schema};
-use model::{KvCopy, TextMap, Timestamp, Token, to_json};
+use model::{KvCopy, TextMap, Token, to_json};
 use state::{Command, Outcome, Source, Table, View};
 
 pub use session::check_id as check_session_id;
 
 use crate::acl::{self, Caller, visibility};
-use crate::leader::lock_delays::LockClock;
 use crate::near::sorted;
 use crate::request::{
     ErrorKind, MeshQuery, Page, Query, RequestError, Response, Rows, UiQuery, Write,
@@ -34,6 +32,7 @@ use crate::{mesh, peering, replication};
 
 pub use coordinate::{check_coordinate, datacenters as datacenter_coordinates};
 pub use prepared_query::{FailOver, FailoverDestination, fail_over};
+pub use write_context::WriteContext;
 
 /// Data that a query depends on.
 #[derive(Clone, Copy, Debug)]
@@ -414,37 +413,6 @@ fn encode(response: &Rows, query: &Query) -> Result<QueryResult, RequestError> {
     Ok(QueryResult::json(found, json.into()))
 }
 
-/// Joins encoded rows into a JSON array.
-fn join_json<'a>(rows: impl Iterator<Item = &'a Bytes>) -> Bytes {
-    let rows: Vec<&Bytes> = rows.collect();
-    let length = rows.iter().map(|row| row.len() + 1).sum::<usize>();
-    let mut json = Vec::with_capacity(length + 2);
-    json.push(b'[');
-    for (number, row) in rows.iter().enumerate() {
-        if number > 0 {
-            json.push(b',');
-        }
-        json.extend_from_slice(row);
-    }
-    json.push(b']');
-    json.into()
-}
-
-/// Context of the leader for validating writes, in addition to the state.
-#[derive(Clone, Copy, Debug)]
-pub struct WriteContext<'a> {
-    /// Local datacenter.
-    pub datacenter: &'a str,
-    /// Minimum TTL of a session.
-    pub session_ttl_min: Duration,
-    /// Start times of lock-delays.
-    pub locks: &'a LockClock,
-    /// Current time on the clock of `locks`.
-    pub now: Duration,
-    /// Current wall clock time, for timestamps.
-    pub time: Timestamp,
-}
-
 /// Result of a valid write.
 #[derive(Clone, Debug)]
 pub enum Prepared {
@@ -531,14 +499,4 @@ pub fn finish_write(outcome: Outcome) -> Result<Response, RequestError> {
         Outcome::Error(text) => Err(RequestError::failed(text)),
         Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Denied, text)),
     }
-}
-
-/// Returns whether metadata has all given pairs.
-fn has_meta(meta: Option<&TextMap>, wanted: &TextMap) -> bool {
-    wanted.iter().all(|(key, value)| meta.and_then(|meta| meta.get(key)) == Some(value))
-}
-
-/// Returns whether the tags include all given ones, ignoring case.
-fn has_tags(tags: &[String], wanted: &[String]) -> bool {
-    wanted.iter().all(|wanted| tags.iter().any(|tag| tag.to_lowercase() == wanted.to_lowercase()))
 }

@@ -3,7 +3,8 @@
 use model::{KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
-use super::{WriteContext, catalog, kv};
+use super::write_context::WriteContext;
+use super::{catalog, kv};
 use crate::acl::{Caller, check, objects, rows};
 use crate::request::{RequestError, Rows};
 

@@ -8,7 +8,7 @@ use model::{
     format_duration,
 };
 
-use super::RecordHandling;
+use super::record::RecordHandling;
 use super::value::Value;
 use crate::tables::Draft;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use model::{CaRoot, MeshCa};
 
-use super::RecordHandling;
+use super::record::RecordHandling;
 use super::value::Value;
 use crate::key::key;
 use crate::tables::Draft;

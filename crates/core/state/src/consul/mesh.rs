@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use model::{Intention, Json, VirtualIps};
 
+use super::record::{EntryReader, RecordHandling, refuse_tenancy};
 use super::value::{Reader, Value, invalid};
-use super::{EntryReader, RecordHandling, refuse_tenancy};
 use crate::tables::Draft;
 
 pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {

@@ -14,6 +14,7 @@ pub(crate) mod export;
 mod kv;
 mod mesh;
 mod query;
+mod record;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -22,25 +23,13 @@ mod value;
 use std::io::Read;
 use std::sync::Arc;
 
-use model::{ConfigEntry, Json};
-
 use self::connect_ca::ConnectCaParts;
-use self::value::{Reader, Value, invalid};
+use self::record::{RecordHandling, refuse_tenancy};
+use self::value::{Reader, Value};
 use crate::inventory::{Inventory, SnapshotError};
 use crate::tables::Draft;
 
-/// Handling of a record.
-enum RecordHandling {
-    Taken,
-    LeftOut,
-    /// Skipped, and counted under this name, because other records of its type are imported.
-    LeftOutAs(&'static str),
-}
-
-/// Converts the fields of a config entry, with durations in nanoseconds and all empty fields, to
-/// the stored format. The caller provides this function, because this crate does not know the
-/// fields of config entries.
-pub type EntryReader = fn(&Json) -> Result<ConfigEntry, Box<dyn std::error::Error + Send + Sync>>;
+pub use record::EntryReader;
 
 /// Reads a snapshot into new tables.
 pub(crate) fn read(
@@ -81,23 +70,6 @@ pub(crate) fn read(
     draft.sort_tombstones();
     draft.add_missing_virtual_addresses();
     Ok(draft)
-}
-
-/// Refuses data of another namespace or partition of Consul Enterprise, which would be merged with
-/// that of `default`.
-fn refuse_tenancy(record: &Value) -> std::io::Result<()> {
-    for field in ["Namespace", "Partition"] {
-        let name = record.get(field).text();
-        if !name.is_empty() && !name.eq_ignore_ascii_case("default") {
-            return Err(invalid(format!(
-                "it belongs to the {} {name:?}, and Concord only has \"default\": move or delete that data in Consul, and \
-                 save another snapshot",
-                field.to_lowercase()
-            )));
-        }
-    }
-    let parts = ["EnterpriseMeta", "Service", "ServiceName", "Check"].map(|part| record.get(part));
-    parts.into_iter().filter(|part| !part.is_nil()).try_for_each(refuse_tenancy)
 }
 
 fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<RecordHandling> {

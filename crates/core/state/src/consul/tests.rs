@@ -1,6 +1,7 @@
 //! Tests with records of Consul 1.9 and later. They are written by hand, in the layout of those of
 //! Consul 1.8.
 
+use model::{ConfigEntry, Json};
 use serde_json::json;
 
 use super::*;

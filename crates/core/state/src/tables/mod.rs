@@ -9,6 +9,7 @@ mod autopilot;
 mod checks;
 mod config_entries;
 mod coordinates;
+mod imported;
 mod indexes;
 mod intentions;
 mod kv;
@@ -37,10 +38,10 @@ use crate::restore::{Restored, Staged};
 use crate::watch::Changes;
 
 pub(crate) use acl::{AclTables, BOOTSTRAP};
+pub use imported::Imported;
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
 pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
 pub(crate) use nodes::NodePlan;
-pub use peerings::Imported;
 
 /// Version of all data that is visible to readers.
 #[derive(Clone, Default)]

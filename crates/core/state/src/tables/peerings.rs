@@ -3,58 +3,17 @@
 
 use std::sync::Arc;
 
-use model::{CheckServiceNode, ImportedService, Peering, ServiceName};
+use model::{ImportedService, Peering, ServiceName};
 
+use super::imported::Imported;
 use super::{Draft, Tables};
-use crate::instance::Instance;
 use crate::key::key;
 use crate::radix::Stamp;
 use crate::source::Table;
 
-/// Imported service with its joined instances.
-#[derive(Debug)]
-pub struct Imported {
-    /// Service as received, without its instances.
-    pub service: ImportedService,
-    /// Instances of the service.
-    pub instances: Vec<Arc<Instance>>,
-    /// Mesh endpoints of the service.
-    pub mesh_instances: Vec<Arc<Instance>>,
-}
-
-impl Stamp for Arc<Imported> {
-    fn stamp(&self) -> u64 {
-        self.service.modify_index
-    }
-}
-
 impl Stamp for Arc<Peering> {
     fn stamp(&self) -> u64 {
         self.modify_index
-    }
-}
-
-impl Imported {
-    fn new(mut service: ImportedService) -> Self {
-        let joined = |rows: Vec<CheckServiceNode>| {
-            rows.into_iter()
-                .map(|row| Arc::new(Instance::new(row.node, row.service, row.checks.into())))
-                .collect()
-        };
-        let instances = joined(std::mem::take(&mut service.instances));
-        let mesh_instances = joined(std::mem::take(&mut service.mesh_instances));
-        Self { service, instances, mesh_instances }
-    }
-
-    /// Returns the service with its instances, for a snapshot.
-    pub(crate) fn record(&self) -> ImportedService {
-        let rows =
-            |instances: &[Arc<Instance>]| instances.iter().map(|instance| instance.row()).collect();
-        ImportedService {
-            instances: rows(&self.instances),
-            mesh_instances: rows(&self.mesh_instances),
-            ..self.service.clone()
-        }
     }
 }
 

@@ -6,8 +6,9 @@ use filter::{Filter, JsonRow};
 use model::{AclAuthMethod, AclBindingRule, format_duration, parse_nanos};
 use state::{AclCommand, View};
 
+use super::super::fields::{check_id, is_identity, is_name, is_uuid};
 use super::super::nothing_to_delete;
-use super::super::write::{Context, Prepared, Subject, check_id, is_identity, is_name, is_uuid};
+use super::super::write::{Context, Prepared, Subject};
 use super::bind_name::interpolate;
 use super::{Identity, Method};
 use crate::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};

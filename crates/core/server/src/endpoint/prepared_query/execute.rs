@@ -11,7 +11,7 @@ use state::{Instance, View};
 
 use super::resolve;
 use crate::acl::{Caller, visibility};
-use crate::endpoint::has_meta;
+use crate::endpoint::matching::has_meta;
 use crate::limits::NEAREST_SEARCHED_MAX;
 use crate::mesh::sameness;
 use crate::near::Near;

@@ -1,0 +1,74 @@
+//! State of the operations that wait for a response: probes, streams, queries and key changes.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::time::Time;
+use crate::wire::serf::Query;
+
+/// Probe in progress.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub seq: u32,
+    pub name: Arc<str>,
+    pub sent: Time,
+    pub end: Time,
+    pub nacks_expected: u32,
+    pub nacks: u32,
+    /// Indirect probes were sent, so the response time does not measure the direct route.
+    pub indirect: bool,
+    /// The TCP ping was acknowledged: datagrams are lost, but the member is alive.
+    pub stream_answered: bool,
+}
+
+/// Ping on behalf of another member.
+#[derive(Debug)]
+pub(super) struct Relay {
+    pub requester: SocketAddr,
+    pub requester_seq: u32,
+    pub nack: bool,
+}
+
+/// Purpose of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StreamPurpose {
+    /// Join requested by a user; the result is reported.
+    Join,
+    /// Request for the state of this node, before a join through it.
+    Survey(SocketAddr),
+    /// Ping of the address at which the pool knows this node, before a join through `to`.
+    PingTwin { to: Option<SocketAddr>, twin: SocketAddr, seq: u32 },
+    /// Periodic state exchange.
+    PushPull,
+    /// TCP ping of a probe.
+    Ping(u32),
+}
+
+/// Identifier of a query sent by this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct QueryId(pub(super) u64);
+
+/// Result of a query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueryResponses {
+    /// Number of nodes that were alive when the query was sent.
+    pub asked: usize,
+    /// Nodes that acknowledged the query.
+    pub acks: Vec<String>,
+    /// Responses by node.
+    pub responses: BTreeMap<String, Vec<u8>>,
+}
+
+/// Query in progress.
+#[derive(Debug)]
+pub(super) struct PendingQuery {
+    pub query: Query,
+    pub wanted: usize,
+    pub end: Time,
+    pub responses: QueryResponses,
+}
+
+/// Identifier of a key change that has to be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KeyChange(pub(super) u64);

@@ -1,0 +1,46 @@
+//! Fields that all ACL objects have: the syntax of IDs and names, and the hash.
+
+use model::Blob;
+use ring::digest::{SHA256, digest};
+use serde::Serialize;
+
+use crate::request::RequestError;
+
+pub(super) fn is_uuid(text: &str) -> bool {
+    let is_group_end = |at: usize| matches!(at, 8 | 13 | 18 | 23);
+    text.len() == 36
+        && text.bytes().enumerate().all(|(at, byte)| {
+            if is_group_end(at) { byte == b'-' } else { byte.is_ascii_hexdigit() }
+        })
+}
+
+/// Returns an error if an ID is not a UUID, with the text of Consul's state store.
+pub(super) fn check_id(kind: &str, id: &str) -> Result<(), RequestError> {
+    match is_uuid(id) {
+        true => Ok(()),
+        false => Err(RequestError::failed(format!(
+            "failed acl {kind} lookup: index error: UUID must be 36 characters"
+        ))),
+    }
+}
+
+pub(super) fn is_name(text: &str, longest: usize) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    !text.is_empty() && text.len() <= longest && text.chars().all(fits)
+}
+
+/// Returns whether a text is a valid name of a service or node identity: lower case, starting and
+/// ending with a letter or digit.
+pub(super) fn is_identity(text: &str) -> bool {
+    is_name(text, 256)
+        && !text.chars().any(|c| c.is_ascii_uppercase())
+        && !text.starts_with(['-', '_'])
+        && !text.ends_with(['-', '_'])
+}
+
+/// Returns a hash of the user-defined fields, which allows clients to detect changes.
+pub(super) fn fingerprint(value: &impl Serialize) -> Blob {
+    let bytes =
+        serde_json::to_vec(value).expect("the model serializes into memory without failing");
+    Blob::new(digest(&SHA256, &bytes).as_ref().to_vec())
+}
