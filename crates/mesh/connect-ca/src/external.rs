@@ -10,8 +10,9 @@ use rcgen::string::Ia5String;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256, SanType};
 use x509_parser::extensions::GeneralName;
 
+use super::error::CaError;
 use super::root::certificate_block;
-use super::{CaError, is_signed_by, keys, leaf};
+use super::{is_signed_by, keys, leaf};
 
 /// Names of a leaf certificate.
 #[derive(Clone, Debug)]

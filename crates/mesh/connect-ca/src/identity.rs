@@ -2,7 +2,7 @@
 
 use x509_parser::extensions::GeneralName;
 
-use super::CaError;
+use super::error::CaError;
 
 /// Holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,8 +14,11 @@ use rcgen::{
 use serde::Deserialize;
 use state::{Command, View};
 
+use super::commands::put;
+use super::error::CaError;
+use super::fields::{BACKDATE, domain_name, seconds, set_validity};
 use super::root::{authority_params, certificate_block};
-use super::{BACKDATE, CaError, domain_name, keys, leaf, put, seconds, set_validity, settings};
+use super::{keys, leaf, settings};
 
 /// Validity of an intermediate certificate. It is renewed after half of this time.
 const VALIDITY: Duration = Duration::from_hours(365 * 24);

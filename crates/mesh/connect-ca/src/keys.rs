@@ -7,7 +7,7 @@ use rcgen::{
 };
 use ring::digest;
 
-use super::CaError;
+use super::error::CaError;
 
 const SEQUENCE: u8 = 0x30;
 const OCTETS: u8 = 0x04;

@@ -16,12 +16,11 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 
+use super::error::CaError;
 use super::external::{LeafNames, SignedLeaf};
+use super::fields::{BACKDATE, alphanumeric, domain_name, hex_with_colons, rfc3339, set_validity};
 use super::settings::CaSettings;
-use super::{
-    BACKDATE, CaError, Identity, alphanumeric, domain_name, hex_with_colons, keys, rfc3339,
-    set_validity,
-};
+use super::{Identity, keys};
 
 /// Maximum size of a CSR in bytes of PEM.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;

@@ -16,10 +16,10 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
 use x509_parser::public_key::PublicKey;
 
+use super::error::CaError;
+use super::fields::{BACKDATE, domain_name, hex_with_colons, rfc3339, seconds, set_validity};
+use super::keys;
 use super::settings::CaSettings;
-use super::{
-    BACKDATE, CaError, domain_name, hex_with_colons, keys, rfc3339, seconds, set_validity,
-};
 
 /// Validity of the cross-signed certificate of a new root.
 const CROSS_VALIDITY: Duration = Duration::from_hours(7 * 24);
@@ -171,7 +171,7 @@ pub fn check_pair(certificate: &str, private_key: &str) -> Result<(), String> {
 #[must_use]
 pub fn seconds_left(pem: &str, now: std::time::SystemTime) -> Option<i64> {
     let end = certificate_block(pem)?.parse_x509().ok()?.validity().not_after.timestamp();
-    Some(end - i64::try_from(super::seconds(now)).ok()?)
+    Some(end - i64::try_from(seconds(now)).ok()?)
 }
 
 /// Returns the first certificate in a text in PEM format, and nothing else; `None` if there is no

@@ -7,7 +7,7 @@ use model::{Json, parse_nanos};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::CaError;
+use super::error::CaError;
 
 const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
 const LEAF_TTL_MAX: Duration = Duration::from_hours(365 * 24);

@@ -15,13 +15,13 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::Proxy;
 use crate::accept::accept;
 use crate::instances::Instances;
 use crate::limits::{DESTINATION_IDLE, DESTINATIONS_MAX, HANDSHAKE_TIMEOUT, HELLO_BYTES_MAX};
 use crate::metrics::Purpose;
 use crate::monitor::Monitor;
 use crate::server_name::Destination;
+use crate::shared::Proxy;
 use crate::tunnel::{splice, tune};
 
 /// Accepts connections until `stop` is cancelled.

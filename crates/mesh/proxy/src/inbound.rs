@@ -7,13 +7,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::Inbound;
 use crate::accept::accept;
 use crate::identity::{Identity, Refusal};
 use crate::limits::LOCAL_CONNECT_TIMEOUT;
 use crate::metrics::Purpose;
 use crate::monitor::Monitor;
+use crate::shared::Proxy;
 use crate::tunnel::pass_on_end;
-use crate::{Inbound, Proxy};
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(

@@ -28,6 +28,7 @@ mod protections;
 pub mod registration;
 mod server_name;
 mod settings;
+mod shared;
 pub mod tunnel;
 
 use std::collections::HashMap;
@@ -51,7 +52,7 @@ pub use monitor::Monitor;
 pub use protections::{Permit, Protections};
 pub use settings::{Inbound, Listener, ProxyConfig, Upstream, UpstreamKind, join};
 
-use metrics::{Metrics, Purpose};
+use shared::Proxy;
 
 /// Why the proxy cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -64,23 +65,6 @@ pub enum ProxyError {
         /// System error.
         cause: io::Error,
     },
-}
-
-/// State that all listeners share.
-struct Proxy {
-    client: Client,
-    /// Datacenter of the agent.
-    datacenter: String,
-    identity: Arc<Identity>,
-    metrics: Arc<Metrics>,
-    access_log: AccessLog,
-    connections: TaskTracker,
-}
-
-impl Proxy {
-    fn monitor(&self, purpose: Purpose) -> Monitor {
-        Monitor::new(&self.metrics, &self.access_log, self.identity.service(), purpose)
-    }
 }
 
 /// Runs the proxy until `stop` is cancelled, then lets open connections end within `grace`. Changed

@@ -9,13 +9,14 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::Upstream;
 use crate::accept::accept;
 use crate::identity::Identity;
 use crate::instances::{Candidates, Instances};
 use crate::metrics::Purpose;
 use crate::monitor::Monitor;
+use crate::shared::Proxy;
 use crate::tunnel::{pass_on_end, tune};
-use crate::{Proxy, Upstream};
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(
