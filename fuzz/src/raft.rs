@@ -13,7 +13,7 @@ use rpc::frame::{Frame, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeRes
 use rpc::limits::FRAME_TO_SERVER_MAX;
 use rpc::message::{self, Method};
 use server::request::Request;
-use server_runtime::membership::Offer;
+use server_runtime::offer::Offer;
 
 use super::parts;
 

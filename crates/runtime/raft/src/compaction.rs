@@ -10,7 +10,6 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::node::RaftNode;
 use crate::settings::RaftSettings;
 use crate::state_machine::StateMachine;
 use crate::types::TypeConfig;
@@ -27,19 +26,6 @@ pub struct Compaction {
     pub interval: Duration,
     /// Number of entries to keep after a snapshot.
     pub trailing_logs: u64,
-}
-
-impl RaftNode {
-    /// Changes when snapshots are taken and how many entries are kept.
-    pub fn set_compaction(&self, compaction: Compaction) {
-        self.compaction.send_replace(compaction);
-    }
-
-    /// Returns the index of the oldest entry in the log.
-    #[must_use]
-    pub fn first_log_index(&self) -> u64 {
-        self.metrics().purged.next_index()
-    }
 }
 
 /// Starts the compaction, which runs until Raft stops. Returns the sender for changed settings.

@@ -24,7 +24,7 @@ use super::network::SnapshotPiece;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
 use super::storage::rejoin::Rejoin;
-use super::survey::Survey;
+use super::survey_state::Survey;
 use super::types::{TypeConfig, Vote};
 use super::{blocking, metrics};
 

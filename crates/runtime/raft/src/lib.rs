@@ -35,6 +35,7 @@ pub mod storage;
 #[cfg(test)]
 mod store_tests;
 pub mod survey;
+pub mod survey_state;
 pub mod types;
 pub mod wal;
 

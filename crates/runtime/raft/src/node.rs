@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::cluster_id::{ClusterId, OwnCluster};
+use super::compaction::Compaction;
 use super::health::HealthHistory;
 use super::inbound::{CatchUp, Inbound, LastContact};
 use super::leadership::{LeaderState, Leadership};
@@ -32,13 +33,12 @@ use super::lock::DataDirLock;
 use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
-use super::restore::Restoring;
 use super::settings::{RaftSettings, Timeouts};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
-use super::survey::Survey;
+use super::survey_state::Survey;
 use super::types::{Command, Peer, PeerId, TypeConfig, Vote};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
@@ -79,6 +79,13 @@ pub enum ProposeError {
     Failed(RequestError),
 }
 
+impl ProposeError {
+    /// Returns a general failure with this message for the client.
+    pub fn failed(message: impl Into<String>) -> Self {
+        Self::Failed(RequestError::failed(message))
+    }
+}
+
 /// Server to bootstrap a cluster with, or to add to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewServer {
@@ -104,7 +111,7 @@ type Removals = Arc<Mutex<BTreeMap<Uuid, Instant>>>;
 pub struct RaftNode {
     pub(super) raft: Raft<TypeConfig, StateMachine>,
     pub(super) settings: Arc<RaftSettings>,
-    pub(super) compaction: watch::Sender<super::compaction::Compaction>,
+    pub(super) compaction: watch::Sender<Compaction>,
     pub(super) last_contact: Arc<LastContact>,
     pub(super) directory: Directory,
     pub(super) log: LogStore,
@@ -117,7 +124,8 @@ pub struct RaftNode {
     rejoin: Rejoin,
     pub(super) survey: Arc<Survey>,
     pub(super) memory: HealthHistory,
-    pub(super) restoring: Restoring,
+    /// Allows one restore at a time.
+    pub(super) restoring: Arc<tokio::sync::Mutex<()>>,
     pub(super) restored: Arc<tokio::sync::Notify>,
     /// Released when the log is closed, not when the last clone is dropped.
     lock: Arc<Mutex<Option<DataDirLock>>>,
@@ -248,6 +256,17 @@ impl RaftNode {
         self.leadership.clone()
     }
 
+    /// Changes when snapshots are taken and how many entries are kept.
+    pub fn set_compaction(&self, compaction: Compaction) {
+        self.compaction.send_replace(compaction);
+    }
+
+    /// Returns the index of the oldest entry in the log.
+    #[must_use]
+    pub fn first_log_index(&self) -> u64 {
+        self.metrics().purged.next_index()
+    }
+
     pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {
         self.raft.metrics().borrow_watched().clone()
     }
@@ -315,7 +334,10 @@ impl RaftNode {
     /// # Errors
     /// Returns an error if Raft has stopped.
     pub async fn is_initialized(&self) -> Result<bool, RequestError> {
-        Ok(self.raft.is_initialized().await.map_err(|error| failed(&error))? || self.is_rejoining())
+        let is_initialized = self.raft.is_initialized().await;
+        let is_initialized =
+            is_initialized.map_err(|error| RequestError::failed(error.to_string()))?;
+        Ok(is_initialized || self.is_rejoining())
     }
 
     /// Bootstraps a cluster with these servers. Only one of them may do this, because it chooses
@@ -332,7 +354,7 @@ impl RaftNode {
             servers.iter().map(|server| server.entry(cluster)).collect();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(RequestError::failed(error.to_string())),
         }
     }
 
@@ -363,7 +385,7 @@ impl RaftNode {
         if self.is_disk_full() {
             // Another voter is about to take over.
             return Err(if is_alone() {
-                ProposeError::Failed(failed(&self.disk_is_full()))
+                ProposeError::failed(self.disk_is_full())
             } else {
                 ProposeError::NotLeader
             });
@@ -434,7 +456,7 @@ impl RaftNode {
                 | LinearizableReadError::QuorumNotEnough(_),
             )))
             | Err(_) => Err(ProposeError::NotLeader),
-            Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::Failed(failed(&error))),
+            Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::failed(error.to_string())),
         }
     }
 
@@ -494,7 +516,7 @@ impl RaftNode {
                 .last()
                 .is_some_and(|voters| voters.contains(&id))
         });
-        state.await.map_err(|error| ProposeError::Failed(failed(&error)))
+        state.await.map_err(|error| ProposeError::failed(error.to_string()))
     }
 
     /// Returns a server as a member of this cluster.
@@ -625,7 +647,7 @@ impl RaftNode {
                     .trigger()
                     .transfer_leader(*target)
                     .await
-                    .map_err(|it| ProposeError::Failed(failed(&it)))?;
+                    .map_err(|it| ProposeError::failed(it.to_string()))?;
             }
             let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
             match timeout_at(give_up.min(Instant::now() + self.settings.election_time() / 2), taken)
@@ -640,7 +662,7 @@ impl RaftNode {
                             let text = format!(
                                 "server {target} did not take over leadership; {other} is the leader now"
                             );
-                            Err(ProposeError::Failed(failed(&text)))
+                            Err(ProposeError::failed(text))
                         }
                         None => Ok(()),
                     };
@@ -649,11 +671,11 @@ impl RaftNode {
                 Ok(Err(_)) | Err(_) => {
                     let text =
                         format!("timed out waiting for server {target} to take over leadership");
-                    return Err(ProposeError::Failed(failed(&text)));
+                    return Err(ProposeError::failed(text));
                 }
             }
         }
-        Err(ProposeError::Failed(failed(&"cannot find peer to transfer leadership to")))
+        Err(ProposeError::failed("cannot find peer to transfer leadership to"))
     }
 
     /// Transfers leadership before this server stops, if it is the leader and another voter is
@@ -754,10 +776,6 @@ async fn follow_leadership(
     }
 }
 
-fn failed(error: &dyn std::fmt::Display) -> RequestError {
-    RequestError::new(ErrorKind::Failed, error.to_string())
-}
-
 /// Returns whether a membership change was rejected because another one is in progress.
 fn is_in_progress(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> bool {
     matches!(
@@ -776,7 +794,7 @@ fn to_propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) 
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ProposeError::Failed(
             RequestError::new(ErrorKind::Unknown, "leadership lost while committing log"),
         ),
-        error => ProposeError::Failed(failed(&error)),
+        error => ProposeError::failed(error.to_string()),
     }
 }
 

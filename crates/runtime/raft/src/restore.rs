@@ -5,12 +5,11 @@
 //! same log index. If the leader fails before that, the state does not change.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use archive::{Server, SnapshotInfo};
 use bytes::Bytes;
-use server::request::{ErrorKind, RequestError};
+use server::request::RequestError;
 use state::{Command, Outcome, RestoreChange, RestoreStep};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -56,7 +55,9 @@ impl RaftNode {
     /// the outcome is unknown.
     pub async fn restore(&self, state: state::Snapshot, size: u64) -> Result<(), RequestError> {
         let Ok(_only) = self.restoring.try_lock() else {
-            return Err(failed("another snapshot is being restored; try again later"));
+            return Err(RequestError::failed(
+                "another snapshot is being restored; try again later",
+            ));
         };
         self.check_space(size)?;
         // The second level adds no data of users.
@@ -113,7 +114,9 @@ impl RaftNode {
         };
         let (written, sent) = futures::join!(writing, sending);
         sent?;
-        written.and_then(|written| written).map_err(|error| failed(error.to_string()))?;
+        written
+            .and_then(|written| written)
+            .map_err(|error| RequestError::failed(error.to_string()))?;
         self.take_step(id, RestoreStep::Finish).await
     }
 
@@ -122,9 +125,9 @@ impl RaftNode {
             if step == RestoreStep::Finish { FINISH_TIMEOUT } else { rpc::limits::CALL_TIMEOUT };
         let command = Command::Restore(RestoreChange { id, step }).encode();
         match self.propose_within(command.into(), limit).await {
-            Ok(Outcome::Error(text)) => Err(failed(text)),
+            Ok(Outcome::Error(text)) => Err(RequestError::failed(text)),
             Ok(Outcome::Outdated) => {
-                Err(failed("a snapshot cannot be restored during a migration"))
+                Err(RequestError::failed("a snapshot cannot be restored during a migration"))
             }
             Ok(_) => Ok(()),
             Err(error) => Err(unchanged(error)),
@@ -155,7 +158,7 @@ impl RaftNode {
         let free = disk.blocks_available().saturating_mul(disk.fragment_size());
         let needed = size.saturating_mul(2).saturating_add(SPARE_BYTES);
         if free < needed {
-            return Err(failed(format!(
+            return Err(RequestError::failed(format!(
                 "not enough disk space: restoring takes {needed} bytes in {}, and {free} are free; nothing was changed",
                 dir.display()
             )));
@@ -166,15 +169,11 @@ impl RaftNode {
 
 fn unchanged(error: ProposeError) -> RequestError {
     match error {
-        ProposeError::NotLeader => {
-            failed("leadership was lost and the state has not changed; retry the restore")
-        }
+        ProposeError::NotLeader => RequestError::failed(
+            "leadership was lost and the state has not changed; retry the restore",
+        ),
         ProposeError::Failed(error) => error,
     }
-}
-
-fn failed(text: impl Into<String>) -> RequestError {
-    RequestError::new(ErrorKind::Failed, text)
 }
 
 struct ChunkWriter {
@@ -206,6 +205,3 @@ impl Write for ChunkWriter {
         }
     }
 }
-
-/// Lock that allows one restore at a time, shared by the clones of a node.
-pub(super) type Restoring = Arc<tokio::sync::Mutex<()>>;

@@ -14,7 +14,7 @@ use state::{Level, Outcome, Retired, Store};
 use telemetry::Timer;
 
 use super::snapshot::{SnapshotData, SnapshotStore};
-use super::survey::Survey;
+use super::survey_state::Survey;
 use super::types::{Applied, Command, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use super::{blocking, metrics};
 

@@ -8,7 +8,7 @@ use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::storage::{RaftFiles, Storage};
-use super::survey::Survey;
+use super::survey_state::Survey;
 use super::types::TypeConfig;
 
 fn machine(snapshots: SnapshotStore) -> StateMachine {

@@ -6,143 +6,25 @@
 //! digest of its state at that entry in the background, and reports it in the next survey.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::version::CONCORD_VERSION;
 use rpc::frame::ConnectionKind;
 use rpc::limits::{CALL_TIMEOUT, SURVEY_INTERVAL, SURVEY_TIMEOUT};
 use rpc::message::{self, Method};
-use rpc::pool::{ConnectionPool, Target};
+use rpc::pool::Target;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
 use server::request::{ErrorKind, RequestError};
 use state::{Authorization, Command, Level};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::blocking::run_blocking;
 use crate::node::{ProposeError, RaftNode};
+use crate::survey_state::{Comparison, Digest, Status, lock};
 use crate::types::{Peer, PeerId};
 
 /// Delay before a new leader repeats a survey whose result it could not write yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// Response of a server to a survey.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Status {
-    /// Highest level that it supports.
-    level: Level,
-    /// Version of its program. Other versions may encode the same state differently.
-    version: String,
-    digest: Option<Digest>,
-}
-
-/// SHA-256 hash of the state at a checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Digest {
-    index: u64,
-    hash: String,
-}
-
-/// Result of the last comparison of states.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Comparison {
-    /// Index of the checkpoint.
-    pub index: u64,
-    /// Number of servers that were compared, including the leader.
-    pub compared: usize,
-    /// Names of the servers whose state differs from the most common one.
-    pub diverged: Vec<String>,
-}
-
-/// State of the surveys on one server.
-pub(crate) struct Survey {
-    level: Level,
-    pool: ConnectionPool,
-    /// State at the last checkpoint, until its digest is computed.
-    pending: Mutex<Option<state::Snapshot>>,
-    has_pending: Notify,
-    digest: Mutex<Option<Digest>>,
-    comparison: Mutex<Comparison>,
-    /// True if a member runs a program that knows no levels.
-    has_first_level: AtomicBool,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Survey {
-    pub fn new(level: Level, pool: ConnectionPool) -> Arc<Self> {
-        Arc::new(Self {
-            level,
-            pool,
-            pending: Mutex::default(),
-            has_pending: Notify::new(),
-            digest: Mutex::default(),
-            comparison: Mutex::default(),
-            has_first_level: AtomicBool::new(false),
-        })
-    }
-
-    /// Returns the highest level that this server supports.
-    pub fn level(&self) -> Level {
-        self.level
-    }
-
-    /// Returns the response of this server.
-    pub fn status(&self) -> Status {
-        Status {
-            level: self.level,
-            version: CONCORD_VERSION.to_owned(),
-            digest: lock(&self.digest).clone(),
-        }
-    }
-
-    /// Schedules the digest of the state at a checkpoint.
-    pub fn checkpoint(&self, state: state::Snapshot) {
-        *lock(&self.pending) = Some(state);
-        self.has_pending.notify_one();
-    }
-
-    async fn compute_digests(&self) {
-        loop {
-            self.has_pending.notified().await;
-            let Some(state) = lock(&self.pending).take() else { continue };
-            match run_blocking(move || digest(&state)).await.and_then(|digest| digest) {
-                Ok(digest) => *lock(&self.digest) = Some(digest),
-                Err(error) => {
-                    tracing::warn!(target: "agent::server", %error, "failed to compute the state digest");
-                }
-            }
-        }
-    }
-}
-
-struct Hasher(ring::digest::Context);
-
-impl Write for Hasher {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn digest(state: &state::Snapshot) -> io::Result<Digest> {
-    let mut writer = BufWriter::new(Hasher(ring::digest::Context::new(&ring::digest::SHA256)));
-    state.write_to(&mut writer)?;
-    let Hasher(hasher) = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
-    Ok(Digest { index: state.index(), hash: model::hex(hasher.finish()) })
-}
 
 /// Compares the servers that have a digest of the same checkpoint as the leader, from the same
 /// version.

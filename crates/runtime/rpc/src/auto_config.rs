@@ -4,7 +4,7 @@
 //! [`AutoConfigRequest`]. With a token that can write its node, it receives a certificate
 //! (`auto_encrypt`). With a valid JWT, it receives a certificate, a token and its configuration
 //! (`auto_config`). This module defines the messages. The client is in `agent/src/auto_config.rs`,
-//! the server in `crates/runtime/server-runtime/src/auto_config.rs`.
+//! the server in `crates/runtime/server-runtime/src/auto_config_requests.rs`.
 
 use connect_ca::IssuedCertificate;
 use model::{Json, Token};

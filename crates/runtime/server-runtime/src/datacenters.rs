@@ -23,7 +23,7 @@ use rpc::pool::{ConnectionPool, Target};
 use rpc::router::to_request_error;
 use rpc::tls::AgentTls;
 use serf::{Pool, coordinates, member_tags};
-use server::request::{Action, ErrorKind, Request, RequestError, Response};
+use server::request::{ErrorKind, Request, RequestError, Response};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -447,20 +447,4 @@ fn name_the_datacenter(mut error: RequestError, datacenter: &str) -> RequestErro
         error.message.push_str(&format!(" in datacenter {datacenter}"));
     }
     error
-}
-
-impl crate::server::Server {
-    /// Sends an internal request, for example for replication, to another datacenter or the local
-    /// one. The remote servers check `token` like that of any other caller.
-    ///
-    /// # Errors
-    /// See [`crate::server::Server::call`].
-    pub async fn call_datacenter(
-        &self,
-        datacenter: &str,
-        token: model::Token,
-        action: Action,
-    ) -> Result<Response, RequestError> {
-        self.route(Request { datacenter: datacenter.to_owned(), token, action }, None).await
-    }
 }

@@ -2,13 +2,16 @@
 //! peers.
 //!
 //! The `server` crate makes the decisions without I/O. This crate connects it to Raft, the network
-//! and timers. Start reading at `server`, which handles requests, and `leader`, which lists the
-//! tasks of the leader.
+//! and timers. Start reading at `server`, which has the state, `routing`, which handles requests,
+//! and `leader`, which lists the tasks of the leader.
 
 mod acl;
 mod authentication;
 pub mod auto_config;
+mod auto_config_requests;
 mod autopilot;
+mod ca_requests;
+mod cluster_requests;
 mod connect_ca;
 pub mod datacenters;
 mod gossip;
@@ -18,16 +21,20 @@ pub mod membership;
 mod metrics;
 mod migration;
 mod migrator;
+pub mod offer;
 pub mod peering;
 pub mod peering_requests;
+mod primary;
 mod query_failover;
 mod reads;
 pub mod replication;
 mod route_health;
+mod routing;
 mod rpc_handler;
 pub mod server;
 pub mod sessions;
 pub mod snapshot;
+mod writes;
 
 use ::server::request::RequestError;
 use raft::node::ProposeError;

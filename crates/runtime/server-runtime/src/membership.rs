@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,11 +14,11 @@ use rpc::directory::{Directory, KnownServer};
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
-use serde::{Deserialize, Serialize};
 use server::request::{Action, Cluster, Request, RequestError};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use crate::offer::{OFFER_TIMEOUT, Offer, OfferResponse};
 use crate::server::Server;
 
 /// Interval of checks without events, in which learners become stable and dead servers are removed.
@@ -27,56 +27,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after an offer that was not accepted by all servers, and after a failed step.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Time for which a coordinator waits for responses to its offer. It only bootstraps the cluster
-/// within this time.
-const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time for which an accepted offer is binding. It is longer than [`OFFER_TIMEOUT`], so that no
-/// coordinator relies on an expired offer.
-pub const OFFER_BINDS: Duration = Duration::from_secs(6);
-
 /// Time after which a removed server that is still present in gossip is added again, because it did
 /// not intend to leave.
 const REJOIN_AFTER: Duration = Duration::from_secs(30);
 
 /// Timeout for leaving gracefully.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Offer of a coordinator to bootstrap a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offer {
-    /// Server that sends the offer.
-    pub coordinator: Uuid,
-    /// The servers of the new cluster, sorted.
-    pub servers: Vec<Uuid>,
-}
-
-/// Response to an [`Offer`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OfferResponse {
-    /// The server already belongs to a cluster and must not join a new one.
-    pub is_initialized: bool,
-    /// The server accepts the offer, and rejects other ones for [`OFFER_BINDS`].
-    pub accepts: bool,
-}
-
-/// Last accepted offer of a server.
-#[derive(Debug, Default)]
-pub struct AcceptedOffer(Option<(Offer, Instant)>);
-
-impl AcceptedOffer {
-    /// Accepts an offer, unless another one is still binding.
-    pub fn accept(&mut self, offer: &Offer, now: Instant) -> bool {
-        if let Some((other, since)) = &self.0
-            && other != offer
-            && now.duration_since(*since) < OFFER_BINDS
-        {
-            return false;
-        }
-        self.0 = Some((offer.clone(), now));
-        true
-    }
-}
 
 /// Membership tasks of a server.
 pub struct MembershipManager {
@@ -343,11 +299,24 @@ impl Server {
             Err(_) => Err(RequestError::no_leader()),
         }
     }
+
+    /// Responds to an offer to bootstrap a cluster.
+    ///
+    /// # Errors
+    /// Returns an error if Raft has stopped.
+    pub async fn handle_offer(&self, offer: &Offer) -> Result<OfferResponse, RequestError> {
+        let is_initialized = self.raft.is_initialized().await?;
+        let mut accepted = self.offer.lock().unwrap_or_else(PoisonError::into_inner);
+        let accepts = !is_initialized && accepted.accept(offer, Instant::now());
+        Ok(OfferResponse { is_initialized, accepts })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::offer::AcceptedOffer;
+    use crate::offer::OFFER_BINDS;
 
     #[test]
     fn a_removed_server_is_leaving_until_it_rejoins() {

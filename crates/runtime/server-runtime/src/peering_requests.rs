@@ -1,7 +1,6 @@
 //! Peering requests on the leader: tokens, deletion, and messages of clusters that dial this one.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use backend::tokens::now;
 use model::{MemberStatus, Peering, PeeringState, hex};
@@ -17,6 +16,7 @@ use state::{Command, Outcome, View};
 use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
 
+use crate::peering::contacts::PeerContacts;
 use crate::peering::{dial, limits};
 use crate::server::Server;
 
@@ -27,38 +27,6 @@ const CHANGING: &str = "the peering was changed concurrently; try again";
 
 const WRONG_SECRET: &str =
     "the secret of the peering is wrong: generate a new token, and establish the peering with it";
-
-/// Last contact to each cluster that dials this one, by peering ID.
-#[derive(Debug, Default)]
-pub struct PeerContacts {
-    last: Mutex<HashMap<String, Instant>>,
-    /// Peerings whose end was reported to their dialers.
-    notified: tokio::sync::watch::Sender<HashSet<String>>,
-}
-
-impl PeerContacts {
-    fn note(&self, id: &str) {
-        self.last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(id.to_owned(), Instant::now());
-    }
-
-    /// Waits until the dialer of a peering has been notified of its end.
-    pub async fn until_notified(&self, id: &str) {
-        // The sender is a field, so the channel is open.
-        let _ = self.notified.subscribe().wait_for(|ids| ids.contains(id)).await.map(drop);
-        self.notified.send_if_modified(|ids| ids.remove(id));
-    }
-
-    /// Returns the time of the last message, or `since` if it is later or there was no message.
-    #[must_use]
-    pub fn last(&self, id: &str, since: Instant) -> Instant {
-        let last_contact =
-            self.last.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
-        last_contact.map_or(since, |last_contact| last_contact.max(since))
-    }
-}
 
 impl Server {
     /// Executes a request about peerings. The caller must already be authorized.
@@ -104,7 +72,7 @@ impl Server {
                         return Ok(Response::Done);
                     }
                 }
-                Err(failed(CHANGING))
+                Err(ProposeError::failed(CHANGING))
             }
             PeeringRequest::Peer(call) => {
                 let reply = self.handle_peer(call).await?;
@@ -123,11 +91,11 @@ impl Server {
                 prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
             match self.raft.propose(command.encode().into()).await? {
                 Outcome::Bool(false) => {}
-                Outcome::Error(text) => return Err(failed(text)),
+                Outcome::Error(text) => return Err(ProposeError::failed(text)),
                 _ => return Ok(created),
             }
         }
-        Err(failed(CHANGING))
+        Err(ProposeError::failed(CHANGING))
     }
 
     fn local_facts(&self) -> Local {
@@ -169,7 +137,7 @@ impl Server {
         if !known.state.is_over() {
             return Ok(Arc::clone(known));
         }
-        self.peer_contacts.notified.send_if_modified(|ids| ids.insert(known.id.clone()));
+        self.peer_contacts.note_notified(&known.id);
         Err(PeerReply::Terminated)
     }
 
@@ -199,7 +167,7 @@ impl Server {
                 return Ok(Ok(known));
             }
         }
-        Err(failed(CHANGING))
+        Err(ProposeError::failed(CHANGING))
     }
 
     async fn handle_peer(&self, call: &PeerCall) -> Result<PeerReply, ProposeError> {
@@ -282,7 +250,7 @@ impl Server {
                 return Ok(());
             }
         }
-        Err(failed(CHANGING))
+        Err(ProposeError::failed(CHANGING))
     }
 }
 
@@ -313,8 +281,4 @@ async fn confirm(peering: &Peering) -> Result<(), RequestError> {
         }
     };
     Err(RequestError::new(kind, format!("the peering {:?} is unchanged: {cause}", peering.name)))
-}
-
-fn failed(text: impl Into<String>) -> ProposeError {
-    ProposeError::Failed(RequestError::failed(text))
 }

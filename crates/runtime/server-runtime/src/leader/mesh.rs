@@ -15,7 +15,7 @@ use state::Command;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::{LeaderContext, propose};
+use super::context::{LeaderContext, propose};
 use crate::connect_ca::vault_failure;
 
 /// Initializes the Connect CA if there is none, and removes expired roots.

@@ -2,6 +2,7 @@
 //!
 //! Pure functions in the server crate make the decisions; this module schedules them.
 
+mod context;
 mod mesh;
 mod peering;
 mod replication;
@@ -11,32 +12,29 @@ mod vault;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::tokens::{Tokens, now};
+use backend::tokens::now;
 use futures::future::BoxFuture;
-use model::{
-    AgentMember, AutopilotChange, AutopilotConfig, Deregistration, KvHistoryLimits, NodeName, Token,
-};
+use model::{AgentMember, AutopilotChange, Deregistration, NodeName};
 use raft::node::{ProposeError, RaftNode};
-use serf::member_tags::AgentKind;
-use serf::{Pool, member_tags, user_event};
+use serf::member_tags::{self, AgentKind};
+use serf::{Pool, user_event};
 use server::acl::{self, Context};
 use server::leader::expiry::{self, Step};
 use server::leader::failure_limiter::{FailureLimiter, Plan};
 use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
 use server::leader::tombstones::TombstoneReaper;
-use server::request::{Action, Consistency, Request, RequestError, Write};
+use server::request::{Consistency, Write};
 use state::Command;
 use telemetry::{Counter, Timer};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use self::context::{MESH_INTERVAL, RETRY_INTERVAL, propose};
 use self::unknown_nodes::UnknownNodes;
-use crate::server::Server;
+
+pub use context::LeaderContext;
 
 /// Maximum interval between two complete reconciliations of gossip and catalog, as in Consul.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Delay before retrying a failed reconciliation, most likely caused by a missing majority.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which a new leader checks whether it can serve reads.
 const READY_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,8 +44,6 @@ const TOMBSTONE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Interval for checking the ACL system: built-in objects and expired tokens.
 const ACL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval for checking the Connect CA: initialization and expired roots.
-const MESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for writing coordinates.
 const COORDINATE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -58,33 +54,6 @@ static BARRIER: Timer = Timer::new("leader.barrier");
 static BARRIERS: Counter = Counter::new("raft.barrier");
 static MEMBER: Timer = Timer::new("leader.reconcileMember");
 static HELD: Counter = Counter::new("leader.mass_failure_limit.held");
-
-/// Shared context of the leader's tasks.
-pub struct LeaderContext {
-    /// This server, for its session timers and collected coordinates.
-    pub local: Arc<Server>,
-    /// Raft node, for the leadership status.
-    pub raft: RaftNode,
-    /// LAN gossip pool.
-    pub lan: Pool,
-    /// Name of this server.
-    pub node: NodeName,
-    /// Datacenter of this server.
-    pub datacenter: String,
-    /// Secret ID of the configured initial management token, empty if there is none; `None` if ACLs
-    /// are disabled.
-    pub initial_management: Option<Token>,
-    /// Initial autopilot configuration of a new cluster.
-    pub autopilot: AutopilotConfig,
-    /// Limits of the key history.
-    pub kv_history: KvHistoryLimits,
-    /// Limit on mass failures, as a percentage; 0 disables it.
-    pub failure_limit_percent: u8,
-    /// Service mesh settings.
-    pub mesh: config::Connect,
-    /// Tokens of this agent, including the replication token.
-    pub tokens: Arc<Tokens>,
-}
 
 /// Runs the leader's tasks whenever this server is the leader. Never returns.
 pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
@@ -343,15 +312,6 @@ async fn expire_keys(raft: &RaftNode) {
             }
         }
     }
-}
-
-async fn propose(context: &LeaderContext, write: Write) -> Result<(), RequestError> {
-    let request = Request {
-        datacenter: String::new(),
-        token: Token::default(),
-        action: Action::Write(write),
-    };
-    Box::pin(context.local.call_as_leader(request)).await.map(drop)
 }
 
 /// Writes the leader's key history limits to the replicated state, because all servers must use the

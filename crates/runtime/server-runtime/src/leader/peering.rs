@@ -13,7 +13,7 @@ use state::{Outcome, Source, Table};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::leader::{LeaderContext, RETRY_INTERVAL};
+use super::context::{LeaderContext, RETRY_INTERVAL};
 use crate::peering::dial::{self, PeerConnection};
 use crate::peering::limits;
 

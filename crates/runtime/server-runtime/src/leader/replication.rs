@@ -14,7 +14,7 @@ use server::request::{
 use state::{Command, Outcome};
 use tokio::time::{Instant, sleep};
 
-use super::LeaderContext;
+use super::context::LeaderContext;
 
 /// State of a replication task.
 struct ReplicationState {

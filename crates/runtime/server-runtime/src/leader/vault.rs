@@ -10,7 +10,7 @@ use server::request::{Consistency, RequestError};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::{LeaderContext, MESH_INTERVAL};
+use super::context::{LeaderContext, MESH_INTERVAL};
 use crate::connect_ca::vault_failure;
 
 /// Interval for comparing the intermediate mount with the state.

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use bounded_cache::BoundedCache;
 use client::fetch::{self, Credential, Sent};
-use jwt::{JwtError, Keys, check_claims};
+use jwt::{JwtError, Keys, Unverified, check_claims};
 use model::Json;
 use server::acl::login::{JwtMethod, KeySource};
 use tokio::time::Instant;
-
-use super::read;
 
 /// Time for which keys are cached.
 const AGE_MAX: Duration = Duration::from_secs(600);
@@ -143,4 +141,9 @@ async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
         authorization_endpoint: text("authorization_endpoint"),
         token_endpoint: text("token_endpoint"),
     })
+}
+
+/// Parses a token before anything is fetched for it.
+pub(super) fn read(bearer: &str) -> Result<Unverified, String> {
+    Unverified::parse(bearer).map_err(|error| error.to_string())
 }

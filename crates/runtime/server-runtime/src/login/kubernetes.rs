@@ -6,7 +6,7 @@ use serde_json::json;
 use server::acl::Identity;
 use server::acl::login::KubernetesMethod;
 
-use super::read;
+use super::issuer::read;
 
 /// Annotation of a service account that overrides its service name.
 const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";

@@ -12,7 +12,6 @@ mod oidc_state;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jwt::Unverified;
 use model::{AclAuthMethod, Json, Token};
 use serde_json::json;
 use server::acl::login::{JwtMethod, KeySource};
@@ -169,9 +168,4 @@ impl Logins {
             .map(drop)
             .map_err(|error| format!("Invalid Auth Method: error checking {what}: {error}"))
     }
-}
-
-/// Parses a token before anything is fetched for it.
-fn read(bearer: &str) -> Result<Unverified, String> {
-    Unverified::parse(bearer).map_err(|error| error.to_string())
 }

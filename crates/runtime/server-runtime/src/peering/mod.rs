@@ -7,6 +7,7 @@
 //! `leader/peering.rs`, and the leader's responses are in `peering_requests.rs`.
 
 mod certificate;
+pub mod contacts;
 pub mod dial;
 pub mod limits;
 pub mod listener;

@@ -1,0 +1,127 @@
+//! State of the surveys on one server: its feature level, the digest of its state at the last
+//! checkpoint, and the result of the last comparison.
+
+use std::io::{self, BufWriter, Write};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use model::version::CONCORD_VERSION;
+use rpc::pool::ConnectionPool;
+use serde::{Deserialize, Serialize};
+use state::Level;
+use tokio::sync::Notify;
+
+use crate::blocking::run_blocking;
+
+/// Response of a server to a survey.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status {
+    /// Highest level that it supports.
+    pub level: Level,
+    /// Version of its program. Other versions may encode the same state differently.
+    pub version: String,
+    pub digest: Option<Digest>,
+}
+
+/// SHA-256 hash of the state at a checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Digest {
+    pub index: u64,
+    pub hash: String,
+}
+
+/// Result of the last comparison of states.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// Index of the checkpoint.
+    pub index: u64,
+    /// Number of servers that were compared, including the leader.
+    pub compared: usize,
+    /// Names of the servers whose state differs from the most common one.
+    pub diverged: Vec<String>,
+}
+
+/// State of the surveys on one server.
+pub(crate) struct Survey {
+    pub level: Level,
+    pub pool: ConnectionPool,
+    /// State at the last checkpoint, until its digest is computed.
+    pending: Mutex<Option<state::Snapshot>>,
+    has_pending: Notify,
+    digest: Mutex<Option<Digest>>,
+    pub comparison: Mutex<Comparison>,
+    /// True if a member runs a program that knows no levels.
+    pub has_first_level: AtomicBool,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Survey {
+    pub fn new(level: Level, pool: ConnectionPool) -> Arc<Self> {
+        Arc::new(Self {
+            level,
+            pool,
+            pending: Mutex::default(),
+            has_pending: Notify::new(),
+            digest: Mutex::default(),
+            comparison: Mutex::default(),
+            has_first_level: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns the highest level that this server supports.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Returns the response of this server.
+    pub fn status(&self) -> Status {
+        Status {
+            level: self.level,
+            version: CONCORD_VERSION.to_owned(),
+            digest: lock(&self.digest).clone(),
+        }
+    }
+
+    /// Schedules the digest of the state at a checkpoint.
+    pub fn checkpoint(&self, state: state::Snapshot) {
+        *lock(&self.pending) = Some(state);
+        self.has_pending.notify_one();
+    }
+
+    pub(super) async fn compute_digests(&self) {
+        loop {
+            self.has_pending.notified().await;
+            let Some(state) = lock(&self.pending).take() else { continue };
+            match run_blocking(move || digest(&state)).await.and_then(|digest| digest) {
+                Ok(digest) => *lock(&self.digest) = Some(digest),
+                Err(error) => {
+                    tracing::warn!(target: "agent::server", %error, "failed to compute the state digest");
+                }
+            }
+        }
+    }
+}
+
+struct Hasher(ring::digest::Context);
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn digest(state: &state::Snapshot) -> io::Result<Digest> {
+    let mut writer = BufWriter::new(Hasher(ring::digest::Context::new(&ring::digest::SHA256)));
+    state.write_to(&mut writer)?;
+    let Hasher(hasher) = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+    Ok(Digest { index: state.index(), hash: model::hex(hasher.finish()) })
+}

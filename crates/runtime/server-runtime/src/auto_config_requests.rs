@@ -1,0 +1,177 @@
+//! Requests of client agents for `auto_encrypt` and `auto_config`.
+
+use std::sync::Arc;
+
+use backend::tokens::now;
+use connect_ca::{CaError, Identity, IssuedCertificate, SigningRequest};
+use model::{AclToken, MemberStatus, NodeIdentity, Token};
+use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
+use server::acl::login::AgentName;
+use server::acl::{AclWrite, Login};
+use server::request::{Action, Cluster, ErrorKind, Request, RequestError, Response, Write};
+
+use crate::auto_config::AutoConfigServer;
+use crate::login::LoginResult;
+use crate::server::Server;
+
+fn denied(text: impl std::fmt::Display) -> RequestError {
+    RequestError::new(ErrorKind::Denied, format!("Permission denied: {text}"))
+}
+
+impl Server {
+    /// Handles a request from an agent without a certificate.
+    ///
+    /// # Errors
+    /// Returns the reason why the request is rejected.
+    pub async fn configure_client(
+        &self,
+        auto_config_request: AutoConfigRequest,
+    ) -> Result<AutoConfigResponse, RequestError> {
+        let auto_config = self.host().ok_or_else(|| {
+            denied("neither auto_encrypt nor auto_config is enabled on this server")
+        })?;
+        match auto_config_request {
+            AutoConfigRequest::TrustInfo => {
+                let view = self.raft().reader().load();
+                let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
+                let root = ca.active_root().ok_or(CaError::NoRoot)?.id.clone();
+                let authorities = auto_config.tls.authorities_of_servers();
+                let authorities =
+                    authorities.iter().map(|certificate| certificate.to_vec()).collect();
+                Ok(AutoConfigResponse::TrustInfo(TrustInfo {
+                    trust_domain: ca.trust_domain(),
+                    root,
+                    authorities,
+                }))
+            }
+            AutoConfigRequest::Certificate { .. } if !auto_config.gives_certificates => {
+                Err(denied("auto_encrypt.allow_tls is not enabled on this server"))
+            }
+            AutoConfigRequest::Certificate { token, request } => {
+                agent_of(&request)?;
+                let action = Action::Cluster(Cluster::SignCertificate { request });
+                let response =
+                    self.call(Request { datacenter: String::new(), token, action }).await;
+                Ok(AutoConfigResponse::Certificate(certificate(response?)?))
+            }
+            AutoConfigRequest::Configuration { datacenter, node, segment, jwt, request } => {
+                let (ours, name) = (
+                    self.datacenter(),
+                    AgentName::new(&node, &segment).map_err(|error| denied(error.message))?,
+                );
+                if datacenter != ours {
+                    return Err(RequestError::failed(format!(
+                        "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"
+                    )));
+                }
+                if agent_of(&request)? != name.node() {
+                    return Err(denied("the CSR is for another node"));
+                }
+                Box::pin(self.check_jwt(auto_config, jwt, &name)).await?;
+                let action = Action::Cluster(Cluster::SignCertificate { request });
+                let response = self.call_trusted(request_of(action)).await;
+                let issued = certificate(response?)?;
+                let token = if auto_config.has_acls {
+                    self.token_for(&name).await?
+                } else {
+                    Token::default()
+                };
+                Ok(AutoConfigResponse::Configuration(
+                    issued,
+                    auto_config.settings_for(&token, &self.addresses(auto_config.gossip_port)),
+                ))
+            }
+        }
+    }
+
+    async fn check_jwt(
+        &self,
+        auto_config: &AutoConfigServer,
+        jwt: Token,
+        name: &AgentName,
+    ) -> Result<(), RequestError> {
+        let Some((method, assertions)) = &auto_config.authorizer else {
+            return Err(denied("auto_config.authorization is not enabled on this server"));
+        };
+        let login = Login::Bearer {
+            auth_method: method.name.clone(),
+            bearer: jwt,
+            meta: Default::default(),
+        };
+        let seconds = i64::try_from(now().0 / 1_000_000_000).unwrap_or(i64::MAX);
+        match self.logins().find(method, &login, &Token::default(), seconds).await {
+            Ok(LoginResult::Identity(identity, _)) => {
+                assertions.check(&identity, name).map_err(|error| denied(error.message))
+            }
+            Ok(LoginResult::Respond(_)) => Err(denied("the JWT does not identify its subject")),
+            Err(error) => Err(denied(format_args!("failed JWT authorization: {error}"))),
+        }
+    }
+
+    /// Creates a token for a node and deletes its previous ones, because an agent that requests
+    /// another token has lost them.
+    async fn token_for(&self, name: &AgentName) -> Result<Token, RequestError> {
+        let description = format!("Auto Config Token for Node {:?}", name.node());
+        let old: Vec<String> = {
+            let view = self.raft().reader().load();
+            let is_old = |token: &&Arc<AclToken>| {
+                token.description == description && token.auth_method.is_empty()
+            };
+            view.acl_tokens().filter(is_old).map(|token| token.accessor_id.clone()).collect()
+        };
+        let identity = NodeIdentity {
+            node_name: name.node().to_owned(),
+            datacenter: self.datacenter().to_owned(),
+        };
+        let token = AclToken {
+            description,
+            local: true,
+            node_identities: vec![identity],
+            ..AclToken::default()
+        };
+        let created = self.call_trusted(write(AclWrite::CreateToken { token, ttl: 0 })).await?;
+        for accessor in old {
+            self.call_trusted(write(AclWrite::DeleteToken { accessor })).await?;
+        }
+        let Response::Json(json) = created else {
+            return Err(RequestError::failed("unexpected response to a request for a token"));
+        };
+        let created: AclToken = serde_json::from_slice(&json)
+            .map_err(|error| RequestError::failed(error.to_string()))?;
+        Ok(created.secret_id)
+    }
+
+    /// Returns the gossip addresses of the servers.
+    fn addresses(&self, port: u16) -> Vec<String> {
+        let mut servers = self.directory().servers();
+        servers.retain(|server| server.status == MemberStatus::Alive);
+        servers
+            .iter()
+            .map(|server| std::net::SocketAddr::new(server.address.ip(), port).to_string())
+            .collect()
+    }
+}
+
+/// Returns the node name in a certificate signing request. Only requests for agents are accepted.
+fn agent_of(request: &str) -> Result<String, RequestError> {
+    match SigningRequest::read(request)?.identity() {
+        Identity::Agent { name, .. } => Ok(name.clone()),
+        Identity::Service { .. } => Err(denied("the CSR is not for an agent")),
+    }
+}
+
+fn request_of(action: Action) -> Request {
+    Request { datacenter: String::new(), token: Token::default(), action }
+}
+
+fn write(write: AclWrite) -> Request {
+    request_of(Action::Write(Write::Acl(Box::new(write))))
+}
+
+fn certificate(response: Response) -> Result<IssuedCertificate, RequestError> {
+    let Response::Json(json) = response else {
+        return Err(RequestError::failed("unexpected response to a request for a certificate"));
+    };
+    serde_json::from_slice(&json)
+        .map_err(|error| RequestError::failed(format!("invalid certificate: {error}")))
+}

@@ -1,0 +1,54 @@
+//! Context that the leader's tasks share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::tokens::Tokens;
+use model::{AutopilotConfig, KvHistoryLimits, NodeName, Token};
+use raft::node::RaftNode;
+use serf::Pool;
+use server::request::{Action, Request, RequestError, Write};
+
+use crate::server::Server;
+
+/// Delay before retrying a failed reconciliation, most likely caused by a missing majority.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval for checking the Connect CA: initialization and expired roots.
+pub(super) const MESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shared context of the leader's tasks.
+pub struct LeaderContext {
+    /// This server, for its session timers and collected coordinates.
+    pub local: Arc<Server>,
+    /// Raft node, for the leadership status.
+    pub raft: RaftNode,
+    /// LAN gossip pool.
+    pub lan: Pool,
+    /// Name of this server.
+    pub node: NodeName,
+    /// Datacenter of this server.
+    pub datacenter: String,
+    /// Secret ID of the configured initial management token, empty if there is none; `None` if ACLs
+    /// are disabled.
+    pub initial_management: Option<Token>,
+    /// Initial autopilot configuration of a new cluster.
+    pub autopilot: AutopilotConfig,
+    /// Limits of the key history.
+    pub kv_history: KvHistoryLimits,
+    /// Limit on mass failures, as a percentage; 0 disables it.
+    pub failure_limit_percent: u8,
+    /// Service mesh settings.
+    pub mesh: config::Connect,
+    /// Tokens of this agent, including the replication token.
+    pub tokens: Arc<Tokens>,
+}
+
+pub(super) async fn propose(context: &LeaderContext, write: Write) -> Result<(), RequestError> {
+    let request = Request {
+        datacenter: String::new(),
+        token: Token::default(),
+        action: Action::Write(write),
+    };
+    Box::pin(context.local.call_as_leader(request)).await.map(drop)
+}

@@ -1,0 +1,51 @@
+//! Offers with which servers agree on the members of a new cluster.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// Time for which a coordinator waits for responses to its offer. It only bootstraps the cluster
+/// within this time.
+pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for which an accepted offer is binding. It is longer than [`OFFER_TIMEOUT`], so that no
+/// coordinator relies on an expired offer.
+pub const OFFER_BINDS: Duration = Duration::from_secs(6);
+
+/// Offer of a coordinator to bootstrap a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// Server that sends the offer.
+    pub coordinator: Uuid,
+    /// The servers of the new cluster, sorted.
+    pub servers: Vec<Uuid>,
+}
+
+/// Response to an [`Offer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfferResponse {
+    /// The server already belongs to a cluster and must not join a new one.
+    pub is_initialized: bool,
+    /// The server accepts the offer, and rejects other ones for [`OFFER_BINDS`].
+    pub accepts: bool,
+}
+
+/// Last accepted offer of a server.
+#[derive(Debug, Default)]
+pub struct AcceptedOffer(Option<(Offer, Instant)>);
+
+impl AcceptedOffer {
+    /// Accepts an offer, unless another one is still binding.
+    pub fn accept(&mut self, offer: &Offer, now: Instant) -> bool {
+        if let Some((other, since)) = &self.0
+            && other != offer
+            && now.duration_since(*since) < OFFER_BINDS
+        {
+            return false;
+        }
+        self.0 = Some((offer.clone(), now));
+        true
+    }
+}

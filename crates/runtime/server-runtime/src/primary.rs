@@ -1,0 +1,201 @@
+//! Interaction with the primary datacenter: forwards changes of global data, resolves unknown
+//! tokens, and reports the replication status.
+
+use std::borrow::Cow;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use backend::tokens::now;
+use model::{ANONYMOUS_SECRET, DataId, Replication, ReplicationProgress, Token};
+use raft::node::ProposeError;
+use rpc::limits;
+use rpc::message::Method;
+use server::acl::{AclQuery, AclResponse};
+use server::request::{
+    Action, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response, Rows,
+};
+use server::{blocking, replication};
+use state::{Command, PutDataId};
+use tokio::time::timeout;
+
+use crate::server::Server;
+
+impl Server {
+    /// Forwards a request to the primary datacenter if it must be handled there.
+    pub(super) async fn at_primary(
+        &self,
+        request: &Request,
+    ) -> Option<Result<Response, RequestError>> {
+        let primary = self.replicator().primary.as_ref()?;
+        let belongs_there = {
+            let view = self.raft.reader().load();
+            replication::belongs_to_primary(&view, primary, &request.token, &request.action)
+        };
+        match belongs_there {
+            Ok(false) => None,
+            Ok(true) => {
+                let request = Request { datacenter: primary.datacenter.clone(), ..request.clone() };
+                Some(self.datacenters().call(&request, Method::ToPrimary).await)
+            }
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    /// Prepares a request for another datacenter: removes a local token, which is not valid there.
+    pub(super) fn for_remote_datacenter(&self, request: Request) -> Request {
+        let view = self.raft.reader().load();
+        let is_local = view.acl_token_by_secret(&request.token).is_some_and(|token| token.local);
+        if is_local { Request { token: Token::default(), ..request } } else { request }
+    }
+
+    /// Returns whether only the primary datacenter knows a token.
+    pub(super) fn is_remote_token(&self, token: &Token) -> bool {
+        let primary = self.replicator().primary.as_ref();
+        if !self.guard.settings().enabled || primary.is_none_or(|primary| primary.copies_tokens) {
+            return false;
+        }
+        let (view, secret) = (self.raft.reader().load(), or_anonymous(token));
+        view.server_secret() != Some(&secret) && view.acl_token_by_secret(&secret).is_none()
+    }
+
+    /// Returns the options of a blocking read, with a shorter wait for a token of the primary
+    /// datacenter. Changes of such a token do not wake the read.
+    pub(super) fn with_limited_wait<'a>(
+        &self,
+        token: &Token,
+        options: &'a ReadOptions,
+    ) -> Cow<'a, ReadOptions> {
+        let longest = self.replicator().token_ttl.max(Duration::from_secs(1));
+        if !self.is_remote_token(token) || blocking::wait_time(options.wait_ms, 0) <= longest {
+            return Cow::Borrowed(options);
+        }
+        Cow::Owned(ReadOptions {
+            wait_ms: u64::try_from(longest.as_millis()).unwrap_or(u64::MAX),
+            ..options.clone()
+        })
+    }
+
+    /// Resolves an unknown token in the primary datacenter and caches the result, if tokens are not
+    /// replicated.
+    pub(super) async fn resolve_in_primary(&self, token: &Token) {
+        let Some(primary) = self.replicator().primary.as_ref() else { return };
+        let secret = or_anonymous(token);
+        if !self.is_remote_token(token) || self.guard.has_remote_token(&secret, now()) {
+            return;
+        }
+        let action = Action::Read(
+            ReadOptions { form: Form::Rows, ..ReadOptions::default() },
+            Query::Acl(AclQuery::StoredToken),
+        );
+        let request =
+            Request { datacenter: primary.datacenter.clone(), token: token.clone(), action };
+        let asked =
+            timeout(limits::VISITOR_WAIT, self.datacenters().call(&request, Method::ToPrimary))
+                .await;
+        let until = now().plus(self.replicator().token_ttl);
+        match asked {
+            Ok(Ok(Response::Read(_, Body::Rows(Rows::Acl(AclResponse::StoredToken(found)))))) => {
+                self.guard.insert_remote_token(&secret, found, until);
+            }
+            Ok(Err(error)) if error.kind == ErrorKind::Denied => {
+                self.guard.insert_remote_token(&secret, None, until);
+            }
+            // Cached permissions stay valid while the primary datacenter is unreachable.
+            _ if self.replicator().denies_when_down => {
+                self.guard.insert_remote_token(&secret, None, until);
+            }
+            _ => self.guard.extend_remote_token(&secret, until),
+        }
+    }
+
+    /// Gives the data of this datacenter an identity, before another one replicates it for the
+    /// first time.
+    pub(super) async fn identify_data(&self) {
+        let id = DataId(rand::random_range(1..=u64::MAX));
+        if let Err(ProposeError::Failed(error)) = self.record_first_id(&self.datacenter, id).await {
+            // The next request tries again. Replicas that know an identity accept no data without
+            // it.
+            tracing::debug!(target: "agent::replication", %error, "failed to record the identity of the data");
+        }
+    }
+
+    /// Records an identity for a datacenter that has none.
+    async fn record_first_id(&self, datacenter: &str, id: DataId) -> Result<(), ProposeError> {
+        let known = self.raft.reader().load().data_id(datacenter);
+        // While a server is too old to store an identity, data is replicated without one.
+        let is_first = known == DataId::default()
+            && id != known
+            && self.raft.supports(state::Level::CHECKPOINTS).await;
+        if is_first { self.replace_id(datacenter, known, id).await } else { Ok(()) }
+    }
+
+    async fn replace_id(
+        &self,
+        datacenter: &str,
+        expected: DataId,
+        id: DataId,
+    ) -> Result<(), ProposeError> {
+        let command =
+            Command::PutDataId(PutDataId { datacenter: datacenter.to_owned(), id, expected });
+        self.raft.propose(command.encode().into()).await.map(drop)
+    }
+
+    /// Checks that a source still has the data that was replicated before. The first identity is
+    /// recorded.
+    ///
+    /// # Errors
+    /// Returns an error if the source was rebuilt. What it lacks was not deleted, and may only
+    /// exist here.
+    pub(crate) async fn check_source(&self, source: &str, id: DataId) -> Result<(), ProposeError> {
+        self.replicator()
+            .seen_ids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(source.to_owned(), id);
+        self.record_first_id(source, id).await?;
+        let known = self.raft.reader().load().data_id(source);
+        if known == id || known == DataId::default() {
+            return Ok(());
+        }
+        let text = format!(
+            "{source} was rebuilt without its data, so replication is paused: restore a snapshot there, or discard the \
+             replicated data with `consul operator replication -accept-source={source}`"
+        );
+        Err(ProposeError::Failed(RequestError::failed(text)))
+    }
+
+    /// Accepts the identity that [`Server::check_source`] has last refused.
+    pub(super) async fn accept_source(&self, source: &str) -> Result<(), ProposeError> {
+        let seen = self
+            .replicator()
+            .seen_ids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(source)
+            .copied();
+        let known = self.raft.reader().load().data_id(source);
+        let Some(id) = seen.filter(|id| *id != known) else {
+            let text = format!(
+                "no replication from {source:?} is paused: see `consul operator replication`"
+            );
+            return Err(ProposeError::Failed(RequestError::failed(text)));
+        };
+        self.replace_id(source, known, id).await
+    }
+
+    /// Returns the replication status of this datacenter.
+    pub(super) fn replication(&self, is_of_acls: bool) -> Replication {
+        let is_wanted = |state: &ReplicationProgress| !is_of_acls || state.name.starts_with("acl-");
+        let copies = self.replicator();
+        let primary =
+            copies.primary.as_ref().map_or(&self.datacenter, |primary| &primary.datacenter);
+        Replication {
+            primary_datacenter: primary.clone(),
+            copies: copies.states().into_iter().filter(is_wanted).collect(),
+        }
+    }
+}
+
+fn or_anonymous(token: &Token) -> Token {
+    if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() }
+}

@@ -1,0 +1,324 @@
+//! Request handling of a server: executes requests that this server can handle, forwards others to
+//! the leader, and retries them while there is no leader.
+
+use backend::transfer::{Piece, Pull, Push};
+use backend::{Pending, RequestHandler};
+use bytes::Bytes;
+use model::{ServerId, Token};
+use raft::leadership::Leadership;
+use raft::node::pause;
+use rpc::connection::CallError;
+use rpc::frame::ConnectionKind;
+use rpc::limits;
+use rpc::message::{self, Method};
+use rpc::pool::Target;
+use rpc::router::to_request_error;
+use rpc::transfer::{PIECE_TIMEOUT, call_server, push_timeout};
+use server::acl::{self, Caller};
+use server::request::{Action, ErrorKind, Request, RequestError, Response};
+use telemetry::traces::{Kind, Span};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::metrics;
+use crate::server::{Attempt, Server};
+
+impl RequestHandler for Server {
+    fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>> {
+        self.respond_immediately(request)
+    }
+
+    fn call(&self, request: Request) -> Pending<'_, Response> {
+        Box::pin(self.call(request))
+    }
+
+    fn pull(&self, server: ServerId, pull: Pull) -> Pending<'_, Piece> {
+        Box::pin(async move {
+            if pull.elsewhere.is_some() || self.raft.id() == server {
+                return self.pull(pull).await;
+            }
+            let way = (&self.pool, &self.directory);
+            call_server(way, &server, Method::Pull, message::encode(&pull), PIECE_TIMEOUT).await
+        })
+    }
+
+    fn push(&self, server: ServerId, push: Push) -> Pending<'_, ()> {
+        Box::pin(async move {
+            if push.elsewhere.is_some() || self.raft.id() == server {
+                return self.push(push).await;
+            }
+            let (way, limit) = ((&self.pool, &self.directory), push_timeout(&push));
+            call_server(way, &server, Method::Push, message::encode(&push), limit).await
+        })
+    }
+
+    fn caller(&self, token: &Token) -> Option<Caller> {
+        // The copy of a token from the primary datacenter is only refreshed by a request.
+        self.caller(token).ok().filter(|_| !self.is_remote_token(token))
+    }
+}
+
+impl Server {
+    /// Returns the secret that the servers share; empty until the first leader has created it.
+    fn own_token(&self) -> Token {
+        self.raft.reader().load().server_secret().cloned().unwrap_or_default()
+    }
+
+    /// Executes an internal request, authorized by the secret that the servers share.
+    ///
+    /// # Errors
+    /// See [`Server::call`].
+    pub async fn call_trusted(&self, mut request: Request) -> Result<Response, RequestError> {
+        request.token = self.own_token();
+        self.route(request, None).await
+    }
+
+    /// Executes an internal request of the leader's tasks. It is never forwarded, because the
+    /// decision of a former leader, such as the expiration of a session, may be outdated.
+    ///
+    /// # Errors
+    /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] if this server is no longer the
+    /// leader.
+    pub async fn call_as_leader(&self, mut request: Request) -> Result<Response, RequestError> {
+        let give_up = Instant::now() + self.hold;
+        let mut tries = 0;
+        loop {
+            request.token = self.own_token();
+            match Box::pin(self.call_forwarded(request.clone())).await {
+                // A new leader cannot confirm its leadership immediately.
+                Err(error)
+                    if error.kind == ErrorKind::NoLeader && self.leading_term().is_some() =>
+                {
+                    if Instant::now() >= give_up {
+                        return Err(error);
+                    }
+                    pause(tries).await;
+                    tries += 1;
+                }
+                response => return response,
+            }
+        }
+    }
+
+    /// Executes a request, on the leader if necessary. While there is no leader, the request is
+    /// retried for up to seven seconds by default.
+    ///
+    /// # Errors
+    /// Returns the error with the exact text for the client.
+    pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, RequestError>> {
+        self.call_encoded(request, None)
+    }
+
+    /// Like [`Server::call`]. A follower sends `encoded` to the leader instead of encoding the
+    /// request again.
+    pub(super) async fn call_encoded(
+        &self,
+        request: Request,
+        encoded: Option<&Bytes>,
+    ) -> Result<Response, RequestError> {
+        self.rates.before_answering(&request)?;
+        self.route(request, encoded).await
+    }
+
+    /// Executes a request without rate limits: locally, on the leader or in another datacenter.
+    pub(super) async fn route(
+        &self,
+        request: Request,
+        encoded: Option<&Bytes>,
+    ) -> Result<Response, RequestError> {
+        metrics::received(&request);
+        acl::check_enabled(self.guard.settings(), &request.action)?;
+        if !self.is_for_us(&request) {
+            return Box::pin(
+                self.datacenters.call(&self.for_remote_datacenter(request), Method::Across),
+            )
+            .await;
+        }
+        if self.replicator.primary.is_some() {
+            if let Some(response) = Box::pin(self.at_primary(&request)).await {
+                return response;
+            }
+            Box::pin(self.resolve_in_primary(&request.token)).await;
+        }
+        if let Some(response) = self.handle_on_any_server(&request).await {
+            return response;
+        }
+        let mut give_up = None;
+        let mut leadership = self.raft.leadership();
+        let mut tries = 0;
+        loop {
+            let leader = leadership.current();
+            let tried = match &leader.leader {
+                _ if leader.is_local => self.try_as_leader(&request).await,
+                Some((id, _)) => self.try_at_leader(id, &request, encoded).await,
+                None => Attempt::Retry,
+            };
+            if let Attempt::Done(response) = tried {
+                return response;
+            }
+            // Counted from the first failure, because a blocking query may have waited for minutes.
+            let give_up = *give_up.get_or_insert_with(|| Instant::now() + self.hold);
+            if Instant::now() >= give_up {
+                return Err(self.raft.no_leader());
+            }
+            wait_for_change(&mut leadership, leader.leader.is_some(), tries, give_up).await;
+            tries += 1;
+        }
+    }
+
+    /// Executes a request that another server forwarded to this one as the leader. It is not
+    /// forwarded again, because two servers that disagree about the leader would forward it back
+    /// and forth.
+    ///
+    /// # Errors
+    /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] immediately if this server is not the
+    /// leader.
+    pub async fn call_forwarded(&self, request: Request) -> Result<Response, RequestError> {
+        metrics::received(&request);
+        self.check_datacenter(&request)?;
+        acl::check_enabled(self.guard.settings(), &request.action)?;
+        if !self.raft.leadership().is_local() {
+            return Err(RequestError::no_leader());
+        }
+        if self.replicator.primary.is_some() {
+            Box::pin(self.resolve_in_primary(&request.token)).await;
+        }
+        match self.try_as_leader(&request).await {
+            Attempt::Done(response) => response,
+            Attempt::Retry => Err(RequestError::no_leader()),
+        }
+    }
+
+    fn check_datacenter(&self, request: &Request) -> Result<(), RequestError> {
+        if self.is_for_us(request) { Ok(()) } else { Err(RequestError::no_path()) }
+    }
+
+    pub(super) fn is_for_us(&self, request: &Request) -> bool {
+        request.datacenter.is_empty() || request.datacenter == self.datacenter
+    }
+
+    /// Executes a request from a server of another datacenter, which may consider this datacenter
+    /// the primary one.
+    ///
+    /// # Errors
+    /// See [`Server::call`]. Returns an error immediately if the request is for another datacenter.
+    pub async fn call_across(
+        &self,
+        request: Request,
+        is_for_primary: bool,
+    ) -> Result<Response, RequestError> {
+        if let Some(primary) = self.replicator.primary.as_ref().filter(|_| is_for_primary) {
+            let (own, other) = (&self.datacenter, &primary.datacenter);
+            let text = format!(
+                "{own} is not the primary datacenter, but {other} is: set the same primary_datacenter on all agents"
+            );
+            return Err(RequestError::failed(text));
+        }
+        if !self.is_for_us(&request) {
+            let text = format!(
+                "No path to datacenter {}: this server is in {}",
+                request.datacenter, self.datacenter
+            );
+            return Err(RequestError::failed(text));
+        }
+        Box::pin(self.call(request)).await
+    }
+
+    async fn try_as_leader(&self, request: &Request) -> Attempt {
+        if let Some(attempt) = self.try_migrating(request).await {
+            return attempt;
+        }
+        match &request.action {
+            Action::Read(options, query) => {
+                self.try_read(&request.token, options, query.clone()).await
+            }
+            Action::Write(write) => self.try_write(&request.token, write).await,
+            Action::Cluster(cluster) => {
+                match Box::pin(self.change_cluster(&request.token, cluster)).await {
+                    Ok(response) => Attempt::Done(Ok(response)),
+                    Err(error) => error.into(),
+                }
+            }
+        }
+    }
+
+    /// Waits until a request to a leader should be given up, because another server leads. A
+    /// stalled leader never responds. One that works still answers its pending writes.
+    async fn replacement_of(&self, leader: &ServerId, may_repeat: bool) {
+        let mut leadership = self.raft.leadership();
+        while leadership.current().leader.is_none_or(|(current, _)| current == *leader) {
+            if leadership.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+        if !may_repeat {
+            tokio::time::sleep(limits::FORMER_LEADER_WAIT).await;
+        }
+    }
+
+    async fn try_at_leader(
+        &self,
+        leader: &ServerId,
+        request: &Request,
+        encoded: Option<&Bytes>,
+    ) -> Attempt {
+        let Some(address) = self.directory.address(leader) else { return Attempt::Retry };
+        let target = Target {
+            address,
+            server: Uuid::parse_str(leader).ok(),
+            connection_kind: ConnectionKind::Requests,
+        };
+        let (limit, may_repeat) = (message::time_limit(request), message::is_read(request));
+        let span = Span::part("rpc", Kind::Client);
+        let payload = span
+            .run(async {
+                message::with_trace(encoded.cloned().unwrap_or_else(|| message::encode(request)))
+            })
+            .await;
+        let reply = tokio::select! {
+            biased;
+            reply = self.pool.call(target, Method::Forwarded as u8, payload, limit) => reply,
+            () = self.replacement_of(leader, may_repeat) => Err(CallError::Lost("the leader was replaced and does not respond".to_owned())),
+        };
+        match span.end_with(reply) {
+            Ok(reply) => match message::decode_response(&reply) {
+                Err(error) if error.kind == ErrorKind::NoLeader => Attempt::Retry,
+                response => Attempt::Done(response),
+            },
+            Err(CallError::NotSent(_) | CallError::Refused) => Attempt::Retry,
+            Err(CallError::Lost(_)) if may_repeat => Attempt::Retry,
+            Err(error) => Attempt::Done(Err(to_request_error(&error))),
+        }
+    }
+
+    /// Sends an internal request, for example for replication, to another datacenter or the local
+    /// one. The remote servers check `token` like that of any other caller.
+    ///
+    /// # Errors
+    /// See [`Server::call`].
+    pub async fn call_datacenter(
+        &self,
+        datacenter: &str,
+        token: model::Token,
+        action: Action,
+    ) -> Result<Response, RequestError> {
+        self.route(Request { datacenter: datacenter.to_owned(), token, action }, None).await
+    }
+}
+
+/// Waits for a new leader. If there is one, it may not be ready yet, so the wait is short.
+async fn wait_for_change(
+    leadership: &mut Leadership,
+    has_leader: bool,
+    tries: u32,
+    give_up: Instant,
+) {
+    let pause = async {
+        if has_leader { pause(tries).await } else { tokio::time::sleep_until(give_up).await }
+    };
+    tokio::select! {
+        () = pause => {}
+        // If the sender was dropped, Raft has stopped. The delay prevents this loop from spinning.
+        Ok(()) = leadership.changed() => {}
+    }
+}

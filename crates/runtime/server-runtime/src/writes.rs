@@ -1,0 +1,91 @@
+//! Writes on the leader: validates them, proposes their commands, and converts the outcomes.
+
+use std::sync::PoisonError;
+
+use model::Token;
+use server::acl::rows;
+use server::endpoint::{self, Prepared};
+use server::request::{Consistency, Response, Write};
+use state::{Outcome, View};
+
+use crate::metrics;
+use crate::server::{Attempt, Server};
+
+impl Server {
+    /// Returns the commands for the coordinates received since the last call.
+    pub fn take_coordinates(&self) -> Vec<state::Command> {
+        self.coordinates
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take(&self.raft.reader().load())
+    }
+
+    pub(super) async fn try_write(&self, token: &Token, write: &Write) -> Attempt {
+        // The decision is based on this state. Relevant conditions are checked again when the
+        // command is applied.
+        if let Write::Acl(write) = write {
+            return Box::pin(self.try_acl_write(token, write)).await;
+        }
+        if let Err(error) = self.authority.check_write(write) {
+            return Attempt::Done(Err(error));
+        }
+        if let Some(change) = self.vault_change(write) {
+            let changed = Box::pin(self.change_vault(token, write, change)).await;
+            return changed.map_or_else(Attempt::from, |response| Attempt::Done(Ok(response)));
+        }
+        // A new leader must know all tokens and revocations before it checks one.
+        if self.guard.settings().enabled
+            && !self.raft.is_ready_to_read(Consistency::Default)
+            && let Err(error) = Box::pin(self.raft.ready_to_read(Consistency::Default)).await
+        {
+            return error.into();
+        }
+        let context = self.sessions.write_context(&self.datacenter);
+        let prepare = |view: &View| {
+            let caller = self.resolve(view, token)?;
+            endpoint::prepare_write(view, &caller, write, &context)
+                .map(|prepared| (caller, prepared))
+        };
+        let prepared = prepare(&self.raft.reader().load());
+        let (caller, command) = match prepared {
+            Ok((caller, Prepared::Propose(command))) => (caller, command),
+            Ok((_, Prepared::Respond(response))) => return self.handle_on_leader(response).await,
+            Err(error) => return Attempt::Done(Err(error)),
+        };
+        if let Write::Coordinate(coordinate) = write {
+            // Validated like any write, but proposed later in a batch with those of other nodes.
+            self.coordinates
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(coordinate.clone());
+            return Attempt::Done(Ok(Response::Written(true)));
+        }
+        let started = std::time::Instant::now();
+        let proposed = self.raft.propose(command.into()).await;
+        metrics::written(write, started);
+        match proposed {
+            Ok(Outcome::Outdated) => Attempt::Retry,
+            Ok(outcome) => {
+                let mut finished = endpoint::finish_write(outcome);
+                if let Ok(Response::Txn(reply)) = &mut finished {
+                    rows::retain_visible_results(&caller, reply);
+                }
+                if let (Ok(_), Write::SessionCreate(session), Some(term)) =
+                    (&finished, write, self.leading_term())
+                {
+                    self.sessions.renew(term, session);
+                }
+                Attempt::Done(finished)
+            }
+            Err(propose_error) => propose_error.into(),
+        }
+    }
+
+    /// Returns a response without a proposal. It is only valid if this server is still the leader.
+    async fn handle_on_leader(&self, response: Response) -> Attempt {
+        match self.raft.ready_to_read(Consistency::Default).await {
+            Ok(()) => Attempt::Done(Ok(response)),
+            Err(error) => error.into(),
+        }
+    }
+}
