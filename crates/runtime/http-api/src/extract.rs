@@ -22,8 +22,8 @@ use super::HttpState;
 use super::accept::preferred;
 use super::budgets::{Allowance, require_authentication};
 use super::decode::{DecodeError, is_default_tenancy};
+use super::forwarding::Forwarding;
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
-use super::migration::Forwarding;
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
 

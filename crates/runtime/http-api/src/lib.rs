@@ -14,6 +14,7 @@ mod autopilot;
 mod budgets;
 mod cached;
 mod catalog;
+mod forwarding;
 
 pub mod control;
 mod coordinate;

@@ -3,8 +3,6 @@
 //! An agent does not know the phase. It handles each request as usual, and forwards it if the
 //! leader says that Consul owns the data.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
@@ -12,7 +10,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use migration::limits::{SWITCH_PAUSE_DEFAULT, SWITCH_PAUSE_MAX};
 use model::{Json, format_duration, parse_duration};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest, is_forwarded};
-use server::request::{Action, Cluster, Consistency, RequestError, Response};
+use server::request::{Action, Cluster, Consistency, Response};
 
 use super::extract::{Call, unexpected};
 use super::reply::{Failure, HttpResult, Reply};
@@ -36,28 +34,6 @@ const OWN_PARAMETERS: &[&str] = &[
 
 /// Endpoints of Concord that Consul lacks.
 const OWN_ENDPOINTS: &[&str] = &["/v1/acl/explain", "/v1/health/services"];
-
-/// Part of a [`Call`] that is needed to forward it.
-#[derive(Default)]
-pub struct Forwarding {
-    /// Pattern of the route.
-    route: &'static str,
-    /// True if the leader has left the request to Consul.
-    is_needed: AtomicBool,
-    /// Body, once it is read.
-    pub(crate) body: Bytes,
-}
-
-impl Forwarding {
-    pub(crate) fn new(route: &'static str) -> Self {
-        Self { route, ..Self::default() }
-    }
-
-    /// Takes note of the error of a request to the servers.
-    pub(crate) fn observe(&self, error: &RequestError) {
-        self.is_needed.fetch_or(error.is_for_source, Ordering::Relaxed);
-    }
-}
 
 impl Call<'_> {
     fn can_forward(&self) -> bool {

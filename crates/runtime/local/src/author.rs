@@ -6,7 +6,8 @@ use server::acl::objects::{self, NodeContents, Object, WriteSet};
 
 use crate::build::BuiltCheck;
 use crate::error::LocalError;
-use crate::registry::{Registry, Source};
+use crate::registry::Registry;
+use crate::spec::Source;
 
 /// Origin and permissions of a change.
 #[derive(Clone, Debug)]

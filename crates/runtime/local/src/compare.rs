@@ -426,8 +426,9 @@ mod tests {
     use model::Status;
 
     use super::super::build::{build_service, build_service_checks};
-    use super::super::registry::{OutputDelay, Source};
+    use super::super::registry::OutputDelay;
     use super::super::spec::ServiceSpec;
+    use super::super::spec::Source;
     use super::*;
 
     fn node() -> Node {

@@ -17,9 +17,9 @@ use super::agent::{LocalAgent, LocalSettings, ServerCall};
 use super::author::Author;
 use super::build::BuiltCheck;
 use super::error::LocalError;
-use super::registry::{OutputDelay, Registry, Source};
+use super::registry::{OutputDelay, Registry};
 use super::sidecar::sidecar_id;
-use super::spec::{ServiceSpec, StandaloneCheckSpec};
+use super::spec::{ServiceSpec, Source, StandaloneCheckSpec};
 use super::store::{Store, StoreError, StoredCheck, StoredService};
 
 /// Reason why the registrations cannot be loaded.

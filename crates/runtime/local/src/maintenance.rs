@@ -5,7 +5,7 @@ use std::time::Instant;
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Token};
 
 use super::error::LocalError;
-use super::registry::Source;
+use super::spec::Source;
 use super::store::StoredCheck;
 use super::{Author, LocalAgent, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 

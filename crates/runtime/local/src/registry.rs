@@ -9,22 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Status, Token};
-use serde::{Deserialize, Serialize};
 
 use super::build::BuiltCheck;
 use super::expose::Exposed;
-use super::spec::CheckSpec;
-
-/// Origin of a registration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Source {
-    /// Configuration file, or the agent itself.
-    #[default]
-    Local,
-    /// HTTP API.
-    Remote,
-}
+use super::spec::{CheckSpec, Source};
 
 /// Registered service.
 #[derive(Clone, Debug)]

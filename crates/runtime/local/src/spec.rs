@@ -282,6 +282,17 @@ impl CheckSpec {
     }
 }
 
+/// Origin of a registration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Source {
+    /// Configuration file, or the agent itself.
+    #[default]
+    Local,
+    /// HTTP API.
+    Remote,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

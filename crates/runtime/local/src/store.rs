@@ -24,8 +24,7 @@ pub use stored_file::FileError as StoreError;
 use stored_file::{CORRUPT, IfMissing, TEMPORARY, create_private, with_suffix};
 
 use super::limits::STORED_FILE_BYTES_MAX;
-use super::registry::Source;
-use super::spec::CheckSpec;
+use super::spec::{CheckSpec, Source};
 
 /// Fields that Consul 1.8 lacks, and that responses contain even without a value.
 const NEWER_FIELDS: &[&str] =

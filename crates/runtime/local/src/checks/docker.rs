@@ -16,7 +16,7 @@ use model::{Json, Status};
 use serde_json::json;
 use tokio::net::UnixStream;
 
-use super::Outcome;
+use super::outcome::Outcome;
 use super::output::Tail;
 use super::script::status_of;
 

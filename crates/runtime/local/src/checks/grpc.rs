@@ -8,7 +8,7 @@ use model::Status;
 use prost::Message;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Outcome;
+use super::outcome::Outcome;
 use crate::GrpcProbe;
 
 /// Maximum size of a response in bytes. Valid responses have four.

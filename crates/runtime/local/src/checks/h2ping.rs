@@ -4,7 +4,7 @@ use client::dial::{CheckTls, split};
 use model::Status;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Outcome;
+use super::outcome::Outcome;
 use crate::H2Probe;
 
 /// Connects and sends one ping.

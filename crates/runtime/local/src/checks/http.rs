@@ -23,7 +23,7 @@ use model::Status;
 use tokio::time::{Instant, timeout_at};
 use url::{Position, Url};
 
-use super::Outcome;
+use super::outcome::Outcome;
 use super::output::Tail;
 use crate::HttpProbe;
 use crate::limits::BODY_BYTES_READ_MAX;

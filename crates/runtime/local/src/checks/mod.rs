@@ -7,6 +7,7 @@ mod grpc;
 mod h2ping;
 mod http;
 mod os_service;
+mod outcome;
 pub mod output;
 mod script;
 mod tcp;
@@ -24,16 +25,8 @@ use tokio::sync::Semaphore;
 use crate::Action;
 use crate::limits::{CONCURRENT_PROBES_MAX, CONCURRENT_PROGRAMS_MAX};
 pub use http::run as http_request;
+pub use outcome::Outcome;
 pub use output::Tail;
-
-/// Result of one run of a check.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcome {
-    /// Check status.
-    pub status: Status,
-    /// Output to display.
-    pub output: String,
-}
 
 /// Context shared by all runs of checks.
 pub struct CheckContext {

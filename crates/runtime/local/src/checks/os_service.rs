@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Status;
 
-use super::Outcome;
+use super::outcome::Outcome;
 use super::script::execute;
 
 /// Maximum size of the output in bytes. Normally it is one word.

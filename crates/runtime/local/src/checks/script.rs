@@ -17,7 +17,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
-use super::Outcome;
+use super::outcome::Outcome;
 use super::output::Tail;
 use crate::limits::SCRIPT_LINGER;
 

@@ -3,7 +3,7 @@
 use client::dial::{CheckTls, TlsChoice, split};
 use model::Status;
 
-use super::Outcome;
+use super::outcome::Outcome;
 
 /// Connects and closes the connection.
 pub async fn run(address: &str, choice: Option<&TlsChoice>, tls: &CheckTls) -> Outcome {

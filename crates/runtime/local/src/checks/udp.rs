@@ -8,7 +8,7 @@ use client::os_error_text;
 use model::Status;
 use tokio::net::UdpSocket;
 
-use super::Outcome;
+use super::outcome::Outcome;
 use crate::limits::UDP_SILENCE;
 
 /// Sends one datagram and waits briefly for a rejection.

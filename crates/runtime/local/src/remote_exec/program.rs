@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use base64::Engine as _;
 use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -105,8 +104,7 @@ struct ScriptFile(PathBuf);
 
 impl ScriptFile {
     fn write(base64: &str) -> io::Result<Self> {
-        let bytes =
-            base64::engine::general_purpose::STANDARD.decode(base64).map_err(io::Error::other)?;
+        let bytes = model::decode_base64(base64).map_err(io::Error::other)?;
         let path = std::env::temp_dir().join(format!("rexec{}", uuid::Uuid::new_v4().simple()));
         let mut file =
             std::fs::File::options().write(true).create_new(true).mode(0o700).open(&path)?;
@@ -203,8 +201,7 @@ mod tests {
 
     #[tokio::test]
     async fn lines_words_and_scripts_are_run() {
-        let script =
-            base64::engine::general_purpose::STANDARD.encode("#!/bin/sh\necho script\nexit 4\n");
+        let script = model::encode_base64(b"#!/bin/sh\necho script\nexit 4\n");
         for (json, printed, code) in [
             ("{\"Command\": \"echo a; echo b >&2; exit 3\"}".to_owned(), "a\nb\n".to_owned(), 3),
             (

@@ -10,7 +10,7 @@ use model::{Json, hex};
 use serde_json::json;
 
 use super::aws_credentials::{credentials, instance_metadata};
-use super::{Cloud, PAGES_MAX, Response, items, metadata, owned, send};
+use super::cloud::{Cloud, PAGES_MAX, Response, items, metadata, owned, send};
 
 /// Maximum number of tasks in one `DescribeTasks` request.
 const TASKS_PER_REQUEST: usize = 100;

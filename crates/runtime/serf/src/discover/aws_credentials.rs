@@ -5,7 +5,7 @@ use client::aws_role::{Role, of_json};
 use client::aws_signature::Credentials;
 use client::fetch::Sent;
 
-use super::{Cloud, Response, metadata};
+use super::cloud::{Cloud, Response, metadata};
 
 /// Metadata path of the instance roles.
 const ROLES: &str = "meta-data/iam/security-credentials/";

@@ -3,7 +3,7 @@
 use client::fetch::{Sent, encoded, form};
 use model::Json;
 
-use super::{Cloud, items, metadata, owned, pages, send};
+use super::cloud::{Cloud, items, metadata, owned, pages, send};
 
 const API: &str = "https://management.azure.com";
 const API_VERSION: &str = "2015-06-15";

@@ -11,7 +11,7 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::json;
 
-use super::{Cloud, has_tag, items, metadata, owned, pages, send};
+use super::cloud::{Cloud, has_tag, items, metadata, owned, pages, send};
 
 const SCOPE: &str = "https://www.googleapis.com/auth/compute";
 const TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
@@ -64,7 +64,7 @@ async fn all_pages(url: &str, headers: &[(&'static str, &str)]) -> Result<Vec<Js
 }
 
 /// Returns metadata of the instance that this agent runs on.
-async fn of_instance(cloud: &Cloud<'_>, path: &str) -> Result<super::Response, String> {
+async fn of_instance(cloud: &Cloud<'_>, path: &str) -> Result<super::cloud::Response, String> {
     let host = cloud.variable("GCE_METADATA_HOST").unwrap_or_else(|| "169.254.169.254".to_owned());
     let url = format!("http://{host}/computeMetadata/v1/{path}");
     metadata(&url, &[("metadata-flavor", "Google")], Sent::Nothing).await

@@ -5,7 +5,7 @@ use client::fetch::{Authorities, Sent, form};
 use model::Json;
 use serde_json::json;
 
-use super::{Cloud, Response, metadata, owned, send_to};
+use super::cloud::{Cloud, Response, metadata, owned, send_to};
 
 const METADATA_URL: &str = "http://169.254.169.254/openstack/latest/meta_data.json";
 

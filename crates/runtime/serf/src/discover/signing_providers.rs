@@ -10,7 +10,7 @@ use model::{Json, hex};
 use ring::hmac;
 use serde_json::json;
 
-use super::{Cloud, PAGES_MAX, items, owned, pages, send};
+use super::cloud::{Cloud, PAGES_MAX, items, owned, pages, send};
 
 /// Number of instances per page, the maximum of both APIs.
 const PER_PAGE: usize = 100;

@@ -3,7 +3,7 @@
 use client::fetch::{Sent, encoded};
 use model::Json;
 
-use super::{Cloud, has_tag, items, owned, pages, send};
+use super::cloud::{Cloud, has_tag, items, owned, pages, send};
 
 fn bearer(token: &str) -> String {
     format!("Bearer {token}")

@@ -9,7 +9,8 @@ use model::{Node, Status};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::{Outcome, http, script, tcp};
+use super::outcome::Outcome;
+use super::{http, script, tcp};
 use crate::author::anyone;
 use crate::{HttpProbe, LocalAgent, LocalSettings, ServiceSpec};
 

@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use client::dial::dial_http;
 use client::http1::send_once;
@@ -197,8 +195,7 @@ fn of_file(path: &Path) -> Result<Api, String> {
     // The value is either inline (`...-data`) or the path of a file.
     let bytes = |section: &Json, name: &str| -> Result<Option<Vec<u8>>, String> {
         if let Some(data) = section[format!("{name}-data")].as_str() {
-            return STANDARD
-                .decode(data)
+            return model::decode_base64(data)
                 .map(Some)
                 .map_err(|_| wrong(&format!("{name}-data is not base64")));
         }
