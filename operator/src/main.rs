@@ -26,7 +26,8 @@ use operator::process::shutdown;
 use operator::resources::ResourceContext;
 use operator_access::{Trust, authors, rules, trust};
 use operator_api::crds;
-use operator_api::names::{MANAGER, USER};
+use operator_api::names::MANAGER;
+use operator_api::objects::USER;
 use serde::Serialize;
 
 /// Timeout for the API server to serve a new definition.

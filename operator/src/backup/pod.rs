@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use operator_api::backup::{Bucket, Store, Volume};
-use operator_api::names::{MANAGER, USER};
+use operator_api::names::MANAGER;
 use operator_api::objects::{
-    self, empty_dir, env, labels, metadata, mount, non_root_pod, some, to_json, unprivileged,
+    self, USER, empty_dir, env, labels, metadata, mount, non_root_pod, some, to_json, unprivileged,
 };
 use operator_api::{ClusterRef, PodTemplate, Quantity, Resources, SecretKey};
 use serde_json::Value;

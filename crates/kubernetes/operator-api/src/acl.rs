@@ -5,7 +5,8 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
+use crate::validation::rules;
+use crate::{ClusterRef, DeclaredStatus, SyncOptions};
 
 /// The rule that keeps a name as it was.
 pub(crate) const SAME_NAME: &str =

@@ -4,7 +4,8 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterRef, Condition, PodTemplate, Resources, rules};
+use crate::validation::rules;
+use crate::{ClusterRef, Condition, PodTemplate, Resources};
 
 /// Maximum length of the names of these objects, because pod names contain them.
 pub const NAME_LENGTH_MAX: usize = 52;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Amount, ExtraConfig, PodTemplate, Resources, Toleration, rules};
+use super::validation::rules;
+use super::{Amount, ExtraConfig, PodTemplate, Resources, Toleration};
 
 /// Client agents, one per node.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]

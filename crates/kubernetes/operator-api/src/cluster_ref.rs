@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::rules;
+use crate::validation::rules;
 
 /// Port of the HTTP API.
 pub const PORT_HTTP: u16 = 8500;

@@ -7,7 +7,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{DeclaredStatus, SharedClusterRef, SyncOptions, rules};
+use crate::validation::rules;
+use crate::{DeclaredStatus, SharedClusterRef, SyncOptions};
 
 /// Config entry.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]

@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Condition, SecretKey, rules};
+use crate::validation::rules;
+use crate::{Condition, SecretKey};
 
 /// Options for the synchronization of an object with Consul.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::rules;
+use crate::validation::rules;
 
 /// Connection with other datacenters. The primary datacenter owns the gossip key, the certificate
 /// authority and the ACLs.

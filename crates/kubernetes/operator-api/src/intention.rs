@@ -5,7 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{DeclaredStatus, SharedClusterRef, SyncOptions, rules};
+use crate::validation::rules;
+use crate::{DeclaredStatus, SharedClusterRef, SyncOptions};
 
 /// Intention between two services.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]

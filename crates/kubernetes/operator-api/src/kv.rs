@@ -5,7 +5,8 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterRef, DeclaredStatus, SyncOptions, ValueFrom, rules};
+use crate::validation::rules;
+use crate::{ClusterRef, DeclaredStatus, SyncOptions, ValueFrom};
 
 /// Key in the key-value store.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]

@@ -32,6 +32,7 @@ pub mod security;
 pub mod server;
 pub mod services;
 pub mod status;
+mod validation;
 
 use std::collections::BTreeMap;
 
@@ -64,6 +65,7 @@ pub use security::{Acl, AclPolicy, Anonymous, Gossip, HttpMode, Tls, TlsMode};
 pub use server::{OnScaleDown, Server, Spread, Storage};
 pub use services::{ServiceType, Services};
 pub use status::{Condition, ConsulClusterStatus, DatacenterStatus, Operation, ServerStatus};
+pub use validation::rules;
 
 /// Field manager of all objects that the operator applies, and their label
 /// `app.kubernetes.io/managed-by`.
@@ -248,15 +250,6 @@ impl LogLevel {
             Self::Error => "ERR",
         }
     }
-}
-
-/// Validation rules of a schema, from expressions and messages. `self` is the object that the
-/// schema describes.
-pub fn rules(rules: &[(&str, &str)]) -> serde_json::Value {
-    rules
-        .iter()
-        .map(|(rule, message)| serde_json::json!({"rule": rule, "message": message}))
-        .collect()
 }
 
 impl Default for ConsulClusterSpec {

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::SAME_NAME;
 use crate::config_entry::Fields;
-use crate::{ClusterRef, DeclaredStatus, SyncOptions, ValueFrom, rules};
+use crate::validation::rules;
+use crate::{ClusterRef, DeclaredStatus, SyncOptions, ValueFrom};
 
 /// Auth method.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]

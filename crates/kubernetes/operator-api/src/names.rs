@@ -25,9 +25,6 @@ pub const PORT_GRPC: u16 = 8502;
 pub const PORT_RPC: u16 = 8300;
 /// Port for gossip between agents of a datacenter.
 pub const PORT_SERF_LAN: u16 = 8301;
-/// User and group ID of the agents, as in the image.
-pub const USER: i64 = 65532;
-
 /// Names derived from a cluster's name.
 #[derive(Clone, Debug)]
 pub struct Names {

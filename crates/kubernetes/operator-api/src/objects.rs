@@ -12,7 +12,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::names::USER;
+/// User and group ID of the agents, as in the image.
+pub const USER: i64 = 65532;
 
 /// Labels or annotations.
 pub type Labels = BTreeMap<String, String>;

@@ -4,7 +4,8 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterRef, Condition, rules};
+use crate::validation::rules;
+use crate::{ClusterRef, Condition};
 
 /// One-time operation on a cluster.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]

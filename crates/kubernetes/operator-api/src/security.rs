@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::duration::Span;
-use super::rules;
+use super::validation::rules;
 
 /// Gossip encryption.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]

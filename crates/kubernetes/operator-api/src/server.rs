@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ExtraConfig, PodTemplate, Resources, rules};
+use super::validation::rules;
+use super::{ExtraConfig, PodTemplate, Resources};
 
 /// Servers.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]

@@ -10,10 +10,9 @@ use kube::ResourceExt as _;
 use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
 use kubernetes_catalog::identity::requested;
 use kubernetes_catalog::pods::{NODE, proxy_id};
-use operator_api::names::USER;
 use operator_api::objects::{
-    default_seccomp, empty_dir, env, env_from_field, http_probe, mount, read_only_mount, some,
-    strings, to_json, unprivileged, volume,
+    USER, default_seccomp, empty_dir, env, env_from_field, http_probe, mount, read_only_mount,
+    some, strings, to_json, unprivileged, volume,
 };
 use operator_api::{Quantity, Resources};
 use serde_json::{Value as Json, json};

@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::{
     WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, USER};
+use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN};
 use operator_api::objects::{
-    container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount, named_port,
-    non_root_pod, read_only_mount, root_with, selector, some, strings, unless_empty, unprivileged,
-    volume,
+    USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
+    named_port, non_root_pod, read_only_mount, root_with, selector, some, strings, unless_empty,
+    unprivileged, volume,
 };
 use operator_api::{
     ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, Resources, Server,
