@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
+use super::cluster::Cluster;
 use super::images::COREDNS;
 use super::layout::{Layout, Node, Purpose};
-use super::{Cluster, wait_until};
+use super::wait::wait_until;
 use crate::shell::{run, run_with_input};
 use crate::tools;
 

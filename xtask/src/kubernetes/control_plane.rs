@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::Cluster;
+use super::cluster::Cluster;
 use super::layout::Family;
-use super::wait_until;
+use super::wait::wait_until;
 use crate::shell::run;
 
 const API_READY_MAX: Duration = Duration::from_secs(90);

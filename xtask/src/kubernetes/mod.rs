@@ -6,6 +6,7 @@
 //! certificates are valid for a month, and the cluster's network has no access to the outside.
 
 mod addons;
+mod cluster;
 pub mod components;
 mod control_plane;
 pub mod images;
@@ -17,34 +18,26 @@ mod packages;
 mod pki;
 pub mod stage;
 mod stop;
+mod wait;
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
 use self::layout::{Layout, NODES, Node, Purpose};
 use crate::progress::step;
-use crate::shell::{command, run, spawn_detached};
+use crate::shell::run;
 use crate::{parallel, tools};
 
-pub use self::network::enter;
+pub use self::cluster::Cluster;
 pub use self::stop::stop;
+pub use self::wait::wait_until;
 
 const NODES_READY_MAX: Duration = Duration::from_secs(120);
 /// Lines of each kubelet's log in an error.
 const EXPLAINED_LINES: usize = 5;
-const POLL: Duration = Duration::from_millis(100);
-
-/// A running test cluster.
-#[derive(Debug, Clone)]
-pub struct Cluster {
-    /// Paths and names of the cluster.
-    pub layout: Layout,
-}
-
 impl Cluster {
     /// Starts the cluster of `cargo xtask up`, or returns the running one.
     pub fn up() -> Result<Self> {
@@ -124,11 +117,6 @@ impl Cluster {
         text
     }
 
-    /// Returns a kubectl command with administrator permissions, in the cluster's network.
-    pub fn kubectl(&self) -> Command {
-        command(self.layout.kubectl(), [] as [&str; 0])
-    }
-
     /// Imports an image archive on every node.
     pub fn load_image(&self, archive: &Path) -> Result<()> {
         for_each_node(self, |node| nodes::load(node, archive))
@@ -137,42 +125,6 @@ impl Cluster {
     /// Gives an imported image another name on every node.
     pub fn tag_image(&self, from: &str, to: &str) -> Result<()> {
         for_each_node(self, |node| nodes::tag(node, from, to))
-    }
-
-    /// Returns the node with the control plane.
-    fn first(&self) -> Node {
-        self.layout.nodes().remove(0)
-    }
-
-    /// Starts a component on a node.
-    fn start(
-        &self,
-        node: &Node,
-        name: &str,
-        component: &str,
-        args: impl FnOnce(&mut Command),
-    ) -> Result<()> {
-        self.start_program(node, name, &components::program(&self.layout.cache, component), args)
-    }
-
-    /// Starts a program on a node and records its process ID for `down`.
-    fn start_program(
-        &self,
-        node: &Node,
-        name: &str,
-        program: &Path,
-        args: impl FnOnce(&mut Command),
-    ) -> Result<()> {
-        let mut command = enter(&node.namespace(), "nsenter");
-        command
-            .arg(format!("--mount={}", mounts::namespace(node).display()))
-            .arg("--")
-            .arg(program);
-        args(&mut command);
-        let log = self.layout.log();
-        let pid = spawn_detached(&mut command, &log.join(format!("{name}.log")))?;
-        std::fs::write(log.join(format!("{name}.pid")), pid.to_string())?;
-        Ok(())
     }
 
     fn write_scripts(&self) -> Result<()> {
@@ -212,29 +164,6 @@ fn control_plane_and_containerd(cluster: &Cluster) -> Result<()> {
 
 fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
     parallel::for_each(NODES, cluster.layout.nodes().iter(), work)
-}
-
-/// Repeats a check until it returns true. Errors count as false; the last one is reported after the
-/// timeout.
-pub fn wait_until(
-    what: &str,
-    at_most: Duration,
-    mut check: impl FnMut() -> Result<bool>,
-) -> Result<()> {
-    let start = Instant::now();
-    loop {
-        let response = check();
-        if matches!(response, Ok(true)) {
-            return Ok(());
-        }
-        if start.elapsed() > at_most {
-            let reason =
-                response.err().unwrap_or_else(|| anyhow::anyhow!("the condition is still false"));
-            return Err(reason)
-                .with_context(|| format!("{what}: not ready after {} s", at_most.as_secs()));
-        }
-        std::thread::sleep(POLL);
-    }
 }
 
 /// Returns the path of a Kubernetes component. Builds it if it is not cached.

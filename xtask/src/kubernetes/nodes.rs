@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use super::cluster::Cluster;
 use super::components::program;
 use super::images::{self, BUSYBOX, COREDNS, PAUSE};
 use super::layout::{Family, Layout, Node};
-use super::{Cluster, mounts, wait_until};
+use super::mounts;
+use super::wait::wait_until;
 use crate::shell::{command, run};
 
 const CONTAINERD_READY_MAX: Duration = Duration::from_secs(30);

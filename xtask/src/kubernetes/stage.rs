@@ -7,8 +7,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::cluster::Cluster;
 use super::layout::{Layout, Purpose};
-use super::{Cluster, component, images, stop};
+use super::{component, images, stop};
 use crate::stage::{self, Log};
 use crate::tools;
 use crate::{image, mesh};

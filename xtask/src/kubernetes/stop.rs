@@ -9,7 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::layout::{Layout, Node};
-use super::{nodes, wait_until};
+use super::nodes;
+use super::wait::wait_until;
 use crate::shell::{command, run};
 
 /// Directory in which the operator lets client agents store their data on the nodes.

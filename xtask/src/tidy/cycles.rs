@@ -1,5 +1,5 @@
 //! Check of the imports between modules of a crate: files in different directories must not depend
-//! on each other in a cycle.
+//! on each other in a cycle, and no cycle may have more than three files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use syn::visit::{self, Visit};
 use syn::{Attribute, Item, UseTree};
 
-use super::Violation;
+use super::violation::Violation;
 use crate::tools;
 
 /// Path of a module, relative to the root of its crate.
@@ -19,6 +19,9 @@ const CRATES: &[&str] = &["agent", "operator", "xtask"];
 
 /// Maximum number of re-exports that are followed for one import.
 const REEXPORTS_MAX: usize = 8;
+
+/// Maximum number of files that may depend on each other.
+const CYCLE_FILES_MAX: usize = 3;
 
 pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
@@ -33,7 +36,8 @@ pub(super) fn check() -> Result<Vec<Violation>> {
         violations.extend(
             cycles(&modules)
                 .into_iter()
-                .map(|cycle| format!("{rendered}: {cycle}; move what both need below them")),
+                .chain(large_cycles(&modules))
+                .map(|cycle| format!("{rendered}: {cycle}; move what they share below them")),
         );
     }
     Ok(violations)
@@ -44,6 +48,8 @@ pub(super) fn check() -> Result<Vec<Violation>> {
 struct Imports {
     module: Module,
     used: Vec<Module>,
+    /// Other paths. They may start with a child module or with a re-exported name.
+    relative: Vec<Module>,
     /// Re-exported names and their origins.
     reexports: BTreeMap<String, Module>,
 }
@@ -66,6 +72,13 @@ impl Imports {
         }
         base.extend_from_slice(rest);
         Some(base)
+    }
+
+    fn add_path(&mut self, path: &[String]) {
+        match self.resolve(path) {
+            Some(resolved) => self.used.push(resolved),
+            None => self.relative.push(path.to_vec()),
+        }
     }
 
     fn add_use(&mut self, tree: &UseTree, before: &[String], is_public: bool) {
@@ -92,14 +105,14 @@ impl Imports {
         if name != "self" {
             path.push(name.to_owned());
         }
-        let resolved = self.resolve(&path);
         if is_public {
+            let resolved = self.resolve(&path);
             // The path starts with a child module.
             let target =
                 resolved.unwrap_or_else(|| self.module.iter().cloned().chain(path).collect());
             self.reexports.insert(rendered.to_owned(), target);
         } else {
-            self.used.extend(resolved);
+            self.add_path(&path);
         }
     }
 }
@@ -129,11 +142,22 @@ impl<'ast> Visit<'ast> for Imports {
     fn visit_path(&mut self, path: &'ast syn::Path) {
         let parts: Vec<String> =
             path.segments.iter().map(|segment| segment.ident.to_string()).collect();
-        if parts.len() > 1 {
-            self.used.extend(self.resolve(&parts));
+        // A single name in lower case is usually a variable.
+        if parts.len() > 1 || parts.iter().any(|name| name.starts_with(char::is_uppercase)) {
+            self.add_path(&parts);
         }
         visit::visit_path(self, path);
     }
+
+    fn visit_expr_call(&mut self, call: &'ast syn::ExprCall) {
+        if let syn::Expr::Path(function) = &*call.func {
+            self.relative.extend(function.path.get_ident().map(|name| vec![name.to_string()]));
+        }
+        visit::visit_expr_call(self, call);
+    }
+
+    // The path in `pub(in crate::a)` is not an import.
+    fn visit_visibility(&mut self, _: &'ast syn::Visibility) {}
 }
 
 /// Reads the modules in a directory, except tests.
@@ -187,19 +211,13 @@ fn cycles(modules: &BTreeMap<Module, Imports>) -> BTreeSet<String> {
         .collect();
     let mut found = BTreeSet::new();
     for start in modules.keys().filter(|module| !module.is_empty()) {
-        let mut reached = BTreeSet::new();
-        let mut next: Vec<&Module> = edges[start].iter().collect();
-        while let Some(module) = next.pop() {
-            if reached.insert(module) {
-                next.extend(&edges[module]);
-            }
-        }
+        let reached = reachable(&edges, start);
         // Each cycle is found from all of its modules, but only reported for the first one by name.
         for other in reached
             .iter()
             .filter(|other| dir(modules, other) != dir(modules, start) && start < *other)
         {
-            if edges.get(*other).is_some_and(|_| reaches(&edges, other, start)) {
+            if reachable(&edges, other).contains(start) {
                 found.insert(format!(
                     "{} and {} depend on each other",
                     start.join("::"),
@@ -211,17 +229,55 @@ fn cycles(modules: &BTreeMap<Module, Imports>) -> BTreeSet<String> {
     found
 }
 
-fn reaches(edges: &BTreeMap<&Module, BTreeSet<Module>>, from: &Module, to: &Module) -> bool {
+/// Returns one message for each group of more than [`CYCLE_FILES_MAX`] files that all depend on
+/// each other. The root of the crate, imports from child modules and uses of re-exported names
+/// count too.
+fn large_cycles(modules: &BTreeMap<Module, Imports>) -> BTreeSet<String> {
+    let edges: BTreeMap<&Module, BTreeSet<Module>> = modules
+        .iter()
+        .map(|(module, imports)| {
+            let absolute = |path: &[String]| [module.as_slice(), path].concat();
+            let is_own = |path: &&Module| {
+                imports.reexports.contains_key(&path[0])
+                    || path.len() > 1 && modules.contains_key(&absolute(&path[..1]))
+            };
+            let relative = imports.relative.iter().filter(is_own).map(|path| absolute(path));
+            let paths = imports.used.iter().cloned().chain(relative);
+            (module, paths.filter_map(|path| owner(modules, &path)).collect())
+        })
+        .collect();
+    let reached: BTreeMap<&Module, BTreeSet<&Module>> =
+        modules.keys().map(|module| (module, reachable(&edges, module))).collect();
+    let name = |module: &&Module| match module.as_slice() {
+        [] => "crate".to_owned(),
+        parts => parts.join("::"),
+    };
+    let mut found = BTreeSet::new();
+    for (module, others) in &reached {
+        let cycle: Vec<String> =
+            others.iter().filter(|other| reached[*other].contains(module)).map(name).collect();
+        if cycle.len() > CYCLE_FILES_MAX {
+            found.insert(format!(
+                "{} depend on each other, the limit is {CYCLE_FILES_MAX} files",
+                cycle.join(", ")
+            ));
+        }
+    }
+    found
+}
+
+/// Returns a module and all modules that it depends on, directly or through others.
+fn reachable<'m>(
+    edges: &'m BTreeMap<&Module, BTreeSet<Module>>,
+    from: &'m Module,
+) -> BTreeSet<&'m Module> {
     let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
     while let Some(module) = next.pop() {
-        if module == to {
-            return true;
-        }
         if seen.insert(module) {
             next.extend(&edges[module]);
         }
     }
-    false
+    seen
 }
 
 /// Returns the top-level directory of a module. A file `x.rs` belongs to the directory `x` if it
@@ -264,5 +320,26 @@ mod tests {
         files[2].1 = "use super::Other;";
         files[3].1 = "use crate::http::Other;";
         assert!(cycles(&crate_of(&files)).contains(text), "{:?}", cycles(&crate_of(&files)));
+    }
+
+    #[test]
+    fn cycles_of_more_than_three_files_are_found() {
+        let mut files = vec![
+            ("", "pub use c::C; pub struct Shared; fn run() { a::run(); serde::skip(); }"),
+            ("a", "use crate::b::{self, B};"),
+            ("b", "use crate::Shared; pub(in crate::c) struct B;"),
+            ("c", "use crate::Shared; pub struct C;"),
+        ];
+        assert_eq!(large_cycles(&crate_of(&files)), BTreeSet::new());
+        let text = "crate, a, b, c depend on each other, the limit is 3 files";
+        for import in ["use crate::c::{self};", "use super::C;"] {
+            files[2].1 = import;
+            assert_eq!(large_cycles(&crate_of(&files)), [text.to_owned()].into(), "{import}");
+        }
+        files[2].1 = "use crate::Shared;";
+        files[0].1 = "pub use c::C; pub struct Shared(C); fn run() { a::run(); }";
+        assert_eq!(large_cycles(&crate_of(&files)), [text.to_owned()].into());
+        files[3].1 = "pub struct C; #[cfg(test)] mod tests { use crate::Shared; }";
+        assert_eq!(large_cycles(&crate_of(&files)), BTreeSet::new());
     }
 }

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::Violation;
+use super::violation::Violation;
 use crate::tools;
 
 /// Allowed dependencies between the project's crates. They only point to lower layers.

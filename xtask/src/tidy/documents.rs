@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::Violation;
+use super::violation::Violation;
 use crate::tools;
 
 /// Documents in which `code spans` that look like paths are checked.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::Violation;
+use super::violation::Violation;
 use crate::shell::{command, run};
 use crate::tools;
 

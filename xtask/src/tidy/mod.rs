@@ -7,11 +7,9 @@ mod documents;
 mod links;
 mod sizes;
 mod sources;
+mod violation;
 
 use anyhow::{Result, bail};
-
-/// Description of a violation: its location, the rule, and how to fix it.
-pub type Violation = String;
 
 /// Runs all checks.
 pub fn run() -> Result<()> {

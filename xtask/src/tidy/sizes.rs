@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::Violation;
+use super::violation::Violation;
 use crate::tools;
 
 /// Maximum number of lines in a crate, including unit tests.

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::Violation;
 use super::documents::phrases_in;
+use super::violation::Violation;
 use crate::tools;
 
 /// Maximum number of lines in a source file.

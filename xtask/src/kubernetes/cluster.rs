@@ -1,0 +1,61 @@
+//! Handle of a cluster, which runs programs on its nodes.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::layout::{Layout, Node};
+use super::network::enter;
+use super::{components, mounts};
+use crate::shell::{command, spawn_detached};
+
+/// A running test cluster.
+#[derive(Debug, Clone)]
+pub struct Cluster {
+    /// Paths and names of the cluster.
+    pub layout: Layout,
+}
+
+impl Cluster {
+    /// Returns a kubectl command with administrator permissions, in the cluster's network.
+    pub fn kubectl(&self) -> Command {
+        command(self.layout.kubectl(), [] as [&str; 0])
+    }
+
+    /// Returns the node with the control plane.
+    pub(super) fn first(&self) -> Node {
+        self.layout.nodes().remove(0)
+    }
+
+    /// Starts a component on a node.
+    pub(super) fn start(
+        &self,
+        node: &Node,
+        name: &str,
+        component: &str,
+        args: impl FnOnce(&mut Command),
+    ) -> Result<()> {
+        self.start_program(node, name, &components::program(&self.layout.cache, component), args)
+    }
+
+    /// Starts a program on a node and records its process ID for `down`.
+    pub(super) fn start_program(
+        &self,
+        node: &Node,
+        name: &str,
+        program: &Path,
+        args: impl FnOnce(&mut Command),
+    ) -> Result<()> {
+        let mut command = enter(&node.namespace(), "nsenter");
+        command
+            .arg(format!("--mount={}", mounts::namespace(node).display()))
+            .arg("--")
+            .arg(program);
+        args(&mut command);
+        let log = self.layout.log();
+        let pid = spawn_detached(&mut command, &log.join(format!("{name}.log")))?;
+        std::fs::write(log.join(format!("{name}.pid")), pid.to_string())?;
+        Ok(())
+    }
+}

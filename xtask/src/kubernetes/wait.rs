@@ -1,0 +1,30 @@
+//! Waiting for a condition, with a timeout.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// Repeats a check until it returns true. Errors count as false; the last one is reported after the
+/// timeout.
+pub fn wait_until(
+    what: &str,
+    at_most: Duration,
+    mut check: impl FnMut() -> Result<bool>,
+) -> Result<()> {
+    let start = Instant::now();
+    loop {
+        let response = check();
+        if matches!(response, Ok(true)) {
+            return Ok(());
+        }
+        if start.elapsed() > at_most {
+            let reason =
+                response.err().unwrap_or_else(|| anyhow::anyhow!("the condition is still false"));
+            return Err(reason)
+                .with_context(|| format!("{what}: not ready after {} s", at_most.as_secs()));
+        }
+        std::thread::sleep(POLL);
+    }
+}
