@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::{
     WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, USER};
+use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN};
 use operator_api::objects::{
-    container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount, named_port,
-    non_root_pod, read_only_mount, root_with, selector, some, strings, unless_empty, unprivileged,
-    volume,
+    USER, container_port, empty_dir, env_from_field, host_dir, http_probe, labels, mount,
+    named_port, non_root_pod, read_only_mount, root_with, selector, some, strings, unless_empty,
+    unprivileged, volume,
 };
 use operator_api::{
     ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, Resources, Server,
@@ -21,7 +21,7 @@ use operator_api::{
 use serde_json::Value;
 
 use super::config::{TLS_DIR, restart_hash};
-use super::{Defaults, Input};
+use super::input::{Defaults, Input};
 
 /// Data directory of an agent.
 const DATA_DIR: &str = "/consul/data";
