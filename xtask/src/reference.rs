@@ -182,6 +182,7 @@ fn rows(page: &mut String, path: &str, fields: &[Field], depth: usize) {
             FieldKind::Tenancy => ("only `default`", None),
             FieldKind::Bool => ("bool", None),
             FieldKind::Int => ("integer", None),
+            FieldKind::Weight => ("integer, 1 by default", None),
             FieldKind::Text => ("string", None),
             FieldKind::Duration => ("duration", None),
             FieldKind::TextList => ("list of strings", None),

@@ -54,6 +54,11 @@ pub(crate) fn unknown_key(path: &str, known: impl Iterator<Item = &'static str>)
     }
 }
 
+/// Returns the error for a key that has different values in two spellings.
+pub(crate) fn two_spellings(one: &str, other: &str) -> String {
+    format!("{one} and {other} are the same key with different values; remove one of them")
+}
+
 /// Turns one definition, or a list of them, into a list of registrations.
 fn definitions(
     fields: &[Field],
@@ -79,6 +84,11 @@ fn definition(
     }
     let mut done = Map::new();
     for entry in given.entries()? {
+        let mut earlier = given.entries()?.take_while(|it| it.name() != entry.name());
+        let differs = |it: &Decoder<'_>| it.node() != entry.node() && *it.node() != Node::Null;
+        if let Some(other) = earlier.find(|it| same_name(it.name(), entry.name()) && differs(it)) {
+            notes.wrong.push((entry.path(), two_spellings(&other.path(), &entry.path())));
+        }
         match field_named(fields, entry.name()) {
             Some(_) if *entry.node() == Node::Null => {}
             Some(field) => {
@@ -92,6 +102,9 @@ fn definition(
             }
         }
     }
+    for field in fields.iter().filter(|field| matches!(field.kind, FieldKind::Weight)) {
+        done.entry(field.json).or_insert(1.into());
+    }
     Ok(Value::Object(done))
 }
 
@@ -104,7 +117,7 @@ fn field_value(
 ) -> Result<Value, Error> {
     Ok(match kind {
         FieldKind::Bool => setting_value(Kind::Bool, given, notes),
-        FieldKind::Int => setting_value(Kind::Int, given, notes),
+        FieldKind::Int | FieldKind::Weight => setting_value(Kind::Int, given, notes),
         FieldKind::Text => setting_value(Kind::Text, given, notes),
         FieldKind::TextList => setting_value(Kind::TextList, given, notes),
         FieldKind::TextMap => setting_value(Kind::TextMap, given, notes),

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use lenient::{Decoder, Node, parse_bool};
+use lenient::{Decoder, Node, parse_bool, same_name};
 use serde_json::{Map, Value};
 
-use crate::decode::{Diagnostics, setting_value, unknown_key};
+use crate::decode::{Diagnostics, setting_value, two_spellings, unknown_key};
 use crate::problem::{Origin, Problem};
 use crate::schema::{Kind, Setting, Support, is_section, renamed, setting, settings};
 
@@ -46,8 +46,23 @@ pub struct Source {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) setting: &'static Setting,
+    /// Key as it was written.
+    pub(crate) key: String,
     pub(crate) value: Value,
     pub(crate) origin: Origin,
+}
+
+impl Entry {
+    /// Returns whether it was written with an older name of its setting.
+    pub(crate) fn has_old_name(&self) -> bool {
+        !same_name(&self.key, self.setting.key)
+    }
+
+    /// Returns whether it would replace the value of an earlier entry with another one.
+    pub(crate) fn contradicts(&self, earlier: &Self) -> bool {
+        let is_joined = self.value.is_array() || self.value.is_object();
+        !is_joined && self.setting.key == earlier.setting.key && self.value != earlier.value
+    }
 }
 
 /// Values from one source.
@@ -64,23 +79,13 @@ impl Layer {
     pub(crate) fn of_source(source: &Source) -> Self {
         let mut layer = Self::default();
         let name: Arc<str> = Arc::from(source.name.as_str());
-        // An empty file is a placeholder.
-        if source.format == Format::Json
-            && !source.text.trim().is_empty()
-            && let Err(error) = serde_json::from_str::<Value>(&source.text)
-        {
-            layer.refuse(Origin { source: name, line: None }, error.to_string(), true);
-            return layer;
-        }
-        match hcl::parse(&source.text) {
-            Ok(document) => {
-                let mut walk = Walk { layer: &mut layer, lines: &document.lines, source: name };
-                let root = Value::Object(document.root);
+        match parse(source, &mut layer.warnings) {
+            Ok(hcl::Document { root, lines, .. }) => {
+                let mut walk = Walk { layer: &mut layer, lines: &lines, source: name };
+                let root = Value::Object(root);
                 walk.section(&Decoder::new(&Node::from(&root), &lenient::refuse).with_blocks());
             }
-            Err(error) => {
-                layer.refuse(Origin { source: name, line: None }, error.to_string(), true);
-            }
+            Err(text) => layer.refuse(Origin { source: name, line: None }, text, true),
         }
         layer
     }
@@ -90,7 +95,9 @@ impl Layer {
         let mut layer = Self::default();
         let origin = Origin { source: Arc::from(format!("flag -{}", setting.flag)), line: None };
         match flag_value(setting.kind, text) {
-            Ok(value) => layer.accept(setting, value, origin),
+            Ok(value) => {
+                layer.accept(Entry { setting, key: setting.key.to_owned(), value, origin })
+            }
             Err(reason) => layer.refuse(
                 Origin::default(),
                 format!("invalid value {text:?} for flag -{}: {reason}", setting.flag),
@@ -104,11 +111,21 @@ impl Layer {
         self.problems.push(Problem { origin, text, in_parsing });
     }
 
-    fn accept(&mut self, setting: &'static Setting, value: Value, origin: Origin) {
+    fn accept(&mut self, entry: Entry) {
+        let Entry { setting, key, value, origin } = &entry;
+        if let Some(earlier) = self.entries.iter().rfind(|earlier| entry.contradicts(earlier)) {
+            let other = &earlier.key;
+            if other != key && same_name(other, key) {
+                return self.refuse(origin.clone(), two_spellings(other, key), true);
+            }
+            if entry.has_old_name() && !earlier.has_old_name() {
+                return self.warnings.push(format!("{key:?} will have no effect: {other} is set"));
+            }
+        }
         let default: Value = serde_json::from_str(setting.default).unwrap_or_default();
         let unchanged =
-            value == default || value.as_f64().is_some_and(|n| Some(n) == default.as_f64());
-        let is_empty = match &value {
+            *value == default || value.as_f64().is_some_and(|n| Some(n) == default.as_f64());
+        let is_empty = match value {
             Value::Bool(value) => !value,
             Value::String(text) => text.is_empty(),
             Value::Array(items) => {
@@ -129,8 +146,29 @@ impl Layer {
                 );
             }
         }
-        self.entries.push(Entry { setting, value, origin });
+        self.entries.push(entry);
     }
+}
+
+/// Parses a file. As in Consul, HCL joins the lists and blocks of a repeated key, and JSON keeps
+/// the last one.
+fn parse(source: &Source, warnings: &mut Vec<String>) -> Result<hcl::Document, String> {
+    // An empty file is a placeholder.
+    let json: Option<Map<String, Value>> = (source.format == Format::Json
+        && !source.text.trim().is_empty())
+    .then(|| serde_json::from_str(&source.text).map_err(|error| error.to_string()))
+    .transpose()?;
+    let mut document = hcl::parse(&source.text).map_err(|error| error.to_string())?;
+    if let Some(root) = json {
+        let repeated = root.iter().find(|(key, value)| document.root.get(*key) != Some(value));
+        if let Some(key) = repeated.map(|(key, _)| key).or(document.replaced.as_ref()) {
+            let name = &source.name;
+            warnings
+                .push(format!("{name} repeats {key:?} or a key in it; only the last one counts"));
+        }
+        document.root = root;
+    }
+    Ok(document)
 }
 
 struct Walk<'a> {
@@ -169,8 +207,8 @@ impl Walk<'_> {
         let value = setting_value(setting.kind, given, &mut notes);
         self.layer.warnings.extend(notes.warnings);
         if notes.wrong.is_empty() {
-            let origin = self.origin(&given.path());
-            self.layer.accept(setting, value, origin);
+            let key = given.path();
+            self.layer.accept(Entry { setting, value, origin: self.origin(&key), key });
         }
         for (key_path, text) in notes.wrong {
             self.refuse(&key_path, text);

@@ -99,7 +99,7 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     for layer in lists.into_iter().chain(files).chain(scalars).chain(fragments) {
         merged.add(layer);
     }
-    let Merged { values, mut problems, mut warnings, without_effect } = merged;
+    let Merged { values, mut problems, mut warnings, without_effect, .. } = merged;
     for (reason, keys) in without_effect {
         let keys: Vec<String> = keys.into_iter().map(|key| format!("{key:?}")).collect();
         warnings.push(format!("{} will have no effect: {reason}", keys.join(", ")));
@@ -137,8 +137,11 @@ fn is_list(layer: &Layer) -> bool {
     layer.entries.iter().any(|entry| matches!(entry.setting.kind, Kind::TextList))
 }
 
+#[derive(Default)]
 struct Merged {
     values: Values,
+    /// Last entry of each setting that was written with its current name.
+    with_current_name: BTreeMap<&'static str, Entry>,
     problems: Vec<crate::problem::Problem>,
     warnings: Vec<String>,
     /// Keys by the reason why they have no effect.
@@ -155,11 +158,26 @@ impl Merged {
                 )
             })
             .collect();
-        Self { values, problems: Vec::new(), warnings: Vec::new(), without_effect: BTreeMap::new() }
+        Self { values, ..Self::default() }
+    }
+
+    /// Warns if an old name replaces the value of the current one, which Consul 1.8 would keep.
+    fn warn_about_old_name(&mut self, entry: &Entry) {
+        let Entry { setting, key, origin, .. } = entry;
+        if !entry.has_old_name() {
+            self.with_current_name.insert(setting.key, entry.clone());
+        } else if self.with_current_name.get(setting.key).is_some_and(|it| entry.contradicts(it)) {
+            self.warnings.push(format!(
+                "{key:?} in {} is an old name and replaces the value of {}; remove one of them",
+                origin.source, setting.key
+            ));
+        }
     }
 
     fn add(&mut self, layer: Layer) {
-        for Entry { setting, value, origin } in layer.entries {
+        for entry in layer.entries {
+            self.warn_about_old_name(&entry);
+            let Entry { setting, value, origin, .. } = entry;
             let slot = self.values.entry(setting.key).or_default();
             slot.0 = match (setting.kind, slot.0.take(), value) {
                 (

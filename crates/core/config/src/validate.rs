@@ -167,7 +167,11 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         pid_file: reader.some_text("pid_file").map(PathBuf::from),
         enable_debug: reader.flag("enable_debug"),
         enable_script_checks: reader.flag("enable_script_checks"),
-        enable_local_script_checks: reader.flag("enable_local_script_checks"),
+        enable_local_script_checks: reader.flag(if reader.is_given("enable_local_script_checks") {
+            "enable_local_script_checks"
+        } else {
+            "enable_script_checks"
+        }),
         check_update_interval: reader.duration("check_update_interval"),
         check_output_max_size: reader.size("check_output_max_size", 1),
         check_flap_half_life: reader.duration("check_flap_half_life"),

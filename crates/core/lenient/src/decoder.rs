@@ -52,7 +52,7 @@ impl<'a> Decoder<'a> {
     /// - Numbers and booleans stand for strings, and numbers for booleans. A fraction is cut off,
     ///   but never to zero.
     /// - An empty string is zero, `false` or absent.
-    /// - A list of one stands for its value, and [blocks](Self::with_blocks) are merged.
+    /// - Lists are read as by [`Self::with_blocks`].
     /// - Variants of enums match like names of fields.
     /// - Of several spellings of a field, the first one that is set counts.
     #[must_use]
@@ -60,7 +60,8 @@ impl<'a> Decoder<'a> {
         Self { is_weak: true, ..self.with_blocks() }
     }
 
-    /// Reads a list of objects as one object, which is how HCL writes repeated blocks.
+    /// Reads a list of objects as one object, which is how HCL writes repeated blocks, and a list
+    /// of one as its value.
     #[must_use]
     pub fn with_blocks(self) -> Self {
         Self { merges_blocks: true, ..self }
@@ -198,7 +199,7 @@ impl<'a> Decoder<'a> {
     /// Returns the value for a field that holds one string, number or boolean.
     fn scalar(&self) -> &'a Node<'a> {
         match self.node {
-            Node::List(items) if self.is_weak && items.len() == 1 => &items[0],
+            Node::List(items) if self.merges_blocks && items.len() == 1 => &items[0],
             other => other,
         }
     }

@@ -79,18 +79,20 @@ pub fn ignore(_: &Decoder<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether two names are spellings of the same field. Like Consul, it takes the long s and
-/// the Kelvin sign for the letters that they fold to.
+/// Returns whether two names are spellings of the same field.
 #[must_use]
 pub fn same_name(one: &str, other: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = char> {
-        name.chars().filter(|letter| *letter != '_').map(|letter| match letter {
-            '\u{17f}' => 's',
-            '\u{212a}' => 'k',
-            other => other.to_ascii_lowercase(),
-        })
-    }
     one == other || letters(one).eq(letters(other))
+}
+
+/// Returns what all spellings of a name have in common: its letters in lower case. Like Consul, it
+/// takes the long s and the Kelvin sign for the letters that they fold to.
+pub fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|letter| *letter != '_').map(|letter| match letter {
+        '\u{17f}' => 's',
+        '\u{212a}' => 'k',
+        other => other.to_ascii_lowercase(),
+    })
 }
 
 /// Parses a boolean like Consul's flags and parameters: `1`, `t`, `true` and so on.

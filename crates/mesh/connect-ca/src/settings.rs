@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lenient::{Node, same_name};
+use lenient::{Decoder, Node, same_name};
 use model::{Json, Nanos};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -118,7 +118,8 @@ impl CaSettings {
     pub fn read(config: &Json) -> Result<Self, CaError> {
         let wrong =
             |text: &str| Err(CaError::Settings(format!("error configuring provider: {text}")));
-        let given: Given = match lenient::decode(&Node::from(config), &lenient::ignore) {
+        let node = Node::from(config);
+        let given: Given = match Decoder::new(&node, &lenient::ignore).weak().decode() {
             Ok(given) => given,
             Err(error) => return wrong(&format!("error decoding config: {error}")),
         };

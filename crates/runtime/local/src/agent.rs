@@ -39,7 +39,7 @@ use crate::checks::{Outcome, output};
 pub struct LocalSettings {
     /// Catalog record of the node: ID, name, address, tagged addresses and metadata.
     pub node: Node,
-    /// Allow script checks from files and over HTTP.
+    /// Allow script checks over HTTP.
     pub script_checks: bool,
     /// Allow script checks from files.
     pub local_script_checks: bool,
@@ -710,7 +710,8 @@ impl LocalAgent {
     fn allow_script(&self, spec: &CheckSpec, source: Source) -> Result<(), LocalError> {
         let settings = &self.settings;
         match source {
-            _ if !spec.is_script() || settings.script_checks => Ok(()),
+            _ if !spec.is_script() => Ok(()),
+            Source::Remote if settings.script_checks => Ok(()),
             Source::Local if settings.local_script_checks => Ok(()),
             Source::Remote if settings.local_script_checks => {
                 Err(LocalError::RemoteScriptsDisabled)

@@ -9,8 +9,13 @@ pub(super) const HIDDEN: &str = "hidden";
 
 /// Returns whether a value with this name is a secret, by Consul's rule.
 pub(super) fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    ["key", "token", "secret", "password"].iter().any(|part| name.contains(part))
+    contains_any(name, &["key", "token", "secret", "password"])
+}
+
+/// Returns whether a name contains a word, in any spelling that the decoder accepts.
+fn contains_any(name: &str, words: &[&str]) -> bool {
+    let letters: String = lenient::letters(name).collect();
+    words.iter().any(|word| letters.contains(word))
 }
 
 /// Names of secrets that Consul's rule misses.
@@ -27,9 +32,7 @@ fn hide(value: &Value, is_hidden: bool) -> Value {
         Value::String(text) => without_password(text, HIDDEN).into(),
         Value::Array(items) => items.iter().map(|item| hide(item, is_hidden)).collect(),
         Value::Object(fields) => {
-            let is_named = |name: &str| {
-                is_secret(name) || MORE_NAMES.iter().any(|part| name.to_lowercase().contains(part))
-            };
+            let is_named = |name: &str| is_secret(name) || contains_any(name, &MORE_NAMES);
             fields
                 .iter()
                 .map(|(name, value)| (name.clone(), hide(value, is_hidden || is_named(name))))
@@ -58,9 +61,9 @@ mod tests {
     #[test]
     fn secrets_are_hidden_at_any_depth() {
         let given = json!({"auth_method": [{"params": {"secret_id": "x", "role": "r"}}], "private_key_bits": 256,
-            "Authorization": ["x"], "address": "https://user:x@vault/a@b"});
+            "To_Ken": "x", "Authorization": ["x"], "address": "https://user:x@vault/a@b"});
         let shown = json!({"auth_method": [{"params": {"secret_id": "hidden", "role": "r"}}], "private_key_bits": 256,
-            "Authorization": ["hidden"], "address": "https://user:hidden@vault/a@b"});
+            "To_Ken": "hidden", "Authorization": ["hidden"], "address": "https://user:hidden@vault/a@b"});
         assert_eq!(hide_named(&given), shown);
     }
 

@@ -146,10 +146,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("EnableAgentTLSForChecks", Key("enable_agent_tls_for_checks")),
     ("EnableCentralServiceConfig", Key("enable_central_service_config")),
     ("EnableDebug", Key("enable_debug")),
-    (
-        "EnableLocalScriptChecks",
-        Of(|c| (c.enable_script_checks || c.enable_local_script_checks).into()),
-    ),
+    ("EnableLocalScriptChecks", Of(|c| c.enable_local_script_checks.into())),
     ("EnableRemoteScriptChecks", Key("enable_script_checks")),
     ("EnableUI", Key("ui_config.enabled")),
     ("EncryptKey", Hidden),

@@ -21,6 +21,8 @@ pub enum FieldKind {
     Bool,
     /// A whole number.
     Int,
+    /// A whole number that is 1 if it is absent, unlike in the HTTP registration.
+    Weight,
     /// Text.
     Text,
     /// A duration as Go writes it; stays text.
@@ -50,7 +52,7 @@ pub enum FieldKind {
 
 use FieldKind::{
     Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Shell, Tenancy, Text, TextList,
-    TextListMap, TextMap,
+    TextListMap, TextMap, Weight,
 };
 
 const fn field(name: &'static str, json: &'static str, kind: FieldKind) -> Field {
@@ -131,7 +133,8 @@ static PORT: [Field; 3] =
 
 static ADDRESS: [Field; 2] = [field("address", "Address", Text), field("port", "Port", Int)];
 
-static WEIGHTS: [Field; 2] = [field("passing", "Passing", Int), field("warning", "Warning", Int)];
+static WEIGHTS: [Field; 2] =
+    [field("passing", "Passing", Weight), field("warning", "Warning", Weight)];
 
 static LOCALITY: [Field; 2] = [field("region", "Region", Text), field("zone", "Zone", Text)];
 

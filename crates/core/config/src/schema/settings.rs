@@ -214,7 +214,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("checks", Definitions(&CHECK), "[]", "Health checks of this node.").alias("check").reloadable(),
     row("enable_script_checks", Bool, "false", "Allow script checks in configuration files and over HTTP.")
         .flag("enable-script-checks"),
-    row("enable_local_script_checks", Bool, "false", "Allow script checks in configuration files.")
+    row("enable_local_script_checks", Bool, "false", "Allow script checks in configuration files; defaults to enable_script_checks.")
         .flag("enable-local-script-checks"),
     row("check_update_interval", Duration, "\"5m\"", "Maximum delay before a change in check output, without a status change, is sent to the servers."),
     row("check_output_max_size", Int, "4096", "Maximum size of the stored output of a check, in bytes.")

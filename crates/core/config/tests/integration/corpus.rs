@@ -55,3 +55,12 @@ fn every_file_gives_its_text() {
     }
     assert!(wrong.is_empty(), "differs from the golden text:\n{}", wrong.join("\n"));
 }
+
+#[test]
+fn an_old_name_in_a_later_file_causes_a_warning() {
+    let fragments = [r#"acl { default_policy = "deny" }"#, r#"acl_default_policy = "allow""#];
+    let inputs =
+        Inputs { dev: true, fragments: fragments.map(str::to_owned).into(), ..Inputs::default() };
+    let warnings = load(&inputs, &host()).unwrap().warnings.join("\n");
+    assert!(warnings.contains("replaces the value of acl.default_policy"), "{warnings}");
+}
