@@ -48,8 +48,8 @@ that the provider's own tools use. `endpoint` replaces the URL of the provider's
 const FOREIGN: &str = "
 ## Settings without effect
 
-The agent accepts all settings of all Consul versions. *Accepted* settings are not needed in Concord. Settings with *no effect* cause a
-warning on start.
+The agent knows the settings of all Consul versions. *Accepted* settings are not needed in Concord. Settings with *no effect* cause a
+warning on start. Those with *error* stop the start, because ignoring them would grant access.
 
 | key | handling | reason |
 |---|---|---|

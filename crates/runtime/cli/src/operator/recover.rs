@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
         Flag::new(
             "peer",
             ValueKind::Text("id@ip:port"),
-            "Server of the new configuration, as ID@IP:PORT, with /nonvoter at the end for a server without a vote.\n \
+            "Server of the new configuration, as ID@IP:PORT, with /nonvoter at the end for a server without a vote. \
             May be repeated.",
         ),
         Flag::new("dry-run", ValueKind::Bool, "Only show the changes (default)."),

@@ -22,7 +22,7 @@ pub const COMMAND: Command = Command {
     name: "snapshot restore",
     synopsis: "Restores snapshot of Consul server state",
     usage: "[options] FILE",
-    about: "Replaces the complete state of the datacenter with a snapshot from Concord or Consul 1.8. An invalid \
+    about: "Replaces the complete state of the datacenter with a snapshot from Concord or Consul. An invalid \
             file changes nothing. With -aws-s3-bucket, FILE is the name of a snapshot in the bucket.",
     flags: SOURCE_FLAGS,
     shared: Shared::HttpAndServer,

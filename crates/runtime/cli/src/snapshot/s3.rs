@@ -274,9 +274,9 @@ impl Bucket {
                     String::new()
                 };
                 return Err(format!(
-                    "{} {}{}: {text}{tries}",
+                    "{} s3://{}/{}: {text}{tries}",
                     call.method,
-                    self.location(),
+                    self.settings.bucket,
                     call.key
                 ));
             };
