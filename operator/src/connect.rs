@@ -10,6 +10,8 @@ use operator_api::names::{Names, PORT_HTTP};
 use thiserror::Error;
 use tokio::sync::OnceCell;
 
+use crate::kubernetes::lookup::Lookup as _;
+
 pub use operator_api::cluster_ref::TOKEN_KEY;
 
 /// Timeout for responses of a server.
@@ -106,7 +108,7 @@ pub fn client_of(address: &str, token: &Token) -> Result<client::Client, client:
 /// Fails when the API server refuses access.
 pub async fn management_token(kube: &kube::Client, names: &Names) -> kube::Result<Token> {
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &names.namespace);
-    let secret = secrets.get_opt(&names.management_token()).await?;
+    let secret = secrets.find(&names.management_token()).await?;
     let bytes = secret.and_then(|secret| secret.data?.remove(TOKEN_KEY)).unwrap_or_default();
     Ok(Token::new(String::from_utf8_lossy(&bytes.0).trim().to_owned()))
 }

@@ -17,6 +17,7 @@ use super::pod::{Task, pod};
 use super::work::{PodState, Step, after, attempt, is_over, next, pod_state};
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::diagnosis::explain;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 use crate::resources::context::{NamespacedResource, run_controller};
 
@@ -74,7 +75,7 @@ impl Work for ConsulRestore {
         let (store, file) = match (&spec.backup, spec.store, spec.file) {
             (Some(name), ..) => {
                 let backups: Api<ConsulBackup> = resource_context.api_in_namespace_of(self);
-                let Some(backup) = backups.get_opt(name).await? else {
+                let Some(backup) = backups.find(name).await? else {
                     return Ok(Err(format!("there is no ConsulBackup {name}")));
                 };
                 let status = backup.status.unwrap_or_default();
@@ -123,7 +124,7 @@ async fn reconcile<K: Work>(
     let name = |attempt: u32| {
         format!("{}-{}-{attempt}", object.name_any(), kind.trim_start_matches("consul"))
     };
-    let found = pods.get_opt(&name(attempt(&status))).await?;
+    let found = pods.find(&name(attempt(&status))).await?;
     let mut state = found.as_ref().map_or(PodState::Missing, pod_state);
     if let (PodState::Busy(text), Some(pod)) = (&mut state, &found) {
         *text = explain(&resources.client, pod).await.unwrap_or_default();

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::build::Objects;
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::applied::Applied;
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Result of applying all objects of a cluster.
 #[derive(Debug, Default)]
@@ -92,7 +93,7 @@ async fn apply_object(
     object: &Value,
     name: &str,
 ) -> Result<bool, Problem> {
-    let live = api.get_opt(name).await?;
+    let live = api.find(name).await?;
     if live.as_ref().is_some_and(|live| !owned(live, owner)) {
         return Err(Problem::Foreign);
     }
@@ -131,7 +132,7 @@ async fn write(
 }
 
 async fn remove(api: &Api<DynamicObject>, owner: &str, name: &str) -> Result<(), Problem> {
-    let live = match api.get_opt(name).await {
+    let live = match api.find(name).await {
         // The kind is not installed or the operator has no access to it, so no such object exists.
         Err(error) if is_final(&error) => return Ok(()),
         other => other?,

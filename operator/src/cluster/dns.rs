@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::cluster::build::display_name;
 use crate::kubernetes::api_error::error_message;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::process::scope::Scope;
 
 /// Key of CoreDNS's configuration in its ConfigMap.
@@ -169,7 +170,7 @@ async fn edit(
             namespace: target.namespace.clone(),
             name: target.config_map.clone(),
         };
-        let found = api.get_opt(&target.config_map).await?;
+        let found = api.find(&target.config_map).await?;
         let is_new = found.is_none();
         let mut map = found.or_else(|| is_addition.then(ConfigMap::default)).ok_or_else(missing)?;
         let data = map.data.get_or_insert_default();

@@ -12,6 +12,7 @@ use operator_api::DatacenterStatus;
 use operator_api::names::Names;
 
 use crate::cluster::consul;
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Annotation of a volume claim with the node for which its volume was created.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -163,10 +164,10 @@ pub async fn fetch(
     let mesh_name = names.mesh();
     let server_query = ListParams::default().labels(&names.server_query());
     let (statefulset, daemonset, mesh, dns, found, claims, home) = tokio::try_join!(
-        statefulsets.get_opt(&server_name),
-        daemonsets.get_opt(&client_name),
-        daemonsets.get_opt(&mesh_name),
-        services.get_opt(&dns_name),
+        statefulsets.find(&server_name),
+        daemonsets.find(&client_name),
+        daemonsets.find(&mesh_name),
+        services.find(&dns_name),
         pods.list(&server_query),
         claims.list(&server_query),
         namespaces.get(namespace),

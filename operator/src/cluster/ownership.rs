@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::cluster::context::{Context, OWNERSHIP_INTERVAL};
 use crate::cluster::fetch::Observed;
 use crate::kubernetes::finalizers;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::secrets;
 
 /// Finalizer that earlier versions set.
@@ -71,7 +72,7 @@ async fn own<K>(
 where
     K: Resource + Clone + std::fmt::Debug + DeserializeOwned,
 {
-    let Some(object) = api.get_opt(name).await? else { return Ok(()) };
+    let Some(object) = api.find(name).await? else { return Ok(()) };
     let Some(cluster) = cluster.owner_ref(&()) else { return Ok(()) };
     let mut owners = object.owner_references().to_vec();
     if owners.iter().any(|owner| owner.uid == cluster.uid) == is_owner {

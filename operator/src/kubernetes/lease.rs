@@ -13,6 +13,8 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use kube::{Client, ResourceExt};
 
+use crate::kubernetes::lookup::Lookup as _;
+
 /// Name of the Lease.
 pub const NAME: &str = operator_access::rules::LEASE;
 /// Time for which a Lease is valid without a renewal.
@@ -118,7 +120,7 @@ impl Election {
 
     /// Acquires or renews the Lease if possible. Returns whether this replica holds it.
     async fn try_take(&mut self) -> Result<bool> {
-        let Some(mut lease) = self.api.get_opt(NAME).await.context("cannot read it")? else {
+        let Some(mut lease) = self.api.find(NAME).await.context("cannot read it")? else {
             let mut lease = Lease { spec: Some(self.spec(None)), ..Lease::default() };
             lease.metadata.name = Some(NAME.to_owned());
             return written(self.api.create(&PostParams::default(), &lease).await);

@@ -7,4 +7,5 @@ pub mod events;
 pub mod finalizers;
 pub mod hash;
 pub mod lease;
+pub mod lookup;
 pub mod readable;

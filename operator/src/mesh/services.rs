@@ -16,6 +16,7 @@ use operator_api::names::Names;
 use serde_json::json;
 use tokio::sync::Mutex;
 
+use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 
 /// Maximum number of events in one reconciliation, so that they do not delay registrations.
@@ -34,7 +35,7 @@ pub async fn assign(
 ) -> kube::Result<Identities> {
     let names = Names::of(cluster);
     let api: Api<ConfigMap> = Api::namespaced(kube.clone(), &names.namespace);
-    let mut map = api.get_opt(&names.mesh_owners()).await?.unwrap_or_default();
+    let mut map = api.find(&names.mesh_owners()).await?.unwrap_or_default();
     let before = map.data.take().unwrap_or_default();
     let mut owners = before.clone();
     let identities = identity::assign(pods, namespaces, &cluster.spec.mesh.services, &mut owners);

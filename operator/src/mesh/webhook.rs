@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::cluster::build::pods;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::process::scope::Scope;
 use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
 use crate::secrets::texts;
@@ -148,7 +149,7 @@ pub async fn maintain_ca(client: &Client, namespace: Option<String>) {
 
 async fn ensure_authority(client: &Client, namespace: &str) -> Result<()> {
     let configurations: Api<MutatingWebhookConfiguration> = Api::all(client.clone());
-    let configuration = configurations.get_opt(NAME).await?;
+    let configuration = configurations.find(NAME).await?;
     let configuration = configuration.with_context(|| {
         format!("the MutatingWebhookConfiguration {NAME} is missing: apply operator.yaml again, or run helm upgrade")
     })?;
@@ -181,7 +182,7 @@ async fn ensure_authority(client: &Client, namespace: &str) -> Result<()> {
 }
 
 async fn read_authority(client: &Client, namespace: &str) -> Result<Option<CertificateAuthority>> {
-    let secret = Api::<Secret>::namespaced(client.clone(), namespace).get_opt(NAME).await?;
+    let secret = Api::<Secret>::namespaced(client.clone(), namespace).find(NAME).await?;
     Ok(secret.and_then(|secret| CertificateAuthority::of(&texts(&secret))))
 }
 

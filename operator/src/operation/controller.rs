@@ -20,6 +20,7 @@ use operator_api::operation::{Action, ConsulOperation, OperationStatus, StepDone
 use super::next::{Next, OperationRequest, OperationStep, Server, ServerPod, View, next};
 use crate::kubernetes::api_error::error_message;
 use crate::kubernetes::diagnosis::explain;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::run_controller;
 use crate::resources::{ResourceContext, access};
@@ -211,7 +212,7 @@ async fn view(
     let mut view = View { now, ..View::default() };
     if let Some(name) = &operation.spec.cluster.name {
         let clusters: Api<ConsulCluster> = resources.api_in_namespace_of(operation);
-        if let Some(cluster) = clusters.get_opt(name).await? {
+        if let Some(cluster) = clusters.find(name).await? {
             view.replicas = usize::try_from(cluster.spec.server.replicas).unwrap_or_default();
             let pods: Api<Pod> = resources.api_in_namespace_of(operation);
             let query = ListParams::default().labels(&Names::of(&cluster).server_query());

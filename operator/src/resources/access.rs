@@ -12,6 +12,7 @@ use operator_api::{ClusterRef, ConsulCluster};
 use thiserror::Error;
 
 use super::ResourceContext;
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Timeout of a request.
 const CALL_MAX: Duration = Duration::from_secs(10);
@@ -62,7 +63,7 @@ pub async fn connect(
         .with_response_limit(crate::connect::response_limit(&resources.trust, namespace));
     if let Some((source, is_optional)) = cluster.token_source() {
         let secrets: Api<Secret> = Api::namespaced(kube.clone(), namespace);
-        let secret = secrets.get_opt(&source.name).await?;
+        let secret = secrets.find(&source.name).await?;
         let found = secret.and_then(|secret| secret.data?.remove(&source.key));
         match found.and_then(|bytes| String::from_utf8(bytes.0).ok()) {
             Some(token) => consul = consul.with_token(&Token::new(token.trim()))?,
@@ -81,7 +82,7 @@ async fn server_address(
 ) -> Result<String, AccessError> {
     let clusters: Api<ConsulCluster> = Api::namespaced(kube.clone(), namespace);
     let cluster =
-        clusters.get_opt(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))?;
+        clusters.find(name).await?.ok_or_else(|| AccessError::NoCluster(name.to_owned()))?;
     let pods: Api<Pod> = Api::namespaced(kube.clone(), namespace);
     let pods =
         pods.list(&ListParams::default().labels(&Names::of(&cluster).server_query())).await?;

@@ -25,6 +25,7 @@ use serde_json::json;
 
 use crate::kubernetes::applied::Applied;
 use crate::kubernetes::finalizers;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::process::scope::Scope;
 use crate::process::shutdown;
 
@@ -157,7 +158,7 @@ impl ResourceContext {
     /// Returns the API server's error.
     pub async fn fresh<K: NamespacedResource>(&self, object: &K) -> kube::Result<Option<K>> {
         let api: Api<K> = self.api_in_namespace_of(object);
-        api.get_opt(&object.name_any()).await
+        api.find(&object.name_any()).await
     }
 
     /// Writes the status. Does nothing if the object no longer exists.
@@ -206,7 +207,7 @@ impl ResourceContext {
     /// not worth waiting to clean up the object's data.
     pub async fn is_ending<K: NamespacedResource>(&self, object: &K, cluster: &ClusterRef) -> bool {
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
-        let namespace = namespaces.get_opt(&object.namespace().unwrap_or_default()).await;
+        let namespace = namespaces.find(&object.namespace().unwrap_or_default()).await;
         if namespace
             .is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()))
         {
@@ -215,7 +216,7 @@ impl ResourceContext {
         let Some(name) = &cluster.name else { return false };
         let clusters: Api<ConsulCluster> = self.api_in_namespace_of(object);
         clusters
-            .get_opt(name)
+            .find(name)
             .await
             .is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()))
     }

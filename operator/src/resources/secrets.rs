@@ -12,6 +12,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::context::{NamespacedResource, ResourceContext};
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Key of a token's accessor ID in its Secret.
 const ACCESSOR: &str = "accessor";
@@ -74,14 +75,14 @@ pub async fn resolve<K: NamespacedResource>(
         Prerequisite::Nothing => Ok(Input::Nothing),
         Prerequisite::Value(ValueFrom { secret: Some(SecretKey { name, key }), .. }) => {
             let api: Api<Secret> = resources.api_in_namespace_of(object);
-            let found = api.get_opt(&name).await?.and_then(|secret| secret.data?.remove(&key));
+            let found = api.find(&name).await?.and_then(|secret| secret.data?.remove(&key));
             found
                 .map(|bytes| Input::Value(bytes.0))
                 .ok_or(PrerequisiteError::Missing("Secret", name, key))
         }
         Prerequisite::Value(ValueFrom { config_map: Some(SecretKey { name, key }), .. }) => {
             let api: Api<ConfigMap> = resources.api_in_namespace_of(object);
-            let mut map = api.get_opt(&name).await?.unwrap_or_default();
+            let mut map = api.find(&name).await?.unwrap_or_default();
             let text = map.data.as_mut().and_then(|data| data.remove(&key)).map(String::into_bytes);
             let bytes = text.or_else(|| Some(map.binary_data?.remove(&key)?.0));
             bytes.map(Input::Value).ok_or(PrerequisiteError::Missing("ConfigMap", name, key))
@@ -99,7 +100,7 @@ async fn pair<K: NamespacedResource>(
     name: &str,
 ) -> Result<Input, PrerequisiteError> {
     let api: Api<Secret> = resources.api_in_namespace_of(object);
-    if let Some(secret) = api.get_opt(name).await? {
+    if let Some(secret) = api.find(name).await? {
         let uid = object.uid().unwrap_or_default();
         if !secret.owner_references().iter().any(|owner| owner.uid == uid) {
             return Err(PrerequisiteError::Foreign(name.to_owned()));

@@ -9,6 +9,7 @@ use operator_api::names::Names;
 
 use super::ResourceContext;
 use super::access::AccessError;
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Checks that an object only concerns services of the namespace `team`. The error does not
 /// disclose whether the cluster exists.
@@ -21,11 +22,11 @@ pub(super) async fn check(
     let services = teams::services(desired).map_err(AccessError::NotDelegated)?;
     let clusters: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), namespace);
     let cluster =
-        if resources.trust.includes(namespace) { clusters.get_opt(name).await? } else { None };
+        if resources.trust.includes(namespace) { clusters.find(name).await? } else { None };
     let maps: Api<ConfigMap> = Api::namespaced(resources.client.clone(), namespace);
     let owners = match &cluster {
         Some(cluster) => {
-            maps.get_opt(&Names::of(cluster).mesh_owners()).await?.and_then(|map| map.data)
+            maps.find(&Names::of(cluster).mesh_owners()).await?.and_then(|map| map.data)
         }
         None => None,
     };

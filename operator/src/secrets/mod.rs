@@ -32,6 +32,7 @@ use self::recovery::InUse;
 use crate::cluster::plan::{time_seconds, time_text};
 use crate::cluster::request::{Act, Request};
 use crate::connect::{TOKEN_KEY, connect};
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute
 /// and caches Secrets for another minute.
@@ -373,7 +374,7 @@ impl<'a> Store<'a> {
     }
 
     async fn fetch(&self, name: &str) -> Result<Option<Data>, SecretError> {
-        let secret = self.api.get_opt(name).await.map_err(|source| refused(name, source))?;
+        let secret = self.api.find(name).await.map_err(|source| refused(name, source))?;
         Ok(secret.map(|secret| texts(&secret)))
     }
 

@@ -10,6 +10,7 @@ use operator_api::{ConsulCluster, ConsulClusterSpec, TlsMode};
 use super::authority::CertificateAuthority;
 use super::data::Data;
 use super::{SecretError, Store, refused};
+use crate::kubernetes::lookup::Lookup as _;
 
 /// Function that returns the name of a cluster's Secret.
 type Naming = fn(&Names) -> String;
@@ -81,7 +82,7 @@ async fn primary(
     cluster: &ConsulCluster,
 ) -> Result<Option<Names>, SecretError> {
     let clusters: Api<ConsulCluster> = Api::namespaced(client.clone(), &names.namespace);
-    let found = match clusters.get_opt(&names.cluster).await {
+    let found = match clusters.find(&names.cluster).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let namespace = &names.namespace;
             return Err(SecretError::NotShared(format!(

@@ -25,6 +25,7 @@ use thiserror::Error;
 
 use super::watches::Watches;
 use crate::kubernetes::applied::Applied;
+use crate::kubernetes::lookup::Lookup as _;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
 use crate::resources::conditions::{ConditionUpdate, condition};
@@ -279,7 +280,7 @@ async fn ensure_services(
         let name = service.name_any();
         let live = own_services.items.iter().find(|it| it.name_any() == name);
         // Names that differ only in their case have the same Service.
-        if retained.contains(&name) || live.is_none() && services.get_opt(&name).await?.is_some() {
+        if retained.contains(&name) || live.is_none() && services.find(&name).await?.is_some() {
             status.skipped.push(format!("{name}: a Service with this name already exists"));
             continue;
         }
