@@ -96,7 +96,7 @@ impl Layer {
         let origin = Origin { source: Arc::from(format!("flag -{}", setting.flag)), line: None };
         match flag_value(setting.kind, text) {
             Ok(value) => {
-                layer.accept(Entry { setting, key: setting.key.to_owned(), value, origin })
+                layer.accept(Entry { setting, key: setting.key.to_owned(), value, origin });
             }
             Err(reason) => layer.refuse(
                 Origin::default(),

@@ -275,9 +275,7 @@ impl Bucket {
                 };
                 return Err(format!(
                     "{} s3://{}/{}: {text}{tries}",
-                    call.method,
-                    self.settings.bucket,
-                    call.key
+                    call.method, self.settings.bucket, call.key
                 ));
             };
             tokio::time::sleep(*pause).await;
