@@ -222,11 +222,8 @@ fn wrong_settings_are_refused() {
     for (config, text) in [
         (json!({"LeafCertTTL": "1m"}), "leaf cert TTL must be greater or equal than 1h0m0s"),
         (json!({"LeafCertTTL": "8761h"}), "leaf cert TTL must be less than 8760h0m0s"),
-        (
-            json!({"leafcertttl": "zz"}),
-            "error decoding 'LeafCertTTL': time: invalid duration \"zz\"",
-        ),
-        (json!({"CSRMaxPerSecond": "x"}), "cannot parse 'CSRMaxPerSecond' as float"),
+        (json!({"leafcertttl": "zz"}), "leafcertttl: time: invalid duration \"zz\""),
+        (json!({"CSRMaxPerSecond": "x"}), "CSRMaxPerSecond: expected a number"),
         (json!({"RootCert": "x"}), "must provide a private key when providing a root cert"),
         (json!({"PrivateKeyBits": 1024}), "EC key length must be one of (224, 256, 384, 521) bits"),
         (json!({"PrivateKeyType": "zz"}), "private key type must be either 'ec' or 'rsa'"),
@@ -235,7 +232,7 @@ fn wrong_settings_are_refused() {
             "Intermediate Cert TTL must be greater or equal than 3h",
         ),
         (json!({"PrivateKey": "zz"}), "no PEM-encoded data found"),
-        (json!({"PrivateKey": true}), "'PrivateKey' expected type 'string', got 'bool'"),
+        (json!({"PrivateKey": {}}), "PrivateKey: expected a string, found an object"),
     ] {
         let message = refused(PROVIDER, config);
         assert!(message.contains(text), "{message}");
