@@ -419,6 +419,8 @@ fn methods_and_rules_are_refused_in_the_same_words() {
         // Concord supports one more type.
         let our_text = our_text.replace("[jwt kubernetes oidc]", "[jwt kubernetes]");
         let our_text = our_text.replace("invalid JSON: the text is empty", "EOF");
+        // Concord does not imitate the list of errors of Go's decoder.
+        let their_text = their_text.replace("1 error(s) decoding:\n\n* ", "");
         let is_newer = NEWER.iter().any(|row| {
             (row.0, row.1, row.2) == (method, path, our_status) && our_text.starts_with(row.3)
         });
