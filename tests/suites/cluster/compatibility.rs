@@ -364,7 +364,7 @@ fn the_agent_says_when_acls_hide_its_services_or_checks() {
     let service = br#"{"Name": "web", "Check": {"TTL": "1h"}}"#;
     assert_eq!(agent.request("PUT", "/v1/agent/service/register", service).unwrap().status, 200);
     let rules = r#"-rules=service "web" { policy = "deny" }"#;
-    agent.output_of(&["acl", "policy", "create", "-name=hidden", rules]);
+    assert!(agent.command(&["acl", "policy", "create", "-name=hidden", rules]).status.success());
     let token = agent.request("PUT", "/v1/acl/token", br#"{"Policies": [{"Name": "hidden"}]}"#);
     let token = token.unwrap();
     let token: Value = serde_json::from_str(&token.text()).unwrap();
