@@ -354,6 +354,8 @@ fn is_accepted(from: &Pod, address: &str) -> bool {
     {
         Ok(_) => true,
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => false,
+        // The handshake completed, and the listener was closed right after it.
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => true,
         Err(error) => panic!("{address}: {error}"),
     }
 }
