@@ -120,6 +120,20 @@ fn tls_server(authority: &TestCa, rendered: &str, more: &str) -> (Agent, tempfil
 
 #[test]
 #[ignore = "needs openssl"]
+fn only_the_configured_cipher_suites_are_accepted() {
+    let authority = TestCa::new("suites");
+    authority.issue("server", &["server.dc1.consul"], 2090);
+    let setting = r#"tls_cipher_suites = "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305""#;
+    let (agent, _dir) = tls_server(&authority, "server", setting);
+    for (cipher, is_accepted) in [("CHACHA20-POLY1305", true), ("AES128-GCM-SHA256", false)] {
+        let arguments = ["-tls1_2", "-cipher", &format!("ECDHE-ECDSA-{cipher}")];
+        let found = scan(agent.address().port(8501), REQUEST, &arguments);
+        assert_eq!(found.is_handshake_done, is_accepted, "{cipher}: {}", found.text);
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
 fn only_secure_versions_and_cipher_suites_are_accepted() {
     let authority = TestCa::new("scanned");
     authority.issue("server", &["server.dc1.consul", "localhost"], 2090);

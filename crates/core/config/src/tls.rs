@@ -44,8 +44,8 @@ pub struct TlsProtocol {
     pub verify_outgoing: bool,
     /// Reject TLS 1.2.
     pub only_tls13: bool,
-    /// Names of the TLS 1.2 suites to offer; empty for all.
-    pub cipher_suites: Vec<String>,
+    /// IANA numbers of the TLS 1.2 suites to offer; empty for all.
+    pub cipher_suites: Vec<u16>,
     /// Time in which a handshake must be done.
     pub handshake_timeout: Duration,
 }
@@ -146,7 +146,7 @@ fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &[&str]
     let flag = |key: fn(&Keys) -> &'static str| {
         [key(block), key(&DEFAULTS)].into_iter().find_map(|it| reader.some_flag(it))
     };
-    let suites = text(|keys| keys.cipher_suites).map(|(_, names)| names).unwrap_or_default();
+    let suites = text(|keys| keys.cipher_suites);
     let min_version = text(|keys| keys.min_version);
     let mut protocol = TlsProtocol {
         ca_file: path(|keys| keys.ca_file),
@@ -158,17 +158,44 @@ fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &[&str]
         verify_outgoing: flag(|keys| keys.verify_outgoing)
             .unwrap_or_else(|| reader.flag("verify_outgoing")),
         only_tls13: false,
-        cipher_suites: suites
-            .split(',')
-            .map(|it| it.trim().to_owned())
-            .filter(|it| !it.is_empty())
-            .collect(),
+        cipher_suites: Vec::new(),
         handshake_timeout: Duration::ZERO,
     };
     if let Some((key, text)) = min_version {
         protocol.only_tls13 = is_only_tls13(reader, key, &text);
     }
+    if let Some((key, names)) = suites {
+        protocol.cipher_suites = cipher_suites(reader, key, &names);
+    }
     protocol
+}
+
+/// Supported TLS 1.2 cipher suites, with their IANA names and numbers.
+const CIPHER_SUITES: [(&str, u16); 6] = [
+    ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", 0xc02b),
+    ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", 0xc02c),
+    ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256", 0xcca9),
+    ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", 0xc02f),
+    ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", 0xc030),
+    ("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256", 0xcca8),
+];
+
+/// Returns the numbers of the suites in a list that is separated by commas.
+fn cipher_suites(reader: &mut Reader<'_>, key: &'static str, names: &str) -> Vec<u16> {
+    let mut numbers = Vec::new();
+    for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+        // Go also accepts the names of the ChaCha20 suites without the hash.
+        let hash = if name.ends_with("_POLY1305") { "_SHA256" } else { "" };
+        match CIPHER_SUITES.iter().find(|(known, _)| known.strip_prefix(name) == Some(hash)) {
+            Some((_, number)) => numbers.push(*number),
+            None if reader.has_refused(key) => {}
+            None => {
+                let known = CIPHER_SUITES.map(|(known, _)| known).join(", ");
+                reader.refuse(key, &format!("{key}: unsupported cipher {name:?}; use {known}"));
+            }
+        }
+    }
+    numbers
 }
 
 fn is_only_tls13(reader: &mut Reader<'_>, key: &'static str, text: &str) -> bool {

@@ -1,7 +1,6 @@
 //! Effective configuration for `/v1/agent/self`, without secrets. It has the fields of Consul 1.8
 //! and later ones. The agent adds the runtime values: node ID, version and Raft timing.
 
-mod cipher_suites;
 mod definitions;
 mod secrets;
 mod table;

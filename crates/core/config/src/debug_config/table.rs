@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Map, Value, json};
 
+use super::definitions;
 use super::secrets::hide_named;
-use super::{cipher_suites, definitions};
 use crate::config::Config;
 use crate::load::MergedValues;
 
@@ -337,7 +337,7 @@ fn tls(protocol: &crate::tls::TlsProtocol, verify_server_hostname: bool) -> Valu
 }
 
 fn suites(config: &Config) -> Value {
-    config.tls.https.cipher_suites.iter().filter_map(|name| cipher_suites::number(name)).collect()
+    config.tls.https.cipher_suites.iter().copied().collect()
 }
 
 fn tagged_addresses(config: &Config) -> Value {

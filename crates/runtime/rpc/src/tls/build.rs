@@ -51,7 +51,7 @@ pub(super) fn all(
         current.rpc_in = Some(Arc::new(server_config(rpc, agents, &mut current.presented)?));
     }
     if rpc.has_authorities() {
-        current.of_servers = Some(authorities(rpc, &[])?.of_clients(algorithms(rpc)?, false)?);
+        current.of_servers = Some(authorities(rpc, &[])?.of_clients(algorithms(rpc), false)?);
         current.rpc_out =
             Some(Arc::new(client_config(rpc, names(settings), given, &mut current.presented)?));
     }
@@ -123,13 +123,15 @@ fn identity(
     Ok(Some((chain, read_key(key)?)))
 }
 
-/// Returns the allowed cryptographic algorithms.
-fn algorithms(settings: &TlsProtocol) -> Result<Arc<CryptoProvider>, TlsError> {
+/// Returns the allowed cryptographic algorithms. The cipher suites of TLS 1.3 are always enabled.
+fn algorithms(settings: &TlsProtocol) -> Arc<CryptoProvider> {
     let mut provider = provider();
     if !settings.cipher_suites.is_empty() {
-        restrict(Arc::make_mut(&mut provider), &settings.cipher_suites)?;
+        Arc::make_mut(&mut provider).cipher_suites.retain(|suite| {
+            suite.tls13().is_some() || settings.cipher_suites.contains(&suite.suite().into())
+        });
     }
-    Ok(provider)
+    provider
 }
 
 fn unusable(settings: &TlsProtocol, error: &rustls::Error) -> TlsError {
@@ -150,7 +152,7 @@ fn server_config(
     ),
     presented: &mut Vec<PresentedCertificate>,
 ) -> Result<ServerConfig, TlsError> {
-    let provider = algorithms(settings)?;
+    let provider = algorithms(settings);
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions(settings))
         .map_err(|error| refused(&error))?;
@@ -171,7 +173,7 @@ fn client_config(
     given: &RuntimeCertificates,
     presented: &mut Vec<PresentedCertificate>,
 ) -> Result<ClientConfig, TlsError> {
-    let provider = algorithms(settings)?;
+    let provider = algorithms(settings);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions(settings))
         .map_err(|error| refused(&error))?;
@@ -183,34 +185,4 @@ fn client_config(
             builder.with_client_auth_cert(chain, key).map_err(|error| unusable(settings, &error))
         }
     }
-}
-
-/// Restricts the TLS 1.2 cipher suites to those named, in Go's spelling. TLS 1.3 suites are always
-/// enabled.
-fn restrict(provider: &mut CryptoProvider, names: &[String]) -> Result<(), TlsError> {
-    let name_of = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite());
-    let is_named = |suite: &rustls::SupportedCipherSuite, name: &str| {
-        // Go omits the hash from the names of the ChaCha20 suites.
-        let full = name_of(suite);
-        full == name || full.strip_suffix("_SHA256") == Some(name)
-    };
-    if let Some(unknown) =
-        names.iter().find(|name| !provider.cipher_suites.iter().any(|suite| is_named(suite, name)))
-    {
-        let known: Vec<String> = provider
-            .cipher_suites
-            .iter()
-            .map(name_of)
-            .filter(|it| !it.starts_with("TLS13"))
-            .collect();
-        let known = known.join(", ");
-        return Err(TlsError::Refused(format!(
-            "unsupported cipher {unknown:?} in tls_cipher_suites; supported are {known}"
-        )));
-    }
-    provider.cipher_suites.retain(|suite| {
-        suite.version().version == rustls::ProtocolVersion::TLSv1_3
-            || names.iter().any(|name| is_named(suite, name))
-    });
-    Ok(())
 }

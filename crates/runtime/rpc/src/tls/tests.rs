@@ -129,21 +129,6 @@ async fn an_unresponsive_client_times_out() {
     assert_eq!(server.accept_https(stream).await.expect_err("silence"), "it took too long");
 }
 
-#[test]
-fn cipher_suites_have_go_names_and_unknown_ones_are_rejected() {
-    let files = files();
-    let with = |names: &[&str]| {
-        let cipher_suites = names.iter().map(|name| (*name).to_owned()).collect();
-        files.https(|settings| TlsProtocol { cipher_suites, ..settings })
-    };
-    let known = ["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"];
-    load(&with(&known)).expect("both are there");
-    let error =
-        load(&with(&["TLS_RSA_WITH_RC4_128_SHA"])).expect_err("broken for years").to_string();
-    assert!(error.contains("TLS_RSA_WITH_RC4_128_SHA"), "{error}");
-    assert!(error.contains("supported are TLS_ECDHE_"), "{error}");
-}
-
 #[tokio::test]
 async fn changed_files_are_detected_and_the_earliest_expiration_is_known() {
     let files = files();
