@@ -477,7 +477,10 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
     assert!(complete(&new.servers[0], &["abort"]).contains("aborted"));
     assert_refused(&new.servers[0], &["switch"], "was aborted");
     client.put("/v1/kv/while-aborted", "");
+    let written = client.get_json("/v1/kv/while-aborted")[0]["ModifyIndex"].as_u64();
     complete(&new.servers[0], &["follow"]);
+    let status = wait_for_status(&new.servers[0], |status| status["Phase"] == "following");
+    assert!(status["SourceIndex"].as_u64() >= written, "the copy is outdated: {status}");
     replace(&mut client, &Program::ours());
 
     for cluster in [&mut datacenter.old, &mut new] {

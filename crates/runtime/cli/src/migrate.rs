@@ -140,7 +140,9 @@ fn plan(parsed: &Parsed) -> Outcome {
 }
 
 fn load(paths: &[String]) -> Result<Loaded, String> {
-    let mut inputs = Inputs::default();
+    // The plan does not use the data directory, which agents often get from a flag.
+    let flags = vec![("data-dir".to_owned(), "unused".to_owned())];
+    let mut inputs = Inputs { flags, ..Inputs::default() };
     for path in paths {
         inputs.files.extend(read(path, None)?.sources);
     }

@@ -194,6 +194,8 @@ impl Server {
                 );
             }
             (MigrationRequest::Follow, MigrationPhase::Aborted) => {
+                // The last comparison is from before the abort.
+                *lock(&self.migrator.progress) = Progress::default();
                 self.take_step(MigrationStep::Resume).await?;
             }
             (MigrationRequest::Abort, _) => self.abort().await?,
