@@ -81,6 +81,11 @@ spec:
                     default: false
                     description: Enables this direction.
                     type: boolean
+                  excludedNamespaces:
+                    description: Namespaces that are not synchronized, even if `namespaces` selects them.
+                    items:
+                      type: string
+                    type: array
                   namespaceSuffix:
                     default: false
                     description: Adds the namespace to the names in Consul, such as `web-prod` instead of `web`.

@@ -79,10 +79,10 @@ pub fn desired(list: &FullList, options: &ToConsul, home: &str, owner: &str) -> 
 
 fn is_chosen(service: &Service, options: &ToConsul, home: &str) -> bool {
     let namespace = service.namespace().unwrap_or_default();
-    let in_scope = match options.namespaces.as_slice() {
-        [] => namespace == home,
-        some => some.iter().any(|it| *it == namespace || it == "*"),
-    };
+    let is_in = |list: &[String]| list.iter().any(|it| *it == namespace || it == "*");
+    let is_selected =
+        if options.namespaces.is_empty() { namespace == home } else { is_in(&options.namespaces) };
+    let in_scope = is_selected && !is_in(&options.excluded_namespaces);
     // Skips the clusters' own Services and those created from Consul.
     let is_ours = service
         .labels()
@@ -198,6 +198,11 @@ mod tests {
         let suffixed =
             ToConsul { namespace_suffix: true, namespaces: vec!["*".to_owned()], ..on() };
         assert_eq!(desired(&list, &suffixed, "elsewhere", "o")[ids[1]].name, "web-prod");
+        for (excluded, count) in [("prod", 0), ("*", 0), ("other", 3)] {
+            let options =
+                ToConsul { excluded_namespaces: vec![excluded.to_owned()], ..suffixed.clone() };
+            assert_eq!(desired(&list, &options, "prod", "o").len(), count, "{excluded}");
+        }
     }
 
     #[test]

@@ -49,6 +49,9 @@ pub struct ToConsul {
     /// Namespaces to synchronize. `*` selects all. Defaults to the namespace of this object.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
+    /// Namespaces that are not synchronized, even if `namespaces` selects them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_namespaces: Vec<String>,
     /// Selection of the Services.
     pub services: Choice,
     /// Adds the namespace to the names in Consul, such as `web-prod` instead of `web`.

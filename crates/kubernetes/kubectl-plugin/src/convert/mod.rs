@@ -39,7 +39,10 @@ impl Conversion {
     }
 
     fn lose(&mut self, input: impl Into<String>, advice: impl Into<String>, is_protective: bool) {
-        self.losses.push(Loss { input: input.into(), advice: advice.into(), is_protective });
+        let loss = Loss { input: input.into(), advice: advice.into(), is_protective };
+        if !self.losses.contains(&loss) {
+            self.losses.push(loss);
+        }
     }
 }
 

@@ -57,13 +57,47 @@ syncCatalog: {enabled: true, toK8S: false, k8sAllowNamespaces: [shop, kube-syste
         "tls": {"http": "Both"},
     });
     assert_eq!((&cluster["metadata"]["name"], &cluster["spec"]), (&json!("main"), &expected));
-    assert_eq!(sync["spec"]["toConsul"]["namespaces"], json!(["shop"]));
+    assert_eq!(sync["spec"]["toConsul"]["namespaces"], json!(["shop", "kube-system"]));
+    assert_eq!(
+        sync["spec"]["toConsul"]["excludedNamespaces"],
+        json!(["kube-system", "kube-public"])
+    );
     serde_json::from_value::<ConsulCluster>(cluster.clone()).unwrap();
     serde_json::from_value::<ConsulCatalogSync>(sync.clone()).unwrap();
     for path in ["global.image", "server.extraConfig.log_level", "unknown.password"] {
         assert!(output.contains(&format!("# Not converted: {path}:")), "{path} in {output}");
     }
     assert!(!output.contains("meshGateway") && !output.contains("hunter2"), "{output}");
+}
+
+#[test]
+fn the_sync_selects_no_more_namespaces_than_before() {
+    for (values, expected) in [
+        ("k8sAllowNamespaces: []", json!([])),
+        ("k8sSourceNamespace: shop", json!(["shop"])),
+        ("k8sSourceNamespace: shop, k8sAllowNamespaces: [other]", json!([])),
+    ] {
+        let output = run(&[&format!("syncCatalog: {{enabled: true, {values}}}")], false).unwrap();
+        let to_consul = &resources(&output)[1]["spec"]["toConsul"];
+        assert_eq!(to_consul["namespaces"], expected, "{values}");
+        assert_eq!(to_consul["enabled"], expected != json!([]), "{values}");
+    }
+}
+
+#[test]
+fn rate_limits_are_kept_and_defaults_of_the_chart_need_no_confirmation() {
+    let values = r#"
+global: {acls: {authMethod: {create: true}, resources: {limits: {cpu: 50m, memory: 50Mi}}}}
+server:
+  limits: {requestLimits: {mode: enforcing, readRate: -1, writeRate: 20}}
+  extraConfig: '{"limits": {"request_limits": {"read_rate": 10}}}'
+"#;
+    let output = run(&[values], false).unwrap();
+    assert_eq!(
+        resources(&output)[0]["spec"]["server"]["extraConfig"]["limits"]["request_limits"],
+        json!({"mode": "enforcing", "read_rate": 10, "write_rate": 20})
+    );
+    assert_eq!(output.matches("global.acls.resources").count(), 1, "{output}");
 }
 
 #[test]
@@ -94,8 +128,12 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
         ("server: {extraConfig: '{\"acl\": {\"enabled\": true}}'}".to_owned(), "extraConfig.acl"),
         ("connectInject: {default: true}".to_owned(), "connectInject.default"),
         (
-            "syncCatalog: {enabled: true, k8sDenyNamespaces: [secret]}".to_owned(),
-            "k8sDenyNamespaces",
+            "syncCatalog: {enabled: true, syncClusterIPServices: false}".to_owned(),
+            "syncClusterIPServices",
+        ),
+        (
+            "server: {extraEnvironmentVars: {CONSUL_LOCAL_CONFIG: x}}".to_owned(),
+            "CONSUL_LOCAL_CONFIG",
         ),
         (resource("TrafficPermissions", "{}"), "no such resource"),
         (

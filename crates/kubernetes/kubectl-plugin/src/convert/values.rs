@@ -6,7 +6,7 @@ use operator_api::ConsulClusterSpec;
 use operator_api::extra_config::reserved;
 use serde_json::{Value, json};
 
-use super::Conversion;
+use super::{Conversion, merge};
 
 /// Values that only move: the path in the chart, and that in the spec of a `ConsulCluster`.
 const MOVED: &[(&str, &str)] = &[
@@ -72,6 +72,8 @@ const ADVICE: &[(&str, &str, bool)] = &[
         "store the token in the Secret <name>-bootstrap-acl-token",
         false,
     ),
+    ("global.acls.resources", "Concord needs no job for ACLs", false),
+    ("global.acls.authMethod", "the mesh needs no auth method", false),
     ("global.acls", "the operator manages the ACLs; see spec.acl", true),
     ("global.tls", "the operator issues its own certificates; see spec.tls", true),
     ("server.serverCert", "see spec.tls.secrets", true),
@@ -81,6 +83,8 @@ const ADVICE: &[(&str, &str, bool)] = &[
     ("global.federation", "see spec.federation, which needs no mesh gateways", false),
     ("server.auditLogs", "set audit in spec.server.extraConfig", true),
     ("server.limits", "set limits in spec.server.extraConfig", true),
+    ("server.extraEnvironmentVars.CONSUL_LOCAL_CONFIG", "use spec.server.extraConfig", true),
+    ("client.extraEnvironmentVars.CONSUL_LOCAL_CONFIG", "use spec.client.extraConfig", true),
     (
         "server.extraVolumes",
         "use spec.server.podTemplate; configuration in these volumes is not loaded",
@@ -97,6 +101,9 @@ const ADVICE: &[(&str, &str, bool)] = &[
     ("server.", "see spec.server.podTemplate", false),
     ("client.", "see spec.client.podTemplate", false),
     ("ui.", "see spec.services.http, and ui in the values of Concord's chart", false),
+    ("meshGateway", "the operator runs no gateways; see docs/mesh.md", false),
+    ("ingressGateways", "the operator runs no gateways; see docs/mesh.md", false),
+    ("terminatingGateways", "the operator runs no gateways; see docs/mesh.md", false),
     ("connectInject.", "the mesh has no such setting; see spec.mesh", false),
 ];
 
@@ -136,7 +143,8 @@ fn is_empty(value: &Value) -> bool {
 }
 
 fn set(target: &mut Value, path: &str, value: Value) {
-    *path.split('.').fold(target, |target, name| &mut target[name]) = value;
+    let nested = path.rsplit('.').fold(value, |inner, name| json!({name: inner}));
+    merge(target, nested);
 }
 
 /// Converts the values into a `ConsulCluster` and a `ConsulCatalogSync`.
@@ -189,7 +197,7 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
         catalog_sync(&mut input, cluster, conversion)?;
     }
     UNNEEDED.iter().for_each(|path| drop(input.take(path)));
-    report(&input.0, "", conversion);
+    report(&input.0, &[], conversion);
     Ok(())
 }
 
@@ -214,6 +222,13 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
             }
             Some(value) => set(spec, to, value),
             None => {}
+        }
+    }
+    for (from, to) in [("mode", "mode"), ("readRate", "read_rate"), ("writeRate", "write_rate")] {
+        let value = input.take(&format!("server.limits.requestLimits.{from}"));
+        // The defaults of the chart must not replace a limit in `extraConfig`.
+        if let Some(value) = value.filter(|value| value != "disabled" && value != -1) {
+            set(spec, &format!("server.extraConfig.limits.request_limits.{to}"), value);
         }
     }
     if let Some(Value::String(level)) = input.take("global.logLevel") {
@@ -269,23 +284,36 @@ fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -
         },
         "toKubernetes": {"enabled": flag("toK8S")?},
     });
-    let mut allowed = input.take("syncCatalog.k8sAllowNamespaces").unwrap_or(json!(["*"]));
-    let denied = input
-        .take("syncCatalog.k8sDenyNamespaces")
-        .unwrap_or(json!(["kube-system", "kube-public"]));
-    let (Some(names), Some(denied)) = (allowed.as_array_mut(), denied.as_array()) else {
-        bail!("syncCatalog.k8sAllowNamespaces and k8sDenyNamespaces must be lists");
+    let mut names = |name: &str, default: &[&str]| {
+        // An empty list is not the same as a missing one.
+        match input.0.pointer_mut(&format!("/syncCatalog/{name}")).map(Value::take) {
+            None | Some(Value::Null) => Ok(default.iter().map(|it| (*it).to_owned()).collect()),
+            Some(list) => serde_json::from_value::<Vec<String>>(list)
+                .with_context(|| format!("syncCatalog.{name} must be a list of names")),
+        }
     };
-    names.retain(|name| !denied.contains(name));
-    if names.contains(&json!("*")) {
-        let advice = "Concord cannot exclude namespaces, not even the default ones; list k8sAllowNamespaces instead";
-        conversion.lose("syncCatalog.k8sDenyNamespaces", advice, true);
+    let mut allowed = names("k8sAllowNamespaces", &["*"])?;
+    let denied = names("k8sDenyNamespaces", &["kube-system", "kube-public"])?;
+    if let Some(only) = input.take("syncCatalog.k8sSourceNamespace") {
+        let only = only.as_str().context("syncCatalog.k8sSourceNamespace must be a name")?;
+        let is_allowed = allowed.iter().any(|name| name == "*" || name == only);
+        allowed = is_allowed.then(|| only.to_owned()).into_iter().collect();
     }
     // An empty list would select the namespace of the resource.
-    if names.is_empty() {
+    if allowed.is_empty() {
         set(&mut spec, "toConsul.enabled", json!(false));
     }
-    set(&mut spec, "toConsul.namespaces", allowed);
+    if spec["toConsul"]["enabled"] == false && spec["toKubernetes"]["enabled"] == false {
+        input.take("syncCatalog");
+        return Ok(());
+    }
+    set(&mut spec, "toConsul.namespaces", json!(allowed));
+    set(&mut spec, "toConsul.excludedNamespaces", json!(denied));
+    if input.flag("syncCatalog.syncClusterIPServices")? == Some(false) {
+        let advice = "Services of all types are synchronized; select them with annotations";
+        let is_disclosing = spec["toConsul"]["enabled"] == true;
+        conversion.lose("syncCatalog.syncClusterIPServices", advice, is_disclosing);
+    }
     set(
         &mut spec,
         "toConsul.tags",
@@ -298,21 +326,25 @@ fn catalog_sync(input: &mut Input, cluster: &str, conversion: &mut Conversion) -
     Ok(())
 }
 
-/// Reports each remaining value that is set, except in disabled sections.
-fn report(value: &Value, path: &str, conversion: &mut Conversion) {
+/// Reports each remaining value that is set, except in disabled sections. Values with the same
+/// advice below one setting of a section, such as `connectInject.resources`, are reported together.
+fn report(value: &Value, path: &[&str], conversion: &mut Conversion) {
     match value {
         _ if is_empty(value) || value["enabled"] == false => {}
         Value::Object(fields) => {
-            let prefix = if path.is_empty() { String::new() } else { format!("{path}.") };
-            fields
-                .iter()
-                .for_each(|(name, value)| report(value, &format!("{prefix}{name}"), conversion));
+            for (name, value) in fields {
+                report(value, &[path, &[name]].concat(), conversion);
+            }
         }
         _ => {
-            let found = ADVICE.iter().find(|(start, ..)| path.starts_with(start));
-            let (_, advice, is_protective) =
+            let whole = path.join(".");
+            let found = ADVICE.iter().find(|(start, ..)| whole.starts_with(start));
+            let (start, advice, is_protective) =
                 found.unwrap_or(&("", "Concord has no such setting", false));
-            conversion.lose(path, *advice, *is_protective && *value != false);
+            let depth = start.split_terminator('.').count().max(2).min(path.len());
+            let is_protective = *is_protective && *value != false;
+            let input = if is_protective { whole } else { path[..depth].join(".") };
+            conversion.lose(input, *advice, is_protective);
         }
     }
 }
