@@ -41,6 +41,9 @@ impl From<kube::Error> for Problem {
 
 /// Applies the wanted objects in order and deletes the unwanted ones. `owner` is the cluster's UID.
 ///
+/// A workload only gets another image once those before it are up to date, because agents must not
+/// be newer than their servers. `updating` names the workloads that still replace their pods.
+///
 /// If an object cannot be applied, the others are still applied, and the report names it.
 ///
 /// # Errors
@@ -51,13 +54,17 @@ pub async fn apply(
     namespace: &str,
     owner: &str,
     objects: &Objects,
+    updating: &[String],
 ) -> kube::Result<Report> {
-    let mut report = Report::default();
+    let (mut report, mut keeps_images) = (Report::default(), false);
     for object in &objects.desired {
         let kind = object["kind"].as_str().unwrap_or_default();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let api = api(client, namespace, object["apiVersion"].as_str().unwrap_or_default(), kind);
-        let result = apply_object(&api, applied, owner, object, name).await;
+        let result = apply_object(&api, applied, owner, object, name, keeps_images).await;
+        if object.pointer("/spec/template").is_some() {
+            keeps_images |= !matches!(result, Ok(false)) || updating.iter().any(|it| it == name);
+        }
         report.has_new_template |= kind == "StatefulSet" && matches!(result, Ok(true));
         report.note(kind, name, result.map(drop))?;
     }
@@ -85,17 +92,22 @@ impl Report {
     }
 }
 
-/// Applies one object if it is not up to date. Returns whether its spec changed.
+/// Applies one object if it is not up to date. Returns whether its spec changed. With
+/// `keeps_images`, a workload that would get another image stays as it is.
 async fn apply_object(
     api: &Api<DynamicObject>,
     applied: &Applied,
     owner: &str,
     object: &Value,
     name: &str,
+    keeps_images: bool,
 ) -> Result<bool, Problem> {
     let live = api.find(name).await?;
     if live.as_ref().is_some_and(|live| !owned(live, owner)) {
         return Err(Problem::Foreign);
+    }
+    if keeps_images && live.as_ref().is_some_and(|live| image(&live.data) != image(object)) {
+        return Ok(false);
     }
     let refusal = match write(api, applied, live.as_ref(), object, name).await {
         Ok(changed) => return Ok(changed),
@@ -113,6 +125,11 @@ async fn apply_object(
         }
     }
     Err(refusal.into())
+}
+
+/// Returns the image of a workload's first container, which runs the agent or the node proxy.
+fn image(workload: &Value) -> Option<&Value> {
+    workload.pointer("/spec/template/spec/containers/0/image")
 }
 
 async fn write(

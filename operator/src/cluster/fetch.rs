@@ -61,6 +61,19 @@ impl Observed {
             .map(|server| server.node.as_str())
     }
 
+    /// Returns the names of the workloads that still replace their pods. Client agents that are not
+    /// ready do not count, so that a failed node does not stop an upgrade.
+    pub fn updating(&self, names: &Names) -> Vec<String> {
+        let (servers, clients) = (&self.servers, &self.clients);
+        let has_old_server = self.pods.iter().any(|pod| pod.revision != self.revision);
+        let has_old_client = clients.updated < clients.ready;
+        [(names.server(), servers, has_old_server), (names.client(), clients, has_old_client)]
+            .into_iter()
+            .filter(|(_, set, has_old_pod)| set.exists && (!set.current || *has_old_pod))
+            .map(|(name, ..)| name)
+            .collect()
+    }
+
     /// Returns the number of voting servers.
     pub fn voters(&self) -> usize {
         self.raft

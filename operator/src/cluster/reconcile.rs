@@ -157,8 +157,10 @@ async fn ensure_objects(
     outcome.client_data = client_data(context, &input).await;
     input.allows_host_path = !matches!(outcome.client_data, Some(Err(_)));
     let owner = cluster.uid().unwrap_or_default();
+    let (objects, updating) = (build(&input), observed.updating(&names));
     let report =
-        apply(&context.client, &context.applied, &names.namespace, &owner, &build(&input)).await?;
+        apply(&context.client, &context.applied, &names.namespace, &owner, &objects, &updating)
+            .await?;
     observed.servers.current &= !report.has_new_template;
     outcome.problems.extend(report.foreign);
     outcome.refused = report.refused;

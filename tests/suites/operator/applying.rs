@@ -90,6 +90,11 @@ fn spec(number: usize) -> Value {
 
 /// Applies the objects of a cluster, as the operator does.
 fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
+    applied_during(world, applied, object, &[])
+}
+
+/// Like [`applied`], while some workloads replace their pods.
+fn applied_during(world: &World, applied: &Applied, object: &Value, updating: &[String]) -> Report {
     let cluster: ConsulCluster = serde_json::from_value(object.clone()).expect("a cluster");
     let defaults = Defaults { image: "concord:test".to_owned(), version: "1.0.0".to_owned() };
     let objects = build(&Input {
@@ -104,8 +109,9 @@ fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
         namespace_created: "2026-12-21T08:00:00Z",
     });
     let owner = cluster.metadata.uid.expect("a UID");
+    let namespace = cluster.metadata.namespace.expect("a namespace");
     let report = world.with_client(|client| async move {
-        apply(&client, applied, NAMESPACE, &owner, &objects).await
+        apply(&client, applied, &namespace, &owner, &objects, updating).await
     });
     report.unwrap_or_else(|error| panic!("{object}: {error}"))
 }
@@ -158,5 +164,33 @@ pub fn spellings(world: &World) {
         let path = format!("/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/c{number}-server");
         let live = world.call("GET", &path, None).expect("a StatefulSet");
         assert_eq!(live["spec"]["template"]["metadata"]["annotations"]["a"], "b", "{object}");
+    }
+}
+
+pub fn upgrade_order(world: &World) {
+    world.namespace("order");
+    let mut cluster = world.create(&json!({
+        "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
+        "metadata": {"name": "c", "namespace": "order"},
+        "spec": {"paused": true, "version": "1.0.0", "mesh": {"enabled": true}},
+    }));
+    let known = Applied::default();
+    applied(world, &known, &cluster);
+    cluster["spec"]["version"] = "1.1.0".into();
+    let is_upgraded = |workload: &str| {
+        let path = format!("/apis/apps/v1/namespaces/order/{workload}");
+        let live = world.call("GET", &path, None).expect("a workload");
+        live["spec"]["template"]["spec"]["containers"][0]["image"] == "concord:1.1.0"
+    };
+    for (updating, expected) in [
+        (None, [true, false, false]),
+        (Some("c-server"), [true, false, false]),
+        (None, [true, true, false]),
+        (Some("c-client"), [true, true, false]),
+        (None, [true, true, true]),
+    ] {
+        applied_during(world, &known, &cluster, updating.map(str::to_owned).as_slice());
+        let workloads = ["statefulsets/c-server", "daemonsets/c-client", "daemonsets/c-mesh"];
+        assert_eq!(workloads.map(is_upgraded), expected, "{updating:?}");
     }
 }

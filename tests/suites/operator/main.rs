@@ -43,6 +43,7 @@ const CASES: &[Case] = &[
     ("services_of_kubernetes_are_in_the_catalog", catalog::to_consul),
     ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes),
     ("every_spelling_is_applied_once", applying::spellings),
+    ("servers_are_upgraded_before_agents_and_proxies", applying::upgrade_order),
     ("what_the_api_server_refuses_is_in_the_status", problems::refused_clusters),
     ("a_refused_change_does_not_stop_the_rest", problems::refused_change),
     ("client_agents_keep_their_data_where_they_may", problems::client_data),
