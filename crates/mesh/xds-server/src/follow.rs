@@ -53,7 +53,12 @@ impl FollowedInputs {
             state,
             _query: AbortOnDropHandle::new(tokio::spawn(query.run())),
         });
-        inputs.retain(|_, input| input.strong_count() > 0);
+        // Each proxy in the catalog has an input, so a scan for each would take quadratic time.
+        if inputs.len() == inputs.capacity() {
+            inputs.retain(|_, input| input.strong_count() > 0);
+            let room = inputs.len();
+            inputs.reserve(room);
+        }
         inputs.insert(source.clone(), Arc::downgrade(&input));
         input
     }
