@@ -347,22 +347,25 @@ impl RefusingNode {
     }
 }
 
-/// Returns whether a connection from a pod to an address is accepted. Anything else than a refusal
-/// is an error of the test.
-fn is_accepted(from: &Pod, address: &str) -> bool {
+/// Returns whether a connection from a pod to an address is accepted, or any other error than a
+/// refusal.
+fn try_connect(from: &Pod, address: &str) -> Result<bool, String> {
     match from.inside(|| TcpStream::connect_timeout(&address.parse().expect("an address"), TIMEOUT))
     {
-        Ok(_) => true,
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => false,
-        // The handshake completed, and the listener was closed right after it.
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => true,
-        Err(error) => panic!("{address}: {error}"),
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => Ok(false),
+        Err(error) => Err(format!("{address}: {error}")),
     }
 }
 
+fn is_accepted(from: &Pod, address: &str) -> bool {
+    try_connect(from, address).expect("the connection is accepted or refused")
+}
+
+/// Waits for the wanted result. A listener that closes in the meantime resets connections.
 fn wait_until_accepted(from: &Pod, address: &str, wanted: bool) {
     eventually(&format!("{address} to be accepted: {wanted}"), TIMEOUT, || {
-        if is_accepted(from, address) == wanted { Ok(()) } else { Err("not yet".to_owned()) }
+        if try_connect(from, address)? == wanted { Ok(()) } else { Err("not yet".to_owned()) }
     });
 }
 
