@@ -117,10 +117,28 @@ fn exit_code(program: &Program, flags: &[&str], signal: Option<Signal>) -> Optio
         log => Err(log),
     });
     match signal {
-        Some(signal) => agent.signal(signal),
+        Some(signal) => {
+            wait_while_ignored(&agent, signal);
+            agent.signal(signal);
+        }
         None => drop(agent.output_of(&["leave"])),
     }
     agent.wait_until_ended().status.code()
+}
+
+/// Waits until an agent no longer ignores a signal. A shell starts background jobs with SIGINT
+/// ignored, and the agent inherits that until it installs its handler.
+fn wait_while_ignored(agent: &Agent, signal: Signal) {
+    eventually("a handler for the signal", TIMEOUT, || {
+        let path = format!("/proc/{}/status", agent.pid());
+        let status = std::fs::read_to_string(path).expect("the status of the process");
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).expect("SigIgn");
+        let mask = u64::from_str_radix(mask.trim(), 16).expect("a hexadecimal mask");
+        match mask & (1 << (signal as i32 - 1)) {
+            0 => Ok(()),
+            _ => Err(format!("it ignores {signal}")),
+        }
+    });
 }
 
 #[test]
