@@ -159,6 +159,17 @@ fn the_loss_of_a_protection_needs_a_confirmation() {
 }
 
 #[test]
+fn values_that_the_schema_would_refuse_are_rewritten() {
+    let input = "server: {replicas: 2}\nglobal: {datacenter: dc-EAST, logLevel: INFO, \
+        tls: {enabled: true, httpsOnly: false, serverAdditionalDNSSANs: [\"'a.example'\"]}}";
+    let output = run(&[input], false).unwrap();
+    for line in ["datacenter: dc-east", "logLevel: info", "allowEvenReplicas: true", "- a.example"]
+    {
+        assert!(output.contains(line), "{line} is missing in {output}");
+    }
+}
+
+#[test]
 fn invalid_input_is_refused() {
     for input in [
         "a: [",

@@ -12,6 +12,7 @@ use super::{Conversion, merge};
 const MOVED: &[(&str, &str)] = &[
     ("global.datacenter", "datacenter"),
     ("global.domain", "domain"),
+    ("global.logLevel", "logLevel"),
     ("global.logJSON", "logJSON"),
     ("global.recursors", "dns.recursors"),
     ("global.extraLabels", "inheritedMetadata.labels"),
@@ -190,6 +191,7 @@ pub(super) fn convert(values: Value, cluster: &str, conversion: &mut Conversion)
         mesh(&mut input, &mut spec, conversion)?;
     }
     move_values(&mut input, &mut spec, conversion)?;
+    adjust(&mut spec);
     serde_json::from_value::<ConsulClusterSpec>(spec.clone())
         .context("a value has the wrong type or format")?;
     conversion.add("ConsulCluster", cluster, &spec);
@@ -231,9 +233,6 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
             set(spec, &format!("server.extraConfig.limits.request_limits.{to}"), value);
         }
     }
-    if let Some(Value::String(level)) = input.take("global.logLevel") {
-        spec["logLevel"] = json!(level.to_lowercase());
-    }
     for agents in ["server", "client"] {
         let Some(Value::Object(config)) = spec.pointer_mut(&format!("/{agents}/extraConfig"))
         else {
@@ -251,6 +250,27 @@ fn move_values(input: &mut Input, spec: &mut Value, conversion: &mut Conversion)
         }
     }
     Ok(())
+}
+
+/// Rewrites values that the chart accepts and the schema of a `ConsulCluster` does not.
+fn adjust(spec: &mut Value) {
+    // Consul ignores the case of these.
+    for field in ["datacenter", "domain", "logLevel"] {
+        if let Some(Value::String(text)) = spec.get_mut(field) {
+            *text = text.to_lowercase();
+        }
+    }
+    // The chart passes these names through a shell, so some users quote them.
+    if let Some(Value::Array(names)) = spec.pointer_mut("/tls/extraDNSNames") {
+        for name in names {
+            if let Value::String(text) = name {
+                *text = text.trim_matches(['\'', '"']).to_owned();
+            }
+        }
+    }
+    if spec["server"]["replicas"].as_u64().is_some_and(|count| count % 2 == 0) {
+        set(spec, "server.allowEvenReplicas", json!(true));
+    }
 }
 
 /// Enables the mesh. With transparent proxies, the default of the chart, pods accept no callers
