@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use xds::limits::{QUERY_INTERVAL, RETRY_FIRST, RETRY_MAX, WAKE_BATCH};
-use xds::{ChainKey, InputKey};
+use xds::{ChainKey, Document, InputKey};
 
 use crate::Shared;
 
@@ -25,7 +25,7 @@ use crate::Shared;
 const WAIT: Duration = Duration::from_secs(60);
 
 /// A new document; `None` if an input cannot be read.
-pub(crate) type Change = (Arc<InputKey>, Option<Bytes>);
+pub(crate) type Change = (Arc<InputKey>, Option<Document>);
 
 /// Inputs that streams follow. Streams with the same service and token share them.
 #[derive(Default)]
@@ -93,7 +93,7 @@ struct Input {
 #[derive(Default)]
 struct InputState {
     /// The last document that could be read.
-    document: Option<Bytes>,
+    document: Option<Document>,
     /// Number of changes; 0 until the first response.
     version: u64,
     streams: Vec<Weak<Notify>>,
@@ -110,12 +110,13 @@ impl InputState {
     fn notify(&mut self, stream: &Arc<Notify>) {
         if self.streams.len() == self.streams.capacity() {
             self.streams.retain(|stream| stream.strong_count() > 0);
+            self.streams.reserve(self.streams.len());
         }
         self.streams.push(Arc::downgrade(stream));
     }
 
     /// Stores a document, or `None` if it cannot be read. Returns the streams to wake.
-    fn set(&mut self, document: Option<Bytes>) -> Vec<Arc<Notify>> {
+    fn set(&mut self, document: Option<Document>) -> Vec<Arc<Notify>> {
         if self.version > 0 && (document.is_none() || document == self.document) {
             return Vec::new();
         }
@@ -197,7 +198,7 @@ impl InputQuery {
             match self.read(index).await {
                 Ok((document, next)) => {
                     (index, failures) = (next, 0);
-                    self.set(Some(document)).await;
+                    self.set(Some(document.into())).await;
                 }
                 Err(error) => {
                     if failures == 0 {
@@ -215,7 +216,7 @@ impl InputQuery {
         }
     }
 
-    async fn set(&self, document: Option<Bytes>) {
+    async fn set(&self, document: Option<Document>) {
         let streams = self.state.lock().unwrap_or_else(PoisonError::into_inner).set(document);
         self.shared.inputs.wake(&streams).await;
     }

@@ -85,7 +85,7 @@ impl Registration {
             Source::Catalog(followers) => loop {
                 // The proxy keeps its configuration while the catalog cannot be read.
                 if let Some((_, Some(document))) = followers.changes().await.pop() {
-                    let service = read(&document).ok_or_else(|| self.missing())?;
+                    let service = read(document.json()).ok_or_else(|| self.missing())?;
                     return self.shared.proxy(service, Vec::new());
                 }
             },

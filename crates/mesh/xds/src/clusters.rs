@@ -238,7 +238,7 @@ impl TargetInputs {
 
     /// Returns the healthy instances of the target, or the mesh gateways in front of them.
     fn endpoints(self, snapshot: &Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint> {
-        let read = |key: Option<&InputKey>| snapshot.inputs.read::<Vec<CheckServiceNode>>(key?);
+        let read = |key: Option<&InputKey>| snapshot.inputs.known_rows(key?);
         let (is_remote, only_passing) =
             (target.datacenter != snapshot.proxy.datacenter, target.subset.only_passing);
         let is_down = |rows: Option<&[CheckServiceNode]>| {
@@ -248,7 +248,9 @@ impl TargetInputs {
         if let Some(rows) =
             rows.as_mut().filter(|_| is_down(read(self.outside.as_ref()).as_deref()))
         {
-            rows.retain(|row| row.service.kind != ServiceKind::TerminatingGateway);
+            let is_inside =
+                |row: &&CheckServiceNode| row.service.kind != ServiceKind::TerminatingGateway;
+            *rows = rows.iter().filter(is_inside).cloned().collect();
         }
         match &self.gateways {
             Some(_) if is_down(rows.as_deref()) => Vec::new(),

@@ -2,12 +2,14 @@
 //! blocking query.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use model::entry::EntryFields;
 use model::{CheckServiceNode, ConfigEntry, EntryKind, ServiceKind};
 use serde::de::DeserializeOwned;
+
+use crate::limits::DECODED_SHARERS_MIN;
 
 /// An input. Its value is the JSON of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -179,13 +181,53 @@ pub struct ChainKey {
     pub mesh_gateway: String,
 }
 
+/// The JSON of an input. Clones share it, and the instances that are decoded from it.
+#[derive(Clone, Debug)]
+pub struct Document(Arc<SharedDocument>);
+
+#[derive(Debug)]
+struct SharedDocument {
+    json: Bytes,
+    rows: OnceLock<Option<Arc<[CheckServiceNode]>>>,
+}
+
+impl Document {
+    /// Returns the JSON.
+    #[must_use]
+    pub fn json(&self) -> &[u8] {
+        &self.0.json
+    }
+
+    /// Returns the instances; `None` if the JSON is something else. They are larger than the JSON,
+    /// so they are only kept if many proxies would otherwise decode them.
+    fn rows(&self) -> Option<Arc<[CheckServiceNode]>> {
+        let decode = || serde_json::from_slice::<Vec<_>>(&self.0.json).ok().map(Arc::from);
+        if Arc::strong_count(&self.0) < DECODED_SHARERS_MIN {
+            return decode();
+        }
+        self.0.rows.get_or_init(decode).clone()
+    }
+}
+
+impl<T: Into<Bytes>> From<T> for Document {
+    fn from(json: T) -> Self {
+        Self(Arc::new(SharedDocument { json: json.into(), rows: OnceLock::new() }))
+    }
+}
+
+impl PartialEq for Document {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.0.json == other.0.json
+    }
+}
+
 /// The inputs that are known. A clone shares the keys and documents.
 #[derive(Clone, Debug, Default)]
 pub struct Inputs(BTreeMap<Arc<InputKey>, Input>);
 
 #[derive(Clone, Debug)]
 struct Input {
-    document: Option<Bytes>,
+    document: Option<Document>,
     /// It has a config entry that this version cannot decode.
     is_invalid: bool,
 }
@@ -193,13 +235,13 @@ struct Input {
 impl Inputs {
     /// Stores the current JSON of an input; `None` if it cannot be read. That never replaces a
     /// known document. Returns whether anything has changed.
-    pub fn set(&mut self, key: impl Into<Arc<InputKey>>, document: Option<Bytes>) -> bool {
+    pub fn set(&mut self, key: impl Into<Arc<InputKey>>, document: Option<Document>) -> bool {
         let key = key.into();
         let known = self.0.get(&key);
         let is_new = known.is_none_or(|known| document.is_some() && known.document != document);
         if is_new {
             let is_invalid =
-                document.as_ref().is_some_and(|document| key.has_invalid_entry(document));
+                document.as_ref().is_some_and(|document| key.has_invalid_entry(document.json()));
             self.0.insert(key, Input { document, is_invalid });
         }
         is_new
@@ -218,12 +260,17 @@ impl Inputs {
 
     /// Decodes an input; `None` if it is not known or not valid.
     pub(crate) fn read<T: DeserializeOwned>(&self, key: &InputKey) -> Option<T> {
-        serde_json::from_slice(self.0.get(key)?.document.as_ref()?).ok()
+        serde_json::from_slice(self.0.get(key)?.document.as_ref()?.json()).ok()
+    }
+
+    /// Returns the instances in an input; `None` if it is not known or not valid.
+    pub(crate) fn known_rows(&self, key: &InputKey) -> Option<Arc<[CheckServiceNode]>> {
+        self.0.get(key)?.document.as_ref()?.rows()
     }
 
     /// Returns the instances in an input; none if it is not known.
-    pub(crate) fn rows(&self, key: &InputKey) -> Vec<CheckServiceNode> {
-        self.read(key).unwrap_or_default()
+    pub(crate) fn rows(&self, key: &InputKey) -> Arc<[CheckServiceNode]> {
+        self.known_rows(key).unwrap_or_default()
     }
 
     /// Returns the fields of a config entry; the defaults if there is none. See
@@ -248,5 +295,24 @@ impl Inputs {
             .values()
             .any(|input| input.is_invalid)
             .then(|| "a config entry that it cannot decode".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instances_are_kept_only_if_many_proxies_share_them() {
+        let row = CheckServiceNode {
+            node: Arc::default(),
+            service: Arc::default(),
+            checks: Default::default(),
+        };
+        let document = Document::from(model::to_json(&[row]).unwrap());
+        let is_kept = || Arc::ptr_eq(&document.rows().unwrap(), &document.rows().unwrap());
+        assert!(!is_kept());
+        let _proxies = vec![document.clone(); DECODED_SHARERS_MIN];
+        assert!(is_kept());
     }
 }

@@ -53,7 +53,7 @@ mod transparent;
 
 pub use dependencies::{affected, leads_to_others, required_inputs};
 pub use encode::EncodeError;
-pub use inputs::{ChainKey, InputKey, Inputs};
+pub use inputs::{ChainKey, Document, InputKey, Inputs};
 pub use resource::{Kind, OnRejection, Resource, Version};
 pub use session::{Rejection, Session, SessionError};
 pub use settings::{proxy_keys, upstream_keys};

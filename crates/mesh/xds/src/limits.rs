@@ -61,3 +61,6 @@ pub(crate) const WEIGHTS_MAX: f64 = 1e9;
 pub(crate) const HOST_GROUPS_MAX: usize = 16;
 /// Attempts of Envoy to choose an instance that a repeated request has not used yet.
 pub(crate) const HOST_SELECTIONS_MAX: u32 = 32;
+
+/// Number of holders of a list of instances from which it is decoded once for all of them.
+pub const DECODED_SHARERS_MIN: usize = 4;

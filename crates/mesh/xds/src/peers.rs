@@ -3,6 +3,7 @@
 //! roots of that peer alone.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use model::entry::Mesh;
 use model::{
@@ -38,7 +39,7 @@ pub(crate) fn read(inputs: &Inputs, role: Role) -> Vec<MeshPeer> {
 
 /// A service that a peer exports to this cluster.
 pub(crate) struct Imported {
-    rows: Vec<CheckServiceNode>,
+    rows: Arc<[CheckServiceNode]>,
     /// `None` if the peer is unknown, does not export it, or describes it in a way that cannot be
     /// used.
     meta: Option<PeerMeta>,

@@ -62,10 +62,8 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
     let defaults = snapshot.inputs.entries::<ServiceDefaults>();
     let global: ProxyDefaults = snapshot.inputs.entry(&InputKey::ProxyDefaults);
     let with_rows = |service: String| {
-        let mut rows = snapshot.inputs.rows(&InputKey::Addresses { service: service.clone() });
-
-        rows.retain(|row| !row.service.is_gateway());
-        (service, rows)
+        let rows = snapshot.inputs.rows(&InputKey::Addresses { service: service.clone() });
+        (service, rows.iter().filter(|row| !row.service.is_gateway()).cloned().collect())
     };
     let services: Vec<(String, Vec<CheckServiceNode>)> =
         candidates(snapshot).into_iter().map(with_rows).collect();
