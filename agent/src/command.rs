@@ -12,6 +12,7 @@ use budget::threads::Protocol;
 use cli::agent::parse_with;
 use config::{AutoConfigMethod, Config, Loaded, Source};
 use model::version::{CONCORD_VERSION, CONSUL_API_VERSION};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use telemetry::log::{self, FileSettings, RotatingFile, Syslog};
 use tokio::runtime::Runtime;
 
@@ -26,6 +27,8 @@ const CLIENT_WORKERS_MAX: usize = 2;
 const STACK_BYTES: usize = 8 << 20;
 /// Maximum number of worker threads of a server, enough for the disk and network of one machine.
 const SERVER_WORKERS_MAX: usize = 4;
+/// Number of open files to which a lower soft limit is raised, if the hard limit allows it.
+const OPEN_FILES: u64 = 65_536;
 
 /// Runs `consul agent` until it is stopped. `file` is a configuration file that exists only in
 /// memory.
@@ -111,11 +114,21 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     for warning in &loaded.warnings {
         tracing::warn!(target: "agent::agent", "{warning}");
     }
+    if let Err(error) = raise_open_files() {
+        tracing::warn!(target: "agent::agent", %error, "cannot raise the limit of open files");
+    }
     let workers = workers(loaded.config.server);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime =
         runtime.worker_threads(workers).thread_stack_size(STACK_BYTES).enable_all().build();
     Ok((loaded, runtime.context("cannot start threads")?))
+}
+
+/// Raises the soft limit of open files. The usual 1,024 are fewer than the connections that an agent
+/// accepts.
+fn raise_open_files() -> nix::Result<()> {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, soft.max(OPEN_FILES.min(hard)), hard)
 }
 
 /// Opens the log destinations.

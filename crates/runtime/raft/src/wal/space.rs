@@ -7,6 +7,8 @@ use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use nix::errno::Errno;
+
 use super::WalError;
 
 /// Delay before a write to a full disk is repeated.
@@ -83,7 +85,21 @@ impl WalError {
     }
 }
 
-/// Returns whether an operation failed for lack of space.
+/// Returns whether an operation failed for lack of space or of file descriptors. Clients can use up
+/// the descriptors, which must not stop a server.
 pub(crate) fn is_full(error: &std::io::Error) -> bool {
+    let code = error.raw_os_error().map(Errno::from_raw);
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        || matches!(code, Some(Errno::EMFILE | Errno::ENFILE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_descriptors_is_temporary() {
+        assert!(is_full(&Errno::EMFILE.into()) && is_full(&Errno::ENFILE.into()));
+        assert!(!is_full(&Errno::EIO.into()));
+    }
 }
