@@ -25,6 +25,7 @@ pub mod metrics;
 pub mod network;
 pub mod node;
 mod private;
+mod proposals;
 pub mod recover;
 pub mod report;
 mod restore;

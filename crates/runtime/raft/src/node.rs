@@ -33,6 +33,7 @@ use super::lock::DataDirLock;
 use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
+use super::proposals::Proposals;
 use super::settings::{RaftSettings, Timeouts};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
@@ -116,6 +117,7 @@ pub struct RaftNode {
     pub(super) directory: Directory,
     pub(super) log: LogStore,
     pub(super) snapshots: SnapshotStore,
+    proposals: Proposals,
     inbound: Inbound,
     reader: Reader,
     leadership: Leadership,
@@ -206,6 +208,7 @@ impl RaftNode {
                 directory,
                 log,
                 snapshots,
+                proposals: Proposals::default(),
                 inbound,
                 reader,
                 leadership,
@@ -391,7 +394,7 @@ impl RaftNode {
             });
         }
         let give_up = Instant::now() + limit;
-        let mut write = std::pin::pin!(self.raft.client_write(Command(command)));
+        let mut write = std::pin::pin!(self.proposals.write(&self.raft, Command(command)));
         let written = loop {
             match timeout_at(give_up.min(Instant::now() + FULL_DISK_INTERVAL), &mut write).await {
                 Err(_) if self.is_disk_full() => {
@@ -410,7 +413,7 @@ impl RaftNode {
                 let index = response.log_id.index;
                 span.note("raft.index", || index.cast_signed());
                 span.run(async { metrics::trace_applied(index) }).await;
-                Ok(response.data.0.unwrap_or(Outcome::Skipped))
+                Ok(response.response.0.unwrap_or(Outcome::Skipped))
             }
             Ok(Err(error)) => Err(to_propose_error(error)),
             Err(_) => {

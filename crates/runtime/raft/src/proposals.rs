@@ -1,0 +1,98 @@
+//! Batching of proposals. Each message to openraft wakes its thread and that of the log, which costs
+//! more than a small write itself. So the requests that are ready at the same time send one message.
+//!
+//! No timer is involved: a single writer is only delayed by the tasks that are ready to run. Each
+//! command keeps its own entry and its own result.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::StreamExt as _;
+use openraft::Raft;
+use openraft::errors::{ClientWriteError, Fatal, RaftError};
+use openraft::raft::WriteResponse;
+use tokio::sync::oneshot;
+
+use super::state_machine::StateMachine;
+use super::types::{Command, TypeConfig};
+
+/// Result of a proposal.
+pub type Written =
+    Result<WriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
+
+/// Command with the recipient of its result.
+type Proposal = (Command, oneshot::Sender<Written>);
+
+/// Proposals that wait for the next batch. Clones share them.
+#[derive(Clone, Default)]
+pub struct Proposals(Arc<Mutex<Vec<Proposal>>>);
+
+impl Proposals {
+    /// Proposes a command and waits until it is applied. Dropping the future does not withdraw it.
+    pub async fn write(&self, raft: &Raft<TypeConfig, StateMachine>, command: Command) -> Written {
+        let (sender, written) = oneshot::channel();
+        let is_first = {
+            let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            waiting.push((command, sender));
+            waiting.len() == 1
+        };
+        if is_first {
+            // A separate task, so that a canceled request does not cancel the others.
+            tokio::spawn(self.clone().send_batch(raft.clone()));
+        }
+        written.await.unwrap_or(Err(RaftError::Fatal(Fatal::Stopped)))
+    }
+
+    /// Sends the waiting commands and returns their results. If Raft stops, the senders are dropped.
+    async fn send_batch(self, raft: Raft<TypeConfig, StateMachine>) {
+        tokio::task::yield_now().await;
+        let batch = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let (commands, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        let Ok(mut results) = raft.client_write_many(commands).await else { return };
+        for sender in senders {
+            let Some(Ok(result)) = results.next().await else { return };
+            // The client may have disconnected.
+            drop(sender.send(result.map_err(RaftError::APIError)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use model::KvChange;
+    use rpc::directory::Directory;
+    use rpc::pool::ConnectionPool;
+    use server::request::Consistency;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::node::{NewServer, RaftNode, pause};
+    use crate::settings::RaftSettings;
+
+    #[tokio::test]
+    async fn each_write_of_a_batch_gets_its_result_even_if_the_first_is_canceled() {
+        let (id, address, pool) =
+            (Uuid::from_u128(1), ([127, 0, 0, 1], 1).into(), ConnectionPool::new());
+        let settings = RaftSettings::new(id, "a".into(), address, None);
+        let directory = Directory::new(pool.clone(), None);
+        let node = RaftNode::start(settings, state::Store::new(), directory, pool).await.unwrap();
+        node.bootstrap(&[NewServer { id, name: "a".into(), address }]).await.unwrap();
+        while !node.is_ready_to_read(Consistency::Default) {
+            pause(0).await;
+        }
+        let proposals = Proposals::default();
+        let create = |key: &str| {
+            let change =
+                KvChange { verb: model::KvVerb::Cas, key: key.into(), ..KvChange::default() };
+            proposals.write(&node.raft, Command(state::Command::KvChange(change).encode().into()))
+        };
+        assert!(create("a").now_or_never().is_none());
+        let results = futures::future::join_all(["a", "b", "b", "c"].map(create)).await;
+        let is_created = |result: Written| {
+            matches!(result.unwrap().response.0, Some(state::Outcome::Bool(true)))
+        };
+        assert_eq!(Vec::from_iter(results.into_iter().map(is_created)), [false, true, false, true]);
+        node.shutdown().await;
+        assert!(create("d").await.is_err());
+    }
+}
