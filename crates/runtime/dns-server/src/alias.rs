@@ -72,7 +72,8 @@ impl DnsServer {
             Plan::Recurse if self.recursors.is_empty() => None,
             Plan::Recurse => {
                 let outside = question(if is_family { asked } else { RecordType::A });
-                let answer = self.recursors.resolve(&dns::request(&outside), Transport::Udp).await;
+                let request = dns::request(&outside);
+                let answer = self.recursors.resolve(&request, Transport::Udp, context.client).await;
                 return answer.map(|answer| read_addresses(&answer)).unwrap_or_default();
             }
         };

@@ -39,6 +39,16 @@ pub const TARGETS_MAX: usize = 16;
 /// Maximum number of cached service records; each takes about 150 bytes.
 pub const CHOICES_MAX: usize = 200_000;
 
+/// Maximum number of requests that wait for recursors; further ones fail. Each can hold a socket. It
+/// is below [`UDP_WAITING_MAX`], so that lookups in the catalog continue.
+pub const RECURSIONS_MAX: usize = 2048;
+
+/// Divisor of the limit of open files, for the part that those requests may use.
+pub const RECURSION_FILES_DIVISOR: usize = 4;
+
+/// Divisor for the part of those requests that one client address may have.
+pub const RECURSION_CLIENT_DIVISOR: usize = 2;
+
 /// Maximum number of cached recursor responses.
 pub const RECURSOR_RESPONSES_MAX: usize = 4096;
 

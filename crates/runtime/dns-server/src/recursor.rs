@@ -2,17 +2,21 @@
 //! response is returned.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::connection_limit::ConnectionLimiter;
 use dns::Transport;
+use nix::sys::resource::{Resource, getrlimit};
 use rand::seq::SliceRandom as _;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
+use super::limits::{RECURSION_CLIENT_DIVISOR, RECURSION_FILES_DIVISOR, RECURSIONS_MAX};
 use super::recursor_cache::RecursorCache;
 use super::tcp::read_message;
 
@@ -29,13 +33,31 @@ pub struct Recursors {
     wait: Duration,
     is_random: bool,
     cache: Arc<RecursorCache>,
+    /// Limits of the requests that wait for a response.
+    waiting: Arc<Semaphore>,
+    waiting_by_client: Arc<ConnectionLimiter>,
 }
 
 impl Recursors {
     /// Creates a list of upstream servers, each with the timeout `wait`.
     #[must_use]
     pub fn new(servers: Vec<SocketAddr>, wait: Duration) -> Self {
-        Self { servers, wait, is_random: false, cache: Arc::default() }
+        let files = getrlimit(Resource::RLIMIT_NOFILE).ok();
+        let files = files.and_then(|(soft, _)| usize::try_from(soft).ok()).unwrap_or(usize::MAX);
+        Self::with_limit(servers, wait, RECURSIONS_MAX.min(files / RECURSION_FILES_DIVISOR))
+    }
+
+    fn with_limit(servers: Vec<SocketAddr>, wait: Duration, waiting_max: usize) -> Self {
+        Self {
+            servers,
+            wait,
+            is_random: false,
+            cache: Arc::default(),
+            waiting: Arc::new(Semaphore::new(waiting_max)),
+            waiting_by_client: ConnectionLimiter::new(
+                waiting_max.div_ceil(RECURSION_CLIENT_DIVISOR),
+            ),
+        }
     }
 
     /// Contacts the servers in random order instead of the configured one.
@@ -52,11 +74,22 @@ impl Recursors {
     }
 
     /// Returns a cached response or the first useful one of an upstream server, or `None` if no
-    /// server has one.
-    pub async fn resolve(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    /// server has one or too many requests are waiting.
+    pub async fn resolve(
+        &self,
+        packet: &[u8],
+        transport: Transport,
+        client: Option<IpAddr>,
+    ) -> Option<Vec<u8>> {
         if self.is_empty() {
             return None;
         }
+        let client = client.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let permits = (self.waiting_by_client.take(client), self.waiting.try_acquire());
+        let (Some(_), Ok(_)) = &permits else {
+            debug!("too many DNS requests wait for recursors; only cached names are answered");
+            return self.cache.known(packet, transport, Instant::now());
+        };
         self.cache
             .answer(packet, transport, Instant::now(), || self.query_servers(packet, transport))
             .await
@@ -103,12 +136,19 @@ async fn query_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(request).await?;
-    let mut answer = vec![0; RESPONSE_BYTES_MAX];
     loop {
-        let length = socket.recv(&mut answer).await?;
-        if belongs(&answer[..length], request) {
-            answer.truncate(length);
-            return Ok(answer);
+        // The buffer only exists while it is filled, so that waiting requests stay small.
+        let receive = || {
+            let mut buffer = Vec::with_capacity(RESPONSE_BYTES_MAX);
+            socket.try_recv_buf(&mut buffer).map(|length| buffer[..length].to_vec())
+        };
+        if socket.ready(Interest::READABLE | Interest::ERROR).await?.is_error() {
+            return Err(socket.take_error()?.unwrap_or(io::ErrorKind::ConnectionRefused.into()));
+        }
+        match receive() {
+            Ok(answer) if belongs(&answer, request) => return Ok(answer),
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            Ok(_) | Err(_) => {}
         }
     }
 }
@@ -155,4 +195,28 @@ fn is_final(answer: &[u8]) -> bool {
     answer
         .get(3)
         .is_some_and(|flags| ![RCODE_SERVER_FAILURE, RCODE_REFUSED].contains(&(flags & 0x0f)))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_recursor_gets_a_limited_number_of_requests_of_each_client() {
+        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let servers = vec![silent.local_addr().unwrap()];
+        let recursors = Recursors::with_limit(servers, Duration::from_secs(600), 4);
+        let (mut waiting, mut outcomes) = (Vec::new(), Vec::new());
+        for (name, client) in (0..).zip([1, 1, 1, 2, 2, 3]) {
+            let (recursors, client) = (&recursors, Some(IpAddr::from([10, 0, 0, client])));
+            let packet = [name; HEADER_BYTES];
+            let mut request =
+                Box::pin(async move { recursors.resolve(&packet, Transport::Udp, client).await });
+            outcomes.push((&mut request).now_or_never().is_none());
+            waiting.push(request);
+        }
+        assert_eq!(outcomes, [true, true, false, true, true, false]);
+    }
 }

@@ -47,6 +47,18 @@ impl std::fmt::Debug for RecursorCache {
 }
 
 impl RecursorCache {
+    /// Returns the cached response with reduced TTLs, if there is one.
+    pub(super) fn known(
+        &self,
+        request: &[u8],
+        transport: Transport,
+        now: Instant,
+    ) -> Option<Vec<u8>> {
+        let slot = self.0.get(&(request.get(2..)?.to_vec(), transport == Transport::Tcp))?;
+        let found = slot.get()?.as_ref().filter(|found| found.age(now) < found.ttls.lifetime)?;
+        found.response_to(request, now)
+    }
+
     /// Returns the cached response with reduced TTLs, or calls `fetch` and caches its result.
     pub(super) async fn answer<F: Future<Output = Option<Vec<u8>>>>(
         &self,

@@ -516,7 +516,9 @@ impl DnsServer {
     /// Returns the response of the recursors. Without recursors, it refuses the request or, for
     /// reverse names, returns a failure.
     async fn recurse(&self, context: Context<'_>, packet: &[u8]) -> Vec<u8> {
-        if let Some(answer) = self.recursors.resolve(packet, context.transport).await {
+        if let Some(answer) =
+            self.recursors.resolve(packet, context.transport, context.client).await
+        {
             return answer;
         }
         let is_reverse = context
