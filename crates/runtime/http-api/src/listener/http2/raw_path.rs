@@ -1,9 +1,10 @@
 //! Escaping of `:path` before the HTTP library parses it; see [`super::super::raw_target`].
 //!
 //! curl selects HTTP/2 on its own for HTTPS, and sends `?filter=Node=="n1"` as it is. Only a path
-//! that the client keeps out of the dynamic table (RFC 7541, section 6.2.2) is replaced, so the
-//! compression state of both sides stays the same. Everything else is passed on unchanged, and the
-//! library decides whether it is valid.
+//! that the client keeps out of the dynamic table (RFC 7541, section 6.2.2) is escaped, so the
+//! compression state of both sides stays the same. A path in that table must keep its length. Its
+//! `#` becomes a space, so that the library rejects the path instead of cutting it. Everything else
+//! is passed on unchanged, and the library decides whether it is valid.
 
 use std::io;
 
@@ -66,22 +67,22 @@ impl Decoder for Frames {
 /// Returns a `HEADERS` frame with its path escaped, or `None` if it stays as it is.
 fn with_escaped_path(frame: &[u8]) -> Option<Bytes> {
     let flags = frame[4];
-    if flags & FLAG_PADDED != 0 {
-        return None;
-    }
+    let padding_length = usize::from(flags & FLAG_PADDED != 0);
     let priority = if flags & FLAG_PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
-    let mut rest = frame.get(FRAME_HEAD_BYTES + priority..)?;
-    skip_to_path(&mut rest)?;
+    let mut rest = frame.get(FRAME_HEAD_BYTES + padding_length + priority..)?;
+    let is_indexed = skip_to_path(&mut rest)?;
     let before = &frame[..frame.len() - rest.len()];
     let mut path = Vec::new();
     match string(&mut rest)? {
         (true, coded) => httlib_huffman::decode(coded, &mut path, DecoderSpeed::FourBits).ok()?,
         (false, plain) => path.extend_from_slice(plain),
     }
-    if !path.iter().copied().any(is_refused) {
+    let must_change = |byte: u8| if is_indexed { byte == b'#' } else { is_refused(byte) };
+    if !path.iter().copied().any(must_change) {
         return None;
     }
-    let escape = |byte: u8| match is_refused(byte) {
+    let escape = |byte: u8| match must_change(byte) {
+        true if is_indexed => vec![b' '],
         true => format!("%{byte:02X}").into_bytes(),
         false => vec![byte],
     };
@@ -93,8 +94,9 @@ fn with_escaped_path(frame: &[u8]) -> Option<Bytes> {
     (payload <= PAYLOAD_BYTES_MAX).then(|| changed.freeze())
 }
 
-/// Moves to the value of a `:path` that is not indexed (RFC 7541, section 6).
-fn skip_to_path(block: &mut &[u8]) -> Option<()> {
+/// Moves to the value of a literal `:path` (RFC 7541, section 6). Returns whether it is added to the
+/// dynamic table.
+fn skip_to_path(block: &mut &[u8]) -> Option<bool> {
     loop {
         let (bits, is_literal) = match block.first()? {
             0x80.. => (7, false),
@@ -103,8 +105,8 @@ fn skip_to_path(block: &mut &[u8]) -> Option<()> {
             _ => (4, true),
         };
         let index = integer(block, bits)?;
-        if bits == 4 && PATH_INDEXES.contains(&index) {
-            return Some(());
+        if is_literal && PATH_INDEXES.contains(&index) {
+            return Some(bits == 6);
         }
         if is_literal {
             if index == 0 {
@@ -198,6 +200,16 @@ mod tests {
             let indexed = frame(TYPE_HEADERS, &block(0x44, path.as_bytes(), is_coded));
             let input = [&data[..], &frame(TYPE_HEADERS, &raw), &indexed].concat();
             assert_eq!(passed(&input, piece), [&data[..], &escaped, &indexed].concat());
+        }
+    }
+
+    #[test]
+    fn an_indexed_path_is_not_cut_at_a_number_sign() {
+        let invalid = b"/v1/kv/a x?cas=9";
+        assert!(http::uri::PathAndQuery::try_from(&invalid[..]).is_err());
+        for is_coded in [false, true] {
+            let input = frame(TYPE_HEADERS, &block(0x44, b"/v1/kv/a#x?cas=9", is_coded));
+            assert_eq!(passed(&input, 7), frame(TYPE_HEADERS, &block(0x44, invalid, false)));
         }
     }
 
