@@ -162,6 +162,13 @@ impl GossipCore {
         SerfMessage::State(state).encode()
     }
 
+    /// Returns whether to handle a peer's report that a member has left. The peer may have received
+    /// the next join intent of that member, but not yet its `alive` message. Its report then has the
+    /// time of that join, and would leave a running member `leaving` until its next restart.
+    fn may_have_left(&self, node: &str) -> bool {
+        self.peers.get(node).is_some_and(|peer| !peer.swim.is_up() || peer.name == self.name)
+    }
+
     /// Merges Serf's part of a push/pull. `joined` is true if this node sent it in order to join.
     pub(super) fn merge_serf(&mut self, user_state: &[u8], joined: bool) {
         let state = match SerfMessage::decode(user_state) {
@@ -179,10 +186,10 @@ impl GossipCore {
         let left: BTreeSet<&str> = state.left.iter().map(String::as_str).collect();
         for (node, ltime) in &state.status_ltimes {
             let intent = Intent { ltime: *ltime, node: node.clone(), prune: false };
-            if left.contains(node.as_str()) {
-                self.note_leave(&intent);
-            } else {
+            if !left.contains(node.as_str()) {
                 self.note_join(&intent);
+            } else if self.may_have_left(node) {
+                self.note_leave(&intent);
             }
         }
         if joined {
@@ -191,6 +198,44 @@ impl GossipCore {
         }
         for event in state.events {
             self.on_user_event(event);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Admission, CoreConfig, Time, Timing};
+
+    fn node(name: &str, host: u8) -> GossipCore {
+        let config = CoreConfig {
+            name: name.to_owned(),
+            advertise: ([10, 0, 0, host], 8301).into(),
+            tags: Default::default(),
+            timing: Timing::lan(),
+            seed: 1,
+            admission: Admission::Any,
+        };
+        GossipCore::new(&config, None, Time::ZERO).unwrap()
+    }
+
+    #[test]
+    fn a_restarted_member_stays_alive_if_a_peer_has_only_its_join_intent() {
+        let (mut late, alive) = (node("late", 1), node("restarted", 2).me().alive());
+        let intent = |ltime| Intent { ltime, node: "restarted".to_owned(), prune: false };
+        late.on_alive(&alive);
+        late.on_leave_intent(&intent(5));
+        late.serf_gone(&"restarted".into(), true);
+        late.on_join_intent(&intent(6));
+        for is_known in [true, false] {
+            let mut other = node("other", 3);
+            if is_known {
+                other.on_alive(&alive);
+            }
+            other.merge_serf(&late.serf_state(), false);
+            other.on_alive(&alive);
+            other.on_join_intent(&intent(6));
+            assert_eq!(other.member("restarted").unwrap().status, Status::Alive, "{is_known}");
         }
     }
 }
