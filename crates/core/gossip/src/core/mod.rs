@@ -175,7 +175,7 @@ enum Leaving {
     Delay,
 }
 
-/// Action at a deadline. Timers are not canceled; outdated ones have no effect.
+/// Action at a deadline. Most timers are not canceled; outdated ones have no effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     Probe,

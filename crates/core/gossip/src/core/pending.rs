@@ -13,6 +13,8 @@ pub(super) struct Probe {
     pub seq: u32,
     pub name: Arc<str>,
     pub sent: Time,
+    /// Time at which indirect probes are sent.
+    pub timeout: Time,
     pub end: Time,
     pub nacks_expected: u32,
     pub nacks: u32,

@@ -43,6 +43,8 @@ impl GossipCore {
         let end = self.now
             + self.awareness.scale(self.timing.probe_interval)
             + self.lag.of(LAG_STEPS_PROBE);
+        let timeout =
+            (self.now + self.timing.probe_timeout + self.lag.of(LAG_STEPS_SHORT)).min(end);
         let mut messages = vec![Message::Ping(Ping { seq, node: name.to_string() })];
         if swim == Swim::Suspect {
             // Send the suspicion to the suspect first, so that it can refute it with its ack.
@@ -57,6 +59,7 @@ impl GossipCore {
             seq,
             name,
             sent: self.now,
+            timeout,
             end,
             nacks_expected: 0,
             nacks: 0,
@@ -64,9 +67,7 @@ impl GossipCore {
             stream_answered: false,
         });
         self.send(to, &messages);
-        let timeout =
-            (self.timing.probe_timeout + self.lag.of(LAG_STEPS_SHORT)).min(end - self.now);
-        self.arm(timeout, Timer::ProbeTimeout(seq));
+        self.timers.insert((timeout, Timer::ProbeTimeout(seq)));
         self.timers.insert((end, Timer::ProbeEnd(seq)));
     }
 
@@ -146,6 +147,9 @@ impl GossipCore {
 
     pub(super) fn on_ack(&mut self, ack: &Ack) {
         if let Some(probe) = self.probe.take_if(|probe| probe.seq == ack.seq) {
+            // An idle agent spends most of its CPU time on waking up.
+            self.timers.remove(&(probe.timeout, Timer::ProbeTimeout(probe.seq)));
+            self.timers.remove(&(probe.end, Timer::ProbeEnd(probe.seq)));
             self.awareness.improve();
             self.tally.probed(self.now - probe.sent);
             if !probe.indirect
