@@ -86,16 +86,13 @@ impl Cluster {
         self.has_acls
     }
 
-    /// Starts one of many client agents, with further arguments and without waiting. It has the
-    /// lowest priority, because each server would otherwise get only a thousandth of the machine.
+    /// Starts one of many client agents, with further arguments and without waiting.
     ///
     /// # Errors
     /// Fails when the program cannot be started.
     pub fn start_background_client(&self, more: &[String]) -> Result<Program> {
         let address = random_address();
-        let priority = ["-n".to_owned(), "19".to_owned(), self.path.display().to_string()];
-        let arguments = [&priority[..], &self.client_arguments(address), more].concat();
-        Program::start(Start { path: "nice".into(), ..self.how(arguments) }, address)
+        Program::start(self.how([&self.client_arguments(address), more].concat()), address)
     }
 
     fn client_arguments(&self, address: std::net::IpAddr) -> Vec<String> {
