@@ -6,6 +6,7 @@ use std::net::TcpListener as StdListener;
 use std::sync::Arc;
 
 use acl::{Level, Resource};
+use backend::listen::Callers;
 use budget::limits::GRPC_NEWCOMERS;
 use budget::{Newcomer, Newcomers};
 use bytes::Bytes;
@@ -89,7 +90,8 @@ where
 }
 
 async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>) {
-    while let Some(accepted) = port.stop.run_until_cancelled(socket.accept()).await {
+    while let Some(accepted) = port.stop.run_until_cancelled(Callers::Clients.accept(&socket)).await
+    {
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {

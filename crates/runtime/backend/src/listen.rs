@@ -5,11 +5,64 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::AsRawFd;
 
+use nix::sys::resource::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
+
+/// Number of file descriptors that connections of clients leave free; at most a quarter of all.
+const RESERVED_FILES: u64 = 256;
+
+/// Callers of a port. When few file descriptors are left, clients are refused first.
+#[derive(Clone, Copy, Debug)]
+pub enum Callers {
+    /// Users of HTTP, DNS and gRPC.
+    Clients,
+    /// Other agents, which may use half of the reserve. The rest is for the files of this agent and
+    /// its own connections.
+    Agents,
+}
+
+impl Callers {
+    /// Checks that a new connection does not use a descriptor of the reserve, without which Raft
+    /// could not open its files.
+    ///
+    /// # Errors
+    /// Returns an error if the connection must be closed.
+    pub fn admit(self, connection: &impl AsRawFd) -> io::Result<()> {
+        let (limit, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        // The system assigns the lowest free number, so all below it are in use.
+        if u64::from(connection.as_raw_fd().unsigned_abs()) < self.usable_files(limit) {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "nearly all of the {limit} file descriptors are in use: raise the limit of open files"
+        )))
+    }
+
+    fn usable_files(self, limit: u64) -> u64 {
+        let reserve = RESERVED_FILES.min(limit / 4);
+        match self {
+            Self::Clients => limit - reserve,
+            Self::Agents => limit - reserve / 2,
+        }
+    }
+
+    /// Accepts a connection. Canceling it loses none.
+    ///
+    /// # Errors
+    /// Returns the error of the system, or that of [`Callers::admit`].
+    pub async fn accept(
+        self,
+        listener: &tokio::net::TcpListener,
+    ) -> io::Result<(tokio::net::TcpStream, SocketAddr)> {
+        let (stream, peer) = listener.accept().await?;
+        self.admit(&stream).map(|()| (stream, peer))
+    }
+}
 
 /// Returns whether an address stands for both families. Two sockets cannot share a port that the
 /// system chooses.
@@ -64,6 +117,18 @@ pub fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_are_refused_before_agents_and_both_before_the_limit() {
+        let (limit, _) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        let is_admitted = |number: u64| {
+            let descriptor = i32::try_from(number).unwrap();
+            [Callers::Clients, Callers::Agents].map(|it| it.admit(&descriptor).is_ok())
+        };
+        assert_eq!(is_admitted(3), [true, true]);
+        assert_eq!(is_admitted(Callers::Clients.usable_files(limit)), [false, true]);
+        assert_eq!(is_admitted(limit - 1), [false, false]);
+    }
 
     #[test]
     fn each_wildcard_stands_for_one_socket_of_each_family() {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use backend::connection_limit::ConnectionLimiter;
+use backend::listen::Callers;
 use dns::Transport;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,7 +25,7 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
     loop {
         let Ok(slot) = Arc::clone(&permits).acquire_owned().await else { return };
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = Callers::Clients.accept(&listener) => accepted,
             () = stop.cancelled() => return,
         };
         match accepted {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backend::listen;
+use backend::listen::{self, Callers};
 use config::UnixSockets;
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -173,12 +173,13 @@ pub(super) enum Accepted {
 impl OpenListener {
     pub(super) async fn accept(&self) -> io::Result<Accepted> {
         match self {
-            Self::Tcp(listener, tls) => listener
-                .accept()
+            Self::Tcp(listener, tls) => Callers::Clients
+                .accept(listener)
                 .await
                 .map(|(stream, peer)| Accepted::Tcp(stream, peer, tls.clone())),
             Self::Unix(listener, _) => {
-                listener.accept().await.map(|(stream, _)| Accepted::Unix(stream))
+                let (stream, _) = listener.accept().await?;
+                Callers::Clients.admit(&stream).map(|()| Accepted::Unix(stream))
             }
         }
     }

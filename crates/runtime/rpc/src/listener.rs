@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::connection_limit::{ConnectionLimiter, ConnectionPermit};
+use backend::listen::Callers;
 use budget::threads::Protocol;
 use budget::{MemoryBudget, Newcomers};
 use telemetry::Counter;
@@ -173,7 +174,7 @@ impl Listener {
 async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = Callers::Agents.accept(&listener) => accepted,
             () = shared.closed.cancelled() => return,
         };
         match accepted {

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::listen::Callers;
 use budget::{Charge, MemoryBudget, NewcomerLimits, Newcomers};
 use gossip::WireError;
 use gossip::wire::stream::{Frame, FrameReader};
@@ -41,7 +42,7 @@ pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     loop {
         tokio::select! {
             Some(_) = tasks.join_next() => {}
-            accepted = tcp.accept() => match accepted {
+            accepted = Callers::Agents.accept(&tcp) => match accepted {
                 Ok((_, from)) if !shared.read(|core| core.allows(from.ip())) => {
                     tracing::debug!(%from, "gossip stream from an address outside the allowed networks");
                 }

@@ -220,7 +220,11 @@ impl Writer {
         self.receipt.needs_sync = true;
         // A segment may only be deleted once the log durably states that its entries are purged.
         self.commit()?;
-        self.discard_purged()
+        match self.discard_purged() {
+            // The next purge continues.
+            Err(error) if error.can_be_repeated() => Ok(()),
+            done => done,
+        }
     }
 
     /// Returns whether a committed position is not written yet.

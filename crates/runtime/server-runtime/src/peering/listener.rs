@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener as StdListener};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use backend::listen::Callers;
 use budget::limits::GRPC_NEWCOMERS;
 use budget::{MemoryBudget, Newcomer, Newcomers};
 use bytes::Bytes;
@@ -114,7 +115,7 @@ impl PeerListener {
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = Callers::Clients.accept(&listener) => accepted,
             () = shared.closed.cancelled() => return,
         };
         match accepted {
