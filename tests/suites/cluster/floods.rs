@@ -2,7 +2,8 @@
 //! records. The agent's memory must stay limited, and other clients must get responses.
 
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
@@ -139,6 +140,34 @@ fn one_client_cannot_take_all_connections() {
     }
     let log = agent.log();
     assert!(log.contains("too many connections"), "{log}");
+}
+
+#[test]
+fn connections_and_recursions_together_leave_descriptors_for_raft() {
+    const FILES: usize = 200;
+    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    let recursor = format!("-recursor={}", silent.local_addr().expect("bound"));
+    let timeout = "-hcl=dns_config { recursor_timeout = \"10m\" }";
+    let agent = Agent::server(&Program::ours(), &["-node=n1", &recursor, timeout]);
+    let limit = [format!("--pid={}", agent.pid()), format!("--nofile={FILES}")];
+    assert!(Command::new("prlimit").args(limit).status().expect("util-linux").success());
+    let connect = |_| TcpStream::connect(agent.address().port(8500)).expect("it listens");
+    let open: Vec<TcpStream> = (0..FILES * 3 / 4).map(connect).collect();
+    eventually("a connection in the reserve is closed", TIMEOUT, || {
+        if open.iter().any(is_closed) { Ok(()) } else { Err("all are open".to_owned()) }
+    });
+
+    let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    for id in 0..FILES as u16 / 2 {
+        let packet = dns::Question::parse(&format!("n{id}.example.com A")).packet(id);
+        client.send_to(&packet, agent.address().port(8600)).expect("sent");
+    }
+    client.recv(&mut [0; 512]).expect("a recursion is refused");
+    let used = std::fs::read_dir(format!("/proc/{}/fd", agent.pid())).expect("it runs").count();
+    assert!(used < FILES * 7 / 8, "{used} of {FILES} descriptors are in use");
+    drop(open);
+    agent.put_with_retry("/v1/kv/a", "x");
 }
 
 /// Reports whether the agent has sent data or closed the connection. Idle connections that it keeps

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::connection_limit::ConnectionLimiter;
+use backend::listen::Callers;
 use dns::Transport;
 use nix::sys::resource::{Resource, getrlimit};
 use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncWriteExt, Interest};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
@@ -134,6 +135,7 @@ async fn query_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = UdpSocket::bind(any).await?;
+    Callers::Clients.admit(&socket)?;
     socket.connect(server).await?;
     socket.send(request).await?;
     loop {
@@ -154,7 +156,9 @@ async fn query_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 async fn query_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+    let socket = if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    Callers::Clients.admit(&socket)?;
+    let mut stream = socket.connect(server).await?;
     let length = u16::try_from(request.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), request].concat()).await?;
     let answer = read_message(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;

@@ -54,9 +54,8 @@ impl RecursorCache {
         transport: Transport,
         now: Instant,
     ) -> Option<Vec<u8>> {
-        let slot = self.0.get(&(request.get(2..)?.to_vec(), transport == Transport::Tcp))?;
-        let found = slot.get()?.as_ref().filter(|found| found.age(now) < found.ttls.lifetime)?;
-        found.response_to(request, now)
+        let slot = self.0.get(&key(request, transport)?)?;
+        slot.get()?.as_ref().filter(|found| found.is_fresh(now))?.response_to(request, now)
     }
 
     /// Returns the cached response with reduced TTLs, or calls `fetch` and caches its result.
@@ -67,11 +66,10 @@ impl RecursorCache {
         now: Instant,
         fetch: impl FnOnce() -> F,
     ) -> Option<Vec<u8>> {
-        let key = (request.get(2..)?.to_vec(), transport == Transport::Tcp);
+        let key = key(request, transport)?;
         let is_expired = |slot: &Slot| {
-            slot.get().is_some_and(|found| {
-                found.as_ref().is_none_or(|answer| answer.age(now) >= answer.ttls.lifetime)
-            })
+            slot.get()
+                .is_some_and(|found| found.as_ref().is_none_or(|answer| !answer.is_fresh(now)))
         };
         self.0.remove_if(&key, is_expired);
         let slot = self.0.get_or_insert_with(&key, Slot::default);
@@ -92,7 +90,15 @@ impl RecursorCache {
     }
 }
 
+fn key(request: &[u8], transport: Transport) -> Option<Key> {
+    Some((request.get(2..)?.to_vec(), transport == Transport::Tcp))
+}
+
 impl CachedResponse {
+    fn is_fresh(&self, now: Instant) -> bool {
+        self.age(now) < self.ttls.lifetime
+    }
+
     fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.received)
     }
