@@ -119,6 +119,19 @@ fn requests_do_not_wait_for_a_stalled_leader_that_was_replaced() {
 }
 
 #[test]
+fn a_write_does_not_wait_for_its_timeout_after_the_majority_is_lost() {
+    let cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let leader = &cluster.servers[cluster.leader()];
+    leader.put_with_retry("/v1/kv/a", "old");
+    for follower in cluster.servers.iter().filter(|server| server.pid() != leader.pid()) {
+        follower.signal(Signal::SIGKILL);
+    }
+    let text = leader.request("PUT", "/v1/kv/a", b"new").expect("an answer").text();
+    // On a slow machine, the lease may have ended before the write arrives.
+    assert!(text.starts_with("leadership lost") || text.starts_with("No cluster leader"), "{text}");
+}
+
+#[test]
 fn a_transfer_to_a_stalled_server_is_no_success() {
     let cluster = Cluster::start(&Program::ours(), 3, &[]);
     let (leader, target) =

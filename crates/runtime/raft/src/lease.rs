@@ -44,18 +44,26 @@ impl Lease {
     #[must_use]
     pub fn holds(&self, metrics: &RaftMetrics<TypeConfig>, consistency: Consistency) -> bool {
         let term = metrics.current_term;
-        let is_alone = || matches!(metrics.membership_config.get_joint_config().as_slice(), [voters] if voters.len() == 1);
-        let has_quorum = || {
-            metrics
-                .last_quorum_acked
-                .is_some_and(|last_contact| last_contact.into_inner().elapsed() < self.time)
-        };
         metrics.state == ServerState::Leader
             && metrics.running_state.is_ok()
             && metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term)
             && self.given_up.load(Ordering::SeqCst) != term
-            && (is_alone() || consistency != Consistency::Consistent && has_quorum())
+            && (consistency != Consistency::Consistent || is_alone(metrics))
+            && !self.is_cut_off(metrics)
     }
+
+    /// Returns whether this server is a leader that has not heard from a majority within the lease.
+    #[must_use]
+    pub fn is_cut_off(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
+        let last_contact = metrics.last_quorum_acked;
+        metrics.state == ServerState::Leader
+            && !is_alone(metrics)
+            && last_contact.is_none_or(|contact| contact.into_inner().elapsed() >= self.time)
+    }
+}
+
+fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    matches!(metrics.membership_config.get_joint_config().as_slice(), [voters] if voters.len() == 1)
 }
 
 #[cfg(test)]

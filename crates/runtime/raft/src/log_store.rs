@@ -225,6 +225,11 @@ impl LogStore {
         self.disk.as_ref().is_some_and(|disk| disk.space.is_full())
     }
 
+    /// Returns whether the log is waiting for a file descriptor, and not for room.
+    pub(crate) fn lacks_descriptors(&self) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.space.lacks_descriptors())
+    }
+
     /// Makes a full disk an error from now on, so that it cannot delay a shutdown.
     pub(crate) fn stop_waiting(&self) {
         self.disk.iter().for_each(|disk| disk.space.set_may_wait(false));
@@ -267,7 +272,7 @@ impl LogStore {
         let first = cold.first().map_or(0, |(index, _)| *index);
         let read = blocking::run_blocking(move || {
             cold.iter()
-                .map(|(_, position)| read_entry(&disk.dir, *position))
+                .map(|(_, position)| disk.space.retry_read(|| read_entry(&disk.dir, *position)))
                 .collect::<Result<Vec<Entry>, _>>()
         });
         match read.await? {

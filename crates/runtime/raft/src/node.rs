@@ -50,8 +50,12 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// below the time for which writes wait for a leader.
 const TRANSFER_ELECTIONS: u32 = 4;
 
-/// Interval at which a pending write checks whether the disk is full.
-const FULL_DISK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a pending write checks the disk and the contact with a majority.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Number of checks in a row without a majority after which a pending write fails. Checks are
+/// counted instead of time, so that a pause of this process fails no write.
+const CHECKS_WITHOUT_MAJORITY_MAX: u32 = 5;
 
 /// Error while starting the node.
 #[derive(Debug, thiserror::Error)]
@@ -259,6 +263,18 @@ impl RaftNode {
         self.leadership.clone()
     }
 
+    /// Returns whether this server considers itself the leader.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        self.leadership.is_local()
+    }
+
+    /// Returns whether a leader is known.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.leadership.has_leader()
+    }
+
     /// Changes when snapshots are taken and how many entries are kept.
     pub fn set_compaction(&self, compaction: Compaction) {
         self.compaction.send_replace(compaction);
@@ -313,10 +329,11 @@ impl RaftNode {
     }
 
     fn disk_is_full(&self) -> String {
-        format!(
-            "the disk of the server {} is full; free space in its data directory",
-            self.settings.name
-        )
+        let name = &self.settings.name;
+        if self.log.lacks_descriptors() {
+            return format!("the server {name} cannot open files; raise its limit of open files");
+        }
+        format!("the disk of the server {name} is full; free space in its data directory")
     }
 
     /// Waits until Raft has stopped, and returns the reason.
@@ -395,8 +412,9 @@ impl RaftNode {
         }
         let give_up = Instant::now() + limit;
         let mut write = std::pin::pin!(self.proposals.write(&self.raft, Command(command)));
+        let mut without_majority = 0;
         let written = loop {
-            match timeout_at(give_up.min(Instant::now() + FULL_DISK_INTERVAL), &mut write).await {
+            match timeout_at(give_up.min(Instant::now() + CHECK_INTERVAL), &mut write).await {
                 Err(_) if self.is_disk_full() => {
                     let text = format!(
                         "{}. This write may be applied when there is room",
@@ -406,6 +424,13 @@ impl RaftNode {
                 }
                 Err(_) if Instant::now() < give_up => {}
                 written => break written,
+            }
+            let is_cut_off = self.lease.is_cut_off(&self.raft.metrics().borrow_watched());
+            without_majority = if is_cut_off { without_majority + 1 } else { 0 };
+            if without_majority == CHECKS_WITHOUT_MAJORITY_MAX {
+                let text = "leadership lost while committing log: a majority of the servers does \
+                            not respond. This write may be applied when they return";
+                return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
             }
         };
         match written {

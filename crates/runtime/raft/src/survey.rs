@@ -98,7 +98,7 @@ impl RaftNode {
         if needed <= self.level() {
             return Ok(());
         }
-        if !self.leadership().is_local() {
+        if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
         let all = self.ask_members().await;

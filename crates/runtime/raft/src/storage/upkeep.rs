@@ -76,7 +76,7 @@ impl RaftNode {
     async fn step_down_when_full(&self) {
         loop {
             sleep(DISK_INTERVAL).await;
-            if self.is_disk_full() && self.leadership().is_local() {
+            if self.is_disk_full() && self.is_leader() {
                 self.handover().await;
             }
         }

@@ -18,6 +18,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, Default)]
 pub struct Space {
     is_full: AtomicBool,
+    lacks_descriptors: AtomicBool,
     may_wait: AtomicBool,
 }
 
@@ -25,6 +26,11 @@ impl Space {
     /// Returns whether the writer is waiting for room.
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the writer is waiting for a file descriptor, and not for room.
+    pub fn lacks_descriptors(&self) -> bool {
+        self.is_full() && self.lacks_descriptors.load(Ordering::Relaxed)
     }
 
     /// Sets whether the writer waits for room. It does not while the server stops.
@@ -36,9 +42,9 @@ impl Space {
     pub(crate) fn set_full(&self, cause: Option<&dyn std::fmt::Display>) {
         match (self.is_full.swap(cause.is_some(), Ordering::Relaxed), cause) {
             (false, Some(error)) => {
-                tracing::error!(target: "agent::server", %error, "this server refuses writes until its disk has room");
+                tracing::error!(target: "agent::server", %error, "this server refuses writes until it can write its log");
             }
-            (true, None) => tracing::info!(target: "agent::server", "the disk has room again"),
+            (true, None) => tracing::info!(target: "agent::server", "the log can be written again"),
             (false, None) | (true, Some(_)) => {}
         }
     }
@@ -54,6 +60,7 @@ impl Space {
                 Ok(Some(done))
             }
             Err(error) if error.can_be_repeated() && self.may_wait.load(Ordering::Relaxed) => {
+                self.lacks_descriptors.store(error.lacks_descriptors(), Ordering::Relaxed);
                 self.set_full(Some(&error));
                 Ok(None)
             }
@@ -76,6 +83,23 @@ impl Space {
             std::thread::sleep(RETRY_PAUSE);
         }
     }
+
+    /// Repeats a read while no file descriptor is free. Blocks the thread.
+    pub(crate) fn retry_read<T>(
+        &self,
+        mut read: impl FnMut() -> Result<T, WalError>,
+    ) -> Result<T, WalError> {
+        loop {
+            match read() {
+                Err(error)
+                    if error.lacks_descriptors() && self.may_wait.load(Ordering::Relaxed) =>
+                {
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+                result => return result,
+            }
+        }
+    }
 }
 
 impl WalError {
@@ -83,14 +107,21 @@ impl WalError {
     pub(super) fn can_be_repeated(&self) -> bool {
         matches!(self, Self::Io { act, source, .. } if is_full(source) && !act.starts_with("sync"))
     }
+
+    fn lacks_descriptors(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if lacks_descriptors(source))
+    }
 }
 
 /// Returns whether an operation failed for lack of space or of file descriptors. Clients can use up
 /// the descriptors, which must not stop a server.
 pub(crate) fn is_full(error: &std::io::Error) -> bool {
-    let code = error.raw_os_error().map(Errno::from_raw);
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-        || matches!(code, Some(Errno::EMFILE | Errno::ENFILE))
+        || lacks_descriptors(error)
+}
+
+fn lacks_descriptors(error: &std::io::Error) -> bool {
+    matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
 }
 
 #[cfg(test)]
@@ -101,5 +132,29 @@ mod tests {
     fn a_lack_of_descriptors_is_temporary() {
         assert!(is_full(&Errno::EMFILE.into()) && is_full(&Errno::ENFILE.into()));
         assert!(!is_full(&Errno::EIO.into()));
+    }
+
+    fn failure(code: Errno) -> Result<(), WalError> {
+        Err(super::super::files::failed("open", "segment".as_ref())(code.into()))
+    }
+
+    #[test]
+    fn a_read_waits_for_a_descriptor_unless_the_server_stops() {
+        let space = Space::default();
+        assert!(space.retry_read(|| failure(Errno::EMFILE)).is_err());
+        space.set_may_wait(true);
+        let mut results = [failure(Errno::EMFILE), Ok(()), failure(Errno::EIO)].into_iter();
+        assert!(space.retry_read(|| results.next().unwrap()).is_ok());
+        assert!(space.retry_read(|| results.next().unwrap()).is_err());
+    }
+
+    #[test]
+    fn a_lack_of_descriptors_is_not_reported_as_a_full_disk() {
+        let space = Space::default();
+        space.set_may_wait(true);
+        for (code, expected) in [(Errno::EMFILE, true), (Errno::ENOSPC, false)] {
+            assert!(space.unless_full(failure(code)).unwrap().is_none());
+            assert_eq!(space.lacks_descriptors(), expected);
+        }
     }
 }

@@ -124,12 +124,9 @@ impl Writer {
         };
         writer.put(&Record::LogMetadata(writer.marks.clone()));
         writer.commit()?;
-        match writer.discard_purged() {
-            // The receipt names the new segment by now, so it must not be created again. The next
-            // purge continues.
-            Err(error) if error.can_be_repeated() => Ok(writer),
-            done => done.map(|()| writer),
-        }
+        // The receipt names the new segment by now, so nothing may fail for lack of space.
+        writer.discard_purged()?;
+        Ok(writer)
     }
 
     /// Makes the writer wait for room as `space` allows, and report it there.
@@ -147,7 +144,8 @@ impl Writer {
         let ReceiptFile { file, path, content, .. } = &mut self.receipt;
         self.space
             .retry(|| private::replace(path, &content.encode()).map_err(failed("replace", path)))?;
-        *file = private::options().open(&*path).map_err(failed("open", path))?;
+        *file =
+            self.space.retry(|| private::options().open(&*path).map_err(failed("open", path)))?;
         Ok(())
     }
 
@@ -220,11 +218,7 @@ impl Writer {
         self.receipt.needs_sync = true;
         // A segment may only be deleted once the log durably states that its entries are purged.
         self.commit()?;
-        match self.discard_purged() {
-            // The next purge continues.
-            Err(error) if error.can_be_repeated() => Ok(()),
-            done => done,
-        }
+        self.discard_purged()
     }
 
     /// Returns whether a committed position is not written yet.
@@ -307,13 +301,18 @@ impl Writer {
         self.file.sync_data().map_err(failed("sync", &self.path))
     }
 
+    /// Deletes the segments without entries. If space or descriptors are lacking, the next purge
+    /// continues.
     fn discard_purged(&mut self) -> Result<(), WalError> {
         let first = self.marks.first();
         let is_gone = |last: Option<u64>| last.is_none_or(|last| last < first);
         while let Some((sequence, _)) =
             self.closed.front().copied().filter(|(_, last)| is_gone(*last))
         {
-            self.dir.discard(sequence)?;
+            match self.dir.discard(sequence) {
+                Err(error) if error.can_be_repeated() => break,
+                done => done?,
+            }
             self.closed.pop_front();
         }
         Ok(())
