@@ -52,6 +52,9 @@ impl Name {
     /// Returns the name with ASCII letters in lower case.
     #[must_use]
     pub fn to_lowercase(&self) -> Self {
+        if !self.0.iter().any(u8::is_ascii_uppercase) {
+            return self.clone();
+        }
         // Length bytes are at most 63 and therefore never letters.
         Self(self.0.to_ascii_lowercase().into())
     }
@@ -77,12 +80,9 @@ impl Name {
     /// domain.
     #[must_use]
     pub fn labels_before(&self, domain: &Self) -> Option<Vec<&[u8]>> {
-        let mut labels: Vec<&[u8]> = self.labels().collect();
-        let suffix: Vec<&[u8]> = domain.labels().collect();
-        let at = labels.len().checked_sub(suffix.len())?;
-        let is_inside = labels[at..].iter().zip(&suffix).all(|(a, b)| a.eq_ignore_ascii_case(b));
-        labels.truncate(at);
-        is_inside.then_some(labels)
+        let count = self.labels().count().checked_sub(domain.labels().count())?;
+        let mut pairs = self.labels().skip(count).zip(domain.labels());
+        pairs.all(|(a, b)| a.eq_ignore_ascii_case(b)).then(|| self.labels().take(count).collect())
     }
 
     pub(crate) fn from_wire(wire: &[u8]) -> Result<Self, WrongName> {

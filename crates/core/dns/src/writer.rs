@@ -1,7 +1,7 @@
 //! Encoder for the wire format: numbers, compressed names and records.
 
 use crate::draft::{Data, Owner, Record};
-use crate::limits::{HEADER_BYTES, POINTER_OFFSET_MAX, TEXT_BYTES_MAX};
+use crate::limits::{HEADER_BYTES, POINTER_OFFSET_MAX, TEXT_BYTES_MAX, UDP_BYTES_PLAIN};
 use crate::{Name, Question};
 
 const CLASS_INTERNET: u16 = 1;
@@ -22,7 +22,7 @@ pub(crate) struct Full;
 impl<'a> Writer<'a> {
     /// Starts a message with an empty header and the question.
     pub(crate) fn new(question: &'a Question, bytes_max: usize, compresses: bool) -> Self {
-        let mut bytes = Vec::with_capacity(bytes_max.min(1232));
+        let mut bytes = Vec::with_capacity(bytes_max.min(UDP_BYTES_PLAIN));
         bytes.resize(HEADER_BYTES, 0);
         let names = compresses.then(Suffixes::default);
         let mut writer = Self { bytes, bytes_max, question, names };

@@ -70,7 +70,9 @@ fn open_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = listen::socket(address, Type::DGRAM)?;
     // A smaller buffer than requested only drops packets earlier under load.
     let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
+    let _ = socket.set_send_buffer_size(UDP_BUFFER_BYTES);
     match address {
+        _ if !address.ip().is_unspecified() => {}
         SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
     }

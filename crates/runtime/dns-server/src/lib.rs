@@ -42,10 +42,7 @@ pub fn serve(
     Box::pin(async move {
         let tasks = TaskTracker::new();
         for listener in listeners {
-            let udp = udp::Socket::new(listener.udp)?;
-            for _ in 0..limits::UDP_WORKERS {
-                tasks.spawn(udp::serve(Arc::clone(&server), Arc::clone(&udp), stop.clone()));
-            }
+            tasks.spawn(udp::serve(&server, listener.udp, stop.clone())?);
             let tcp = tokio::net::TcpListener::from_std(listener.tcp)?;
             tasks.spawn(tcp::serve(Arc::clone(&server), tcp, stop.clone()));
         }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-/// Number of tasks that read from one UDP socket.
-pub const UDP_WORKERS: usize = 2;
+/// Maximum number of threads that read from one UDP socket. They use at most half of the cores: with
+/// two cores, a second thread needs more CPU time and answers no more requests.
+pub const UDP_THREADS_MAX: usize = 2;
 
 /// Maximum number of pending UDP requests per socket; further ones are dropped, and clients retry.
 pub const UDP_WAITING_MAX: usize = 4096;
 
-/// Size of a UDP socket's receive buffer in bytes; the system may grant less.
+/// Size of a UDP socket's buffers in bytes; the system may grant less.
 pub const UDP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// Maximum size of a UDP request in bytes. Requests have one question and at most an OPT record.

@@ -25,7 +25,8 @@ const WAIT: Duration = Duration::from_secs(20);
 
 struct Running {
     address: SocketAddr,
-    _task: AbortOnDropHandle<std::io::Result<()>>,
+    stop: CancellationToken,
+    task: AbortOnDropHandle<std::io::Result<()>>,
 }
 
 /// Starts a DNS interface on a free port, with a backend that knows no servers.
@@ -56,9 +57,9 @@ fn start_with_timeout(ip: IpAddr, recursors: Vec<SocketAddr>, timeout: Duration)
     )));
     let listeners = bind(&[(ip, 0).into()]).expect("a free port");
     let address = listeners[0].address;
-    let task =
-        AbortOnDropHandle::new(tokio::spawn(serve(server, listeners, CancellationToken::new())));
-    Running { address, _task: task }
+    let stop = CancellationToken::new();
+    let task = AbortOnDropHandle::new(tokio::spawn(serve(server, listeners, stop.clone())));
+    Running { address, stop, task }
 }
 
 fn question(id: u16, name: &str) -> Vec<u8> {
@@ -108,6 +109,17 @@ async fn answers_come_from_the_address_that_was_asked() {
         )
         .await;
         assert_eq!((answer.metadata.id, addresses(&answer)), (7, vec!["10.0.0.1".to_owned()]));
+    }
+}
+
+#[tokio::test]
+async fn a_stop_ends_the_threads_that_wait_for_requests() {
+    for ip in [LOOPBACK, Ipv4Addr::UNSPECIFIED.into()] {
+        let running = start(ip, Vec::new());
+        let address = (LOOPBACK, running.address.port()).into();
+        send_request(address, &question(1, "7f000001.addr.dc1.consul.")).await;
+        running.stop.cancel();
+        running.task.await.expect("no panic").expect("no error");
     }
 }
 
