@@ -28,6 +28,10 @@ pub const HTTP2_CONNECTION_WINDOW: u32 = 256 * 1024;
 pub const HTTP2_REFUSALS_MAX: usize = 16;
 /// Time for checking the token of an HTTP/2 request whose address has reached its limit.
 pub const HTTP2_TRUST_WAIT: Duration = Duration::from_secs(2);
+/// Size of the unsent responses of one HTTP/2 connection from which new reads wait, in bytes.
+pub const HTTP2_UNSENT_BYTES_MAX: u64 = 16 << 20;
+/// Time after which such a read is refused.
+pub const HTTP2_UNSENT_WAIT: Duration = Duration::from_secs(30);
 /// Memory of an HTTP/2 request without its head and body, in bytes.
 pub const HTTP2_REQUEST_BYTES: usize = 16 * 1024;
 /// Timeout for a request head and for idle connections. It is greater than the 90 seconds after

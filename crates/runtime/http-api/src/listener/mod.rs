@@ -1,9 +1,9 @@
 //! HTTP server: connection limits, handling of slow clients, and graceful shutdown.
 
+mod http1;
 mod http2;
 mod raw_target;
 
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,25 +13,21 @@ use axum::body::Body;
 use axum::response::Response;
 use backend::connection_limit::ConnectionLimiter;
 use budget::Trust;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Either};
+use futures::future::{BoxFuture, Either, Map};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
-use hyper::body::{Body as _, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::body::Body as _;
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use self::raw_target::Escaping;
 use super::extract::{Client, token_of};
 use super::limits::{
     ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX,
@@ -84,6 +80,12 @@ struct Timeouts {
 /// Function that responds to a request.
 type Handler = Box<dyn Fn(Request<Body>) -> BoxFuture<'static, Response> + Send + Sync>;
 
+/// Future response, without or with a timeout.
+type Answer = Either<
+    Map<BoxFuture<'static, Response>, fn(Response) -> Result<Response, Elapsed>>,
+    BoxFuture<'static, Result<Response, Elapsed>>,
+>;
+
 /// Function that returns the standing of a request's caller.
 type TrustOf = Box<dyn Fn(&Uri, &HeaderMap) -> BoxFuture<'static, Trust> + Send + Sync>;
 
@@ -94,11 +96,8 @@ struct Server {
     limiter: Arc<ConnectionLimiter>,
     waits: Timeouts,
     configured: config::HttpLimits,
-    tasks: TaskTracker,
     /// Stops accepting connections and waits for requests in progress.
     stop: CancellationToken,
-    /// Aborts the remaining requests.
-    cut: CancellationToken,
 }
 
 impl Server {
@@ -116,46 +115,53 @@ impl Server {
             limiter,
             waits,
             configured: config::HttpLimits::default(),
-            tasks: TaskTracker::new(),
             stop,
-            cut: CancellationToken::new(),
         }
     }
 
     async fn run(self: Arc<Self>, listeners: Vec<Listener>) -> io::Result<()> {
+        let mut tasks = JoinSet::new();
         for listener in listeners {
-            self.tasks.spawn(self.clone().accept_all(listener.open()?));
+            tasks.spawn(self.clone().accept_all(listener.open()?));
         }
         self.stop.cancelled().await;
-        self.tasks.close();
-        if tokio::time::timeout(self.waits.stop, self.tasks.wait()).await.is_err() {
-            self.cut.cancel();
-            self.tasks.wait().await;
-        }
+        while tasks.join_next().await.is_some() {}
         Ok(())
     }
 
+    /// Serves a socket until the server stops, then waits briefly for its connections.
     async fn accept_all(self: Arc<Self>, listener: OpenListener) {
+        let mut tasks = JoinSet::new();
         loop {
-            let permit = tokio::select! {
-                () = self.stop.cancelled() => return,
-                permit = self.connections.clone().acquire_owned() => permit,
-            };
-            let Ok(permit) = permit else { return };
-            let accepted = tokio::select! {
-                () = self.stop.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok(accepted) => {
-                    self.tasks.spawn(self.clone().serve_accepted(accepted, permit));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept an HTTP connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
+            tokio::select! {
+                biased;
+                () = self.stop.cancelled() => break,
+                Some(_) = tasks.join_next() => {}
+                accepted = self.accept(&listener) => match accepted {
+                    Ok((accepted, permit)) => {
+                        tasks.spawn(self.clone().serve_accepted(accepted, permit));
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept an HTTP connection");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                },
             }
         }
+        drop(listener);
+        let finished = async { while tasks.join_next().await.is_some() {} };
+        if timeout(self.waits.stop, finished).await.is_err() {
+            tasks.shutdown().await;
+        }
+    }
+
+    /// Accepts a connection when the limit allows it. Canceling it loses none.
+    async fn accept(
+        &self,
+        listener: &OpenListener,
+    ) -> io::Result<(Accepted, OwnedSemaphorePermit)> {
+        let permit = self.connections.clone().acquire_owned().await.map_err(io::Error::other)?;
+        Ok((listener.accept().await?, permit))
     }
 
     async fn serve_accepted(self: Arc<Self>, accepted: Accepted, permit: OwnedSemaphorePermit) {
@@ -163,19 +169,19 @@ impl Server {
         match accepted {
             // Unix sockets are protected by their permissions and have no client address for the
             // connection limit.
-            Accepted::Unix(stream) => self.serve_until_shutdown(stream, None).await,
+            Accepted::Unix(stream) => self.serve_connection(stream, None).await,
             Accepted::Tcp(stream, peer, tls) => {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
                     // The rejection is not encrypted even if TLS is enabled, because a handshake
                     // would be too expensive.
-                    refuse(stream).await;
+                    Box::pin(refuse(stream)).await;
                     return;
                 };
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, %peer, "cannot set TCP_NODELAY");
                 }
                 match tls {
-                    None => self.serve_until_shutdown(stream, Some(peer)).await,
+                    None => self.serve_connection(stream, Some(peer)).await,
                     // Boxed, because a TLS connection needs five times the memory, which would
                     // otherwise be reserved for all connections.
                     Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls)).await,
@@ -186,31 +192,42 @@ impl Server {
 
     async fn serve_tls(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
         match tls.accept_https(stream).await {
-            Ok(stream) => self.serve_until_shutdown(stream, Some(peer)).await,
+            Ok(stream) => self.serve_connection(stream, Some(peer)).await,
             Err(reason) => tracing::debug!(reason, %peer, "TLS handshake failed"),
         }
     }
 
-    async fn serve_until_shutdown<S: Wire>(self: &Arc<Self>, stream: S, peer: Option<SocketAddr>) {
-        // Each poll locks the token, so each connection has its own.
-        let cut = self.cut.child_token();
-        tokio::select! {
-            biased;
-            () = cut.cancelled() => {}
-            () = self.serve_connection(stream, peer) => {}
-        }
-    }
-
     async fn serve_connection<S: Wire>(self: &Arc<Self>, mut stream: S, peer: Option<SocketAddr>) {
-        let start =
-            self.stop.run_until_cancelled(timeout(self.waits.head, read_start(&mut stream)));
-        let Some(Ok(Ok(received))) = Box::pin(start).await else { return };
+        let mut received = BytesMut::new();
+        if !Box::pin(self.read_start(&mut stream, &mut received, &self.stop)).await {
+            return;
+        }
         if received.starts_with(http2::PREFACE) {
             // Boxed, to keep the memory use of other connections small.
             Box::pin(self.serve_http2(stream, &received, peer)).await;
         } else {
-            self.serve_http1(stream, received, peer).await;
+            self.serve_http1(stream, received.freeze(), peer).await;
         }
+    }
+
+    /// Reads until the protocol of the next request is known. Clients of HTTP/2 start with a preface,
+    /// with TLS and without. Returns whether a request has begun in time.
+    async fn read_start<S: Wire>(
+        &self,
+        stream: &mut S,
+        received: &mut BytesMut,
+        stop: &CancellationToken,
+    ) -> bool {
+        let read = async {
+            received.reserve(START_BYTES);
+            while received.len() < http2::PREFACE.len() && http2::PREFACE.starts_with(received) {
+                if !stream.read_buf(received).await.is_ok_and(|length| length > 0) {
+                    return false;
+                }
+            }
+            true
+        };
+        stop.run_until_cancelled(timeout(self.waits.head, read)).await == Some(Ok(true))
     }
 
     /// Returns the maximum size of a request head in bytes.
@@ -220,50 +237,22 @@ impl Server {
     }
 
     /// Handles a request. An error closes its connection, or its stream with HTTP/2.
-    fn handle(
-        &self,
-        mut request: Request<Body>,
-        peer: Option<SocketAddr>,
-    ) -> impl Future<Output = Result<Response, Elapsed>> + use<> {
+    fn handle(&self, mut request: Request<Body>, peer: Option<SocketAddr>) -> Answer {
         if let Some(peer) = peer {
             request.extensions_mut().insert(Client(peer.ip()));
         }
-        if may_wait(&request) {
+        if request.method() != Method::GET || is_blocking(&request) {
             detach(&mut request);
         }
         let is_head = request.method() == Method::HEAD;
-        let response = (self.handler)(request)
-            .map(move |response| if is_head { without_body(response) } else { response });
+        let mut response = (self.handler)(request);
+        if is_head {
+            response = Box::pin(response.map(without_body));
+        }
         match self.configured.write_timeout {
             None => Either::Left(response.map(Ok)),
             Some(limit) => Either::Right(Box::pin(timeout(limit, response))),
         }
-    }
-
-    async fn serve_http1<S: Wire>(&self, stream: S, received: Bytes, peer: Option<SocketAddr>) {
-        let (stream, body_length) = Escaping::new(stream, received);
-        let service = service_fn(move |request: Request<Incoming>| {
-            body_length.report(request.body().size_hint().exact());
-            self.handle(request.map(Body::new), peer)
-        });
-        let mut connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(self.waits.head)
-            .max_buf_size(self.head_bytes())
-            .title_case_headers(true)
-            .serve_connection(TokioIo::new(stream), service);
-        let stop = self.stop.child_token();
-        let result = tokio::select! {
-            result = poll_fn(|cx| connection.poll_without_shutdown(cx)) => result,
-            () = stop.cancelled() => {
-                Pin::new(&mut connection).graceful_shutdown();
-                poll_fn(|cx| connection.poll_without_shutdown(cx)).await
-            }
-        };
-        if let Err(error) = result {
-            tracing::debug!(%error, ?peer, "HTTP connection ended");
-        }
-        close(connection.into_parts().io.into_inner().into_inner()).await;
     }
 }
 
@@ -275,27 +264,19 @@ fn without_body(mut response: Response) -> Response {
     response
 }
 
-/// Reads until the protocol is known. Clients of HTTP/2 start with a preface, with TLS and without.
-async fn read_start<S: Wire>(stream: &mut S) -> io::Result<Bytes> {
-    let mut received = BytesMut::with_capacity(START_BYTES);
-    while received.len() < http2::PREFACE.len() && http2::PREFACE.starts_with(&received) {
-        if stream.read_buf(&mut received).await? == 0 {
-            break;
-        }
-    }
-    Ok(received.freeze())
-}
-
 /// Returns whether the request is a blocking query, which can take minutes.
-fn may_wait<T>(request: &Request<T>) -> bool {
+fn is_blocking<T>(request: &Request<T>) -> bool {
     request.uri().query().is_some_and(|query| query.contains("index="))
 }
 
-/// Copies the headers out of the read buffer. Otherwise thousands of blocking queries would each
-/// keep their buffer.
+/// Copies the target and the headers out of the read buffer of the HTTP library, which can then reuse
+/// or free it. Otherwise each pending request keeps 8 KiB.
 fn detach<T>(request: &mut Request<T>) {
-    if let Ok(uri) = Uri::try_from(request.uri().to_string()) {
-        *request.uri_mut() = uri;
+    let uri = request.uri();
+    let target = uri.path_and_query().filter(|_| uri.authority().is_none());
+    let copy = target.map_or_else(|| uri.to_string().parse(), |target| target.as_str().parse());
+    if let Ok(copy) = copy {
+        *request.uri_mut() = copy;
     }
     for value in request.headers_mut().values_mut() {
         if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
@@ -310,7 +291,6 @@ fn detach<T>(request: &mut Request<T>) {
 async fn close<S: Wire>(mut stream: S) {
     let unread = async {
         stream.shutdown().await?;
-        // On the heap, to keep the memory use of open connections small.
         let mut discarded = vec![0; 8192];
         let mut total = 0;
         while total < LINGER_BYTES_MAX {

@@ -4,16 +4,16 @@
 //! these characters, and cuts a target at `#`.
 //!
 //! Only the library decides where a request ends: it reports the length of each body through
-//! [`BodyLength`]. After a body without a known length, the rest of the connection is passed on
+//! [`Progress`]. After a body without a known length, the rest of the connection is passed on
 //! unchanged. So no body is ever modified.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, Bytes};
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const UNKNOWN: u64 = u64::MAX;
@@ -23,18 +23,26 @@ pub(super) fn is_refused(byte: u8) -> bool {
     matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..)
 }
 
-/// Length of the body that follows the last request head.
-#[derive(Clone)]
-pub(super) struct BodyLength(Arc<AtomicU64>);
+/// State that a connection shares with its server while the library owns it.
+pub(super) struct Progress {
+    /// Length of the body that follows the last request head.
+    body_length: AtomicU64,
+    is_writing: AtomicBool,
+}
 
-impl BodyLength {
+impl Progress {
     /// Reports the length of a request whose head was just parsed.
-    pub(super) fn report(&self, length: Option<u64>) {
-        self.0.store(length.unwrap_or(UNKNOWN), Ordering::Relaxed);
+    pub(super) fn report_body(&self, length: Option<u64>) {
+        self.body_length.store(length.unwrap_or(UNKNOWN), Ordering::Relaxed);
     }
 
-    fn take(&self) -> Option<u64> {
-        Some(self.0.swap(UNKNOWN, Ordering::Relaxed)).filter(|length| *length != UNKNOWN)
+    fn take_body(&self) -> Option<u64> {
+        Some(self.body_length.swap(UNKNOWN, Ordering::Relaxed)).filter(|length| *length != UNKNOWN)
+    }
+
+    /// Returns whether the library has tried to write since its last complete flush.
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_writing.load(Ordering::Relaxed)
     }
 }
 
@@ -92,7 +100,7 @@ impl Part {
 pub(super) struct Escaping<S> {
     stream: S,
     part: Part,
-    body_length: BodyLength,
+    progress: Arc<Progress>,
     /// Rest of an escape sequence that did not fit into the caller's buffer.
     escape: Bytes,
     /// Received bytes that were not passed on yet.
@@ -101,16 +109,17 @@ pub(super) struct Escaping<S> {
 
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
-    /// request to the [`BodyLength`].
-    pub(super) fn new(stream: S, received: Bytes) -> (Self, BodyLength) {
-        let length = BodyLength(Arc::new(AtomicU64::new(UNKNOWN)));
-        let (body_length, escape) = (length.clone(), Bytes::new());
-        (Self { stream, part: Part::Method, body_length, escape, held: received }, length)
+    /// request to the [`Progress`].
+    pub(super) fn new(stream: S, received: Bytes) -> (Self, Arc<Progress>) {
+        let shared = Arc::new(Progress { body_length: UNKNOWN.into(), is_writing: false.into() });
+        let (progress, escape) = (Arc::clone(&shared), Bytes::new());
+        (Self { stream, part: Part::Method, progress, escape, held: received }, shared)
     }
 
-    /// Returns the connection.
-    pub(super) fn into_inner(self) -> S {
-        self.stream
+    /// Returns the bytes that the library has read but not parsed, followed by those that it has not
+    /// read yet. Escaping them again changes nothing.
+    pub(super) fn unread_after(self, buffered: &[u8]) -> BytesMut {
+        BytesMut::from(&[buffered, &self.escape, &self.held].concat()[..])
     }
 
     fn pass_held(&mut self, buffer: &mut ReadBuf<'_>) {
@@ -141,7 +150,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.part == Part::HeadEnd {
-            this.part = this.body_length.take().map_or(Part::Unknown, Part::Body);
+            this.part = this.progress.take_body().map_or(Part::Unknown, Part::Body);
         }
         if this.held.is_empty() && this.escape.is_empty() {
             let start = buffer.filled().len();
@@ -164,6 +173,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.progress.is_writing.store(true, Ordering::Relaxed);
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -172,6 +182,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.progress.is_writing.store(true, Ordering::Relaxed);
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 
@@ -180,7 +191,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        self.progress.is_writing.store(false, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

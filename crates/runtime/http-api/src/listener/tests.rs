@@ -143,10 +143,12 @@ const HANG: &[u8] = b"GET /hang HTTP/1.1\r\nHost: x\r\n\r\n";
 async fn a_request_is_aborted_when_its_client_disconnects() {
     let (sender, mut events) = mpsc::unbounded_channel();
     let running = start(hanging(sender), 0, WAITS);
-    let stream = connect(running.address, HANG).await;
-    assert_eq!(events.recv().await, Some("reached"));
-    drop(stream);
-    assert_eq!(events.recv().await, Some("dropped"));
+    for request in [HANG, b"GET /hang?index=1 HTTP/1.1\r\n\r\n"] {
+        let stream = connect(running.address, request).await;
+        assert_eq!(events.recv().await, Some("reached"));
+        drop(stream);
+        assert_eq!(events.recv().await, Some("dropped"));
+    }
 }
 
 #[tokio::test]
@@ -181,7 +183,6 @@ async fn stopping_waits_for_requests_and_then_aborts_them() {
 #[tokio::test]
 async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
     let echo = |uri: Uri, body: String| async move { format!("[{uri} {body}]") };
-    let server = server(Router::new().fallback(echo), 1, WAITS, CancellationToken::new());
     let decoy = "\r\n\r\nGET /\"<> HTTP/1.1\r\n\r\n";
     let requests = [
         "\r\nGET /a<b>`#?f=N==\"é\" HTTP/1.1\r\nX: a \"b\"\r\n\r\n".to_owned(),
@@ -195,15 +196,7 @@ async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
     let requests = requests.concat();
     // The size of the pipe decides where the requests are split.
     for capacity in [1, 2, 7, 50, 4096] {
-        let (client, stream) = tokio::io::duplex(capacity);
-        let (mut reader, mut writer) = tokio::io::split(client);
-        let mut text = String::new();
-        let (written, read, ()) = tokio::join!(
-            writer.write_all(requests.as_bytes()),
-            reader.read_to_string(&mut text),
-            server.serve_connection(stream, None)
-        );
-        assert!(written.is_ok() && read.is_ok());
+        let text = through_pipe(Router::new().fallback(echo), capacity, &requests).await;
         let first = "[/a%3Cb%3E%60%23?f=N==%22%C3%A9%22 ]".to_owned();
         for echoed in
             [first, format!("[/%22 {decoy}]"), format!("[/%3C {decoy}]"), "[/end ]".to_owned()]
@@ -211,4 +204,81 @@ async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
             assert!(text.contains(&echoed), "{capacity}: {echoed:?} is not in {text:?}");
         }
     }
+}
+
+const WATCH: &str = "GET /watch?index=1 HTTP/1.1\r\n\r\n";
+
+/// Returns a router whose `/watch` lets other tasks run before it responds with `length` bytes.
+fn watching(length: usize) -> Router {
+    let watch = move || async move {
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        format!("[{}]", "w".repeat(length))
+    };
+    let echo = |uri: Uri, body: String| async move { format!("[{uri} {body}]") };
+    Router::new().route("/watch", get(watch)).fallback(echo)
+}
+
+/// Sends requests through a pipe, and returns all that arrives until the server closes it.
+async fn through_pipe(router: Router, capacity: usize, requests: &str) -> String {
+    let server = server(router, 1, WAITS, CancellationToken::new());
+    let (client, stream) = tokio::io::duplex(capacity);
+    let (mut reader, mut writer) = tokio::io::split(client);
+    let mut text = String::new();
+    let (written, read, ()) = tokio::join!(
+        writer.write_all(requests.as_bytes()),
+        reader.read_to_string(&mut text),
+        server.serve_connection(stream, None)
+    );
+    assert!(written.is_ok() && read.is_ok());
+    text
+}
+
+#[tokio::test]
+async fn requests_around_blocking_queries_get_complete_responses_in_order() {
+    let long = "x".repeat(3000);
+    let put = format!("PUT /a#b HTTP/1.1\r\nContent-Length: 3000\r\n\r\n{long}");
+    let last = "GET /watch?index=1 HTTP/1.1\r\nConnection: close\r\n\r\n";
+    let requests = [WATCH, &put, WATCH, WATCH, "GET /\"\" HTTP/1.1\r\n\r\n", WATCH, last].concat();
+    let (watch, put) = ("w".repeat(5000), format!("/a%23b {long}"));
+    for capacity in [1, 2, 7, 50, 4096, 1 << 20] {
+        let text = through_pipe(watching(5000), capacity, &requests).await;
+        let bodies = text.split('[').skip(1).map(|rest| rest.split(']').next().expect("a body"));
+        let expected = [&watch, &put, &watch, &watch, "/%22%22 ", &watch, &watch];
+        assert!(bodies.eq(expected), "{capacity}: {text}");
+        assert_eq!(text.matches("Connection: close").count(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_large_response_is_complete_although_the_request_body_was_not_read() {
+    let request = "GET /watch HTTP/1.1\r\nContent-Length: 100\r\n\r\n";
+    assert!(through_pipe(watching(100_000), 4096, request).await.ends_with("w]"));
+}
+
+#[tokio::test]
+async fn a_connection_is_closed_when_it_is_idle_after_a_blocking_query() {
+    let running = start(watching(1), 0, Timeouts { head: Duration::from_millis(500), ..WAITS });
+    assert!(read_all(connect(running.address, WATCH.as_bytes()).await).await.ends_with("[w]"));
+}
+
+#[tokio::test]
+async fn a_blocking_query_that_ends_during_a_stop_is_answered_and_its_connection_closed() {
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let changed = CancellationToken::new();
+    let change = changed.clone();
+    let watch = move || async move {
+        sender.send(()).expect("the test listens");
+        change.cancelled().await;
+        "ok"
+    };
+    let long = Duration::from_secs(3600);
+    let running = start(Router::new().fallback(watch), 0, Timeouts { head: long, stop: long });
+    let stream = connect(running.address, WATCH.as_bytes()).await;
+    events.recv().await;
+    running.stop.cancel();
+    changed.cancel();
+    let text = read_all(stream).await;
+    assert!(text.contains("Connection: close") && text.ends_with("ok"), "{text}");
 }

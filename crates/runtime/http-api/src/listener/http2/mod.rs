@@ -2,7 +2,8 @@
 //!
 //! Each request of an unauthenticated caller takes a part of the connection limit of its address,
 //! according to the memory that it and its response can hold. Beyond the limit, it is refused, and
-//! a connection that keeps sending such requests is closed.
+//! a connection that keeps sending such requests is closed. The reads of any caller wait while it has
+//! too many unread responses.
 
 mod raw_path;
 
@@ -18,7 +19,7 @@ use budget::Trust;
 use budget::limits::REQUEST_BYTES_MAX;
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::{Request, StatusCode};
+use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::server::conn::http2;
@@ -32,7 +33,8 @@ use tokio_util::sync::CancellationToken;
 use super::Server;
 use crate::limits::{
     HEAD_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_REFUSALS_MAX, HTTP2_REQUEST_BYTES,
-    HTTP2_STREAMS_MAX, HTTP2_TRUST_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
+    HTTP2_STREAMS_MAX, HTTP2_TRUST_WAIT, HTTP2_UNSENT_BYTES_MAX, HTTP2_UNSENT_WAIT,
+    LINGER_BYTES_MAX, LINGER_WAIT,
 };
 use crate::sockets::Wire;
 
@@ -41,6 +43,10 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Memory that a request of an unauthenticated caller can hold for each part of the limit.
 const PART_BYTES: usize = (HEAD_BYTES_MAX + REQUEST_BYTES_MAX) / PARTS_PER_CONNECTION;
+
+const UNAUTHENTICATED: &str = "Your IP is issuing too many concurrent requests without a valid token, \
+                               please rate limit your calls\n";
+const UNREAD: &str = "This connection has too many unread responses: read or cancel them\n";
 
 impl Server {
     /// Serves a connection from which `received` was already read.
@@ -55,7 +61,12 @@ impl Server {
         let (server, requests) = (Arc::clone(self), activity.clone());
         let refusals = Arc::new(Semaphore::new(HTTP2_REFUSALS_MAX));
         let flooded = CancellationToken::new();
-        let shared = Arc::new(Connection { peer, refusals, flooded: flooded.clone() });
+        let shared = Arc::new(Connection {
+            peer,
+            refusals,
+            flooded: flooded.clone(),
+            unsent: watch::Sender::new(0),
+        });
         let service = service_fn(move |request| {
             let (server, active) = (Arc::clone(&server), requests.subscribe());
             requests.send_replace(());
@@ -116,7 +127,7 @@ impl Server {
         connection: &Connection,
         active: watch::Receiver<()>,
     ) -> Result<Response<Holding>, Elapsed> {
-        let mut held = Held { _active: active, permits: Vec::new(), _refusal: None };
+        let mut held = Held { _active: active, permits: Vec::new(), _refusal: None, _unsent: None };
         let peer = connection.peer;
         let trust = (self.trust)(request.uri(), request.headers());
         // Unix sockets have no limit.
@@ -126,7 +137,11 @@ impl Server {
         match take(request_parts(&request)) {
             Some(permit) => held.permits.push(permit),
             None if is_trusted().await => {}
-            None => return Ok(connection.refuse(held)),
+            None => return Ok(connection.refuse(held, UNAUTHENTICATED)),
+        }
+        // Writes have small responses, and may renew a session.
+        if request.method() == Method::GET && !Box::pin(connection.has_room()).await {
+            return Ok(connection.refuse(held, UNREAD));
         }
         let request = request.map(|body| Body::new(Complete(Body::new(body))));
         let mut response = pin!(self.handle(request, peer));
@@ -144,10 +159,10 @@ impl Server {
                 Some(permit) => held.permits.push(permit),
                 None if is_trusted().await => {}
                 // Such a caller can only read and log in, so the response can be dropped.
-                None => return Ok(connection.refuse(held)),
+                None => return Ok(connection.refuse(held, UNAUTHENTICATED)),
             }
         }
-        Ok(held.until_sent(response))
+        Ok(Held { _unsent: Some(connection.count(&response)), ..held }.until_sent(response))
     }
 }
 
@@ -176,16 +191,49 @@ struct Connection {
     refusals: Arc<Semaphore>,
     /// Closes the connection.
     flooded: CancellationToken,
+    /// Size of the responses that are not sent yet, in bytes. Receivers are only notified when it
+    /// falls below its limit.
+    unsent: watch::Sender<u64>,
+}
+
+/// Part of [`Connection::unsent`], until it is dropped.
+struct Unsent {
+    total: watch::Sender<u64>,
+    bytes: u64,
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.total.send_if_modified(|total| {
+            let before = std::mem::replace(total, *total - self.bytes);
+            before >= HTTP2_UNSENT_BYTES_MAX && *total < HTTP2_UNSENT_BYTES_MAX
+        });
+    }
 }
 
 impl Connection {
-    fn refuse(&self, held: Held) -> Response<Holding> {
+    /// Waits until the client has read enough of its responses. Returns false after a timeout.
+    async fn has_room(&self) -> bool {
+        let mut unsent = self.unsent.subscribe();
+        let room = unsent.wait_for(|bytes| *bytes < HTTP2_UNSENT_BYTES_MAX);
+        timeout(HTTP2_UNSENT_WAIT, room).await.is_ok()
+    }
+
+    /// Counts a response as unsent. A stream of unknown length holds only one chunk at a time.
+    fn count(&self, response: &Response) -> Unsent {
+        let bytes = response.body().size_hint().exact().unwrap_or(0);
+        self.unsent.send_if_modified(|total| {
+            *total += bytes;
+            false
+        });
+        Unsent { total: self.unsent.clone(), bytes }
+    }
+
+    fn refuse(&self, held: Held, text: &'static str) -> Response<Holding> {
         let refusal = Arc::clone(&self.refusals).try_acquire_owned().ok();
         if refusal.is_none() {
             self.flooded.cancel();
         }
-        let text = "Your IP is issuing too many concurrent requests without a valid token, \
-                    please rate limit your calls\n";
         Held { _refusal: refusal, ..held }
             .until_sent((StatusCode::TOO_MANY_REQUESTS, text).into_response())
     }
@@ -239,6 +287,7 @@ struct Held {
     _active: watch::Receiver<()>,
     permits: Vec<ConnectionPermit>,
     _refusal: Option<OwnedSemaphorePermit>,
+    _unsent: Option<Unsent>,
 }
 
 impl Held {

@@ -137,3 +137,19 @@ async fn large_responses_count_by_their_size_and_unread_refusals_close_the_conne
     let _last = send(&client, "/large", ANONYMOUS).await;
     connection.await.expect("closed");
 }
+
+#[tokio::test]
+async fn reads_of_any_caller_wait_while_too_many_responses_are_unread() {
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let large = || async { vec![0; HTTP2_UNSENT_BYTES_MAX as usize] };
+    let router = hanging(sender).route("/large", get(large)).fallback(|| async {});
+    let running = start(router, 0, WAITS);
+    let (mut client, _connection) = open(running.address, 0).await;
+    let unread = send(&client, "/large", TRUSTED).await.await.expect("a response");
+    let _watch = send(&client, "/hang", TRUSTED).await;
+    let write = Request::put("http://agent/").body(()).expect("valid");
+    assert_eq!(client.send_request(write, true).expect("sent").0.await.expect("ok").status(), 200);
+    assert!(events.try_recv().is_err(), "the read has not started");
+    drop(unread);
+    assert_eq!(events.recv().await, Some("reached"));
+}
