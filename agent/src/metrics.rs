@@ -170,7 +170,7 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         let comparison = raft.comparison();
         gauges.push(Gauge::new("raft.state.compared", comparison.compared as f64));
         gauges.push(Gauge::new("raft.state.diverged", comparison.diverged.len() as f64));
-        let is_leader = raft.leadership().is_local();
+        let is_leader = raft.is_leader();
         if is_leader {
             let health =
                 raft.autopilot_health(&server::endpoint::autopilot::config(&raft.reader().load()));

@@ -210,7 +210,7 @@ impl RunningServer {
 
     /// Transfers leadership if this server is the leader.
     pub(crate) async fn hand_over(&self) {
-        if self.raft.leadership().is_local() {
+        if self.raft.is_leader() {
             self.raft.handover().await;
         }
     }

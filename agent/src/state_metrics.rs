@@ -28,7 +28,7 @@ pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
             tokio::task::spawn_blocking(move || of_view(&reader.load(), &datacenter)).await;
         let Ok(mut gauges) = counted else { return };
         let age = ages.oldest(raft.first_log_index(), raft.reader().load().index(), Instant::now());
-        if raft.leadership().is_local() {
+        if raft.is_leader() {
             gauges.push(Gauge::new("raft.leader.oldestLogAge", age.as_millis() as f64));
         }
         *latest.lock().unwrap_or_else(PoisonError::into_inner) = gauges;

@@ -38,7 +38,7 @@ fn some_server() -> usize {
 fn leader() -> usize {
     let leads = |server: &usize| {
         let service = world::with(|world| world.service(*server));
-        service.is_some_and(|it| it.0.raft().leadership().is_local())
+        service.is_some_and(|it| it.0.raft().is_leader())
     };
     all().find(leads).unwrap_or_else(some_server)
 }

@@ -21,7 +21,7 @@ fn run_for(seconds: u64) {
 /// Returns whether a server leads without the key.
 fn leads_without_key(server: usize) -> bool {
     world::with(|world| world.service(server)).is_some_and(|service| {
-        service.0.raft().leadership().is_local()
+        service.0.raft().is_leader()
             && service.0.raft().reader().load().kv(&Key::from(KEY)).is_none()
     })
 }

@@ -17,6 +17,8 @@ pub mod transfer;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
+use futures::future::{Either, lazy, ready};
 use model::{ServerId, Token};
 use server::acl::Caller;
 use server::request::{ErrorKind, Request, RequestError, Response};
@@ -67,20 +69,16 @@ impl Backend {
     ///
     /// # Errors
     /// Returns the error with the exact text for the client.
-    pub async fn call(&self, request: Request) -> Result<Response, RequestError> {
-        CALLS.count();
-        let response = match self.0.respond_immediately(&request) {
-            Some(response) => response,
-            None => self.0.call(request).await,
-        };
-        match &response {
-            Err(error) if error.kind == ErrorKind::Busy => EXCEEDED.count(),
-            Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => {
-                FAILED.count();
+    pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, RequestError>> {
+        // An `async fn` would keep room for two copies of the request while a blocking query waits.
+        let started = lazy(move |_| {
+            CALLS.count();
+            match self.0.respond_immediately(&request) {
+                Some(response) => Either::Left(ready(response)),
+                None => Either::Right(self.0.call(request)),
             }
-            _ => {}
-        }
-        response
+        });
+        started.flatten().inspect(count_failure)
     }
 
     /// Returns the next chunk of a snapshot from a server.
@@ -104,5 +102,13 @@ impl Backend {
     #[must_use]
     pub fn caller(&self, token: &Token) -> Option<Caller> {
         self.0.caller(token)
+    }
+}
+
+fn count_failure(response: &Result<Response, RequestError>) {
+    match response.as_ref().map_err(|error| error.kind) {
+        Err(ErrorKind::Busy) => EXCEEDED.count(),
+        Err(ErrorKind::NoLeader | ErrorKind::Unknown) => FAILED.count(),
+        _ => {}
     }
 }

@@ -51,7 +51,8 @@ pub async fn check(call: &Call<'_>, access: Access) -> Result<(), Failure> {
     if !acl_resolver.is_enabled() {
         return Ok(());
     }
-    let caller = call.caller().await?;
+    // Boxed, to keep the requests small that the servers authorize.
+    let caller = Box::pin(call.caller()).await?;
     if caller.allows(resource, acl_resolver.node().as_str(), level) {
         return Ok(());
     }

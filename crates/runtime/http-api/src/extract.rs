@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
+use futures::TryFutureExt as _;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body_util::BodyExt;
@@ -28,6 +29,8 @@ use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
+const NAMESPACE: HeaderName = HeaderName::from_static("x-consul-namespace");
+const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 
 /// Client address, attached to each request of its connection.
 #[derive(Clone, Copy, Debug)]
@@ -80,16 +83,16 @@ impl Call<'_> {
     /// Enterprise.
     pub fn refuse_namespace(&self) -> Result<(), Failure> {
         let units = [
-            ("ns", "X-Consul-Namespace", "Namespaces"),
-            ("partition", "X-Consul-Partition", "Partitions"),
+            ("ns", NAMESPACE, "X-Consul-Namespace", "Namespaces"),
+            ("partition", PARTITION, "X-Consul-Partition", "Partitions"),
         ];
-        for (parameter, header, what) in units {
+        for (parameter, name, header, what) in units {
             if !is_default_tenancy(self.query.text(parameter)) {
                 return Err(enterprise("query parameter", parameter, what));
             }
             if self
                 .headers
-                .get(header)
+                .get(name)
                 .is_some_and(|value| !value.to_str().is_ok_and(is_default_tenancy))
             {
                 return Err(enterprise("header", header, what));
@@ -247,20 +250,23 @@ impl Call<'_> {
     }
 
     /// Sends a request to the servers of the datacenter in `?dc`, with the caller's token.
-    pub async fn send_request(&self, action: Action) -> Result<Response, Failure> {
-        self.send_to(self.query.text("dc"), action).await
+    pub fn send_request(&self, action: Action) -> impl Future<Output = Result<Response, Failure>> {
+        self.send_to(self.query.text("dc"), action)
     }
 
     /// Sends a request to the servers of a datacenter; empty for the agent's own.
-    pub async fn send_to(&self, datacenter: &str, mut action: Action) -> Result<Response, Failure> {
+    pub fn send_to<'a>(
+        &'a self,
+        datacenter: &str,
+        mut action: Action,
+    ) -> impl Future<Output = Result<Response, Failure>> + use<'a> {
         self.mark_for_source(&mut action);
         let request = Request { datacenter: datacenter.to_owned(), token: self.token(), action };
-        Ok(self
-            .state
-            .backend
-            .call(request)
-            .await
-            .inspect_err(|error| self.forwarding.observe(error))?)
+        let forwarding = &self.forwarding;
+        self.state.backend.call(request).map_err(move |error| {
+            forwarding.observe(&error);
+            error.into()
+        })
     }
 
     /// Restricts a catalog or health query to services imported from the cluster peer in `?peer`,

@@ -25,7 +25,8 @@ pub fn resolve_path(raw: &str) -> Path<'_> {
     let Ok(decoded) = escape::decode(raw.as_bytes()) else {
         return Path::Bad;
     };
-    if String::from_utf8_lossy(&decoded).chars().any(char::is_control) {
+    let is_plain = decoded.iter().all(u8::is_ascii_graphic);
+    if !is_plain && String::from_utf8_lossy(&decoded).chars().any(char::is_control) {
         return Path::Unprintable;
     }
     if is_clean(&decoded) {

@@ -170,7 +170,11 @@ impl Reply {
     pub fn with_contact(mut self, meta: &ReadMeta) -> Self {
         let known = if meta.known_leader { "true" } else { "false" };
         self.headers.push((KNOWN_LEADER, HeaderValue::from_static(known)));
-        self.headers.push((LAST_CONTACT, HeaderValue::from(meta.last_contact_ms)));
+        let contact = match meta.last_contact_ms {
+            0 => const { HeaderValue::from_static("0") },
+            milliseconds => milliseconds.into(),
+        };
+        self.headers.push((LAST_CONTACT, contact));
         self = self.with_hidden_rows(meta.is_filtered);
         if meta.fencing_token > 0 { self.with_fencing_token(meta.fencing_token) } else { self }
     }
@@ -320,7 +324,8 @@ async fn render_reply(reply: Reply, render_options: RenderOptions) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = reply.status;
     let headers = response.headers_mut();
-    headers.reserve(8);
+    // The type, `nosniff`, `Vary` and the default ACL policy.
+    headers.reserve(4 + usize::from(is_compressed) + reply.headers.len());
     match reply.content {
         Content::Json => set(headers, CONTENT_TYPE, HeaderValue::from_static("application/json")),
         Content::Text => set(headers, CONTENT_TYPE, TEXT),

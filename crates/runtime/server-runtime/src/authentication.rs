@@ -37,11 +37,12 @@ impl Server {
         let relayed =
             || leading_field::<RemoteTarget>(head, "elsewhere").map(|target| target.datacenter);
         let datacenter = leading_field(head, "datacenter").or_else(relayed).unwrap_or_default();
-        if !self.raft.leadership().has_leader() {
+        if !self.raft.has_leader() {
             // The other calls of the connection must not wait for an election.
             return Verdict::Unknown;
         }
-        let response = Box::pin(self.route(authentication::request(datacenter, token), None)).await;
+        let response =
+            Box::pin(self.route(&authentication::request(datacenter, token), None)).await;
         match response.and_then(|response| authentication::check(&response)) {
             Ok(()) => Verdict::Authenticated,
             Err(error) if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Unknown) => {

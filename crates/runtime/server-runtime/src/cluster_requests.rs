@@ -21,12 +21,13 @@ impl Server {
                 if self.is_behind(options) {
                     return None;
                 }
-                match self.read(&request.token, options, query.clone(), Consistency::Stale).await {
+                match Box::pin(self.read(&request.token, options, query, Consistency::Stale)).await
+                {
                     // The token may be newer than the state of this server, but the leader knows
                     // it.
                     Err(error)
                         if error == acl::not_found()
-                            && !(self.raft.leadership().is_local() && self.owns_data()) =>
+                            && !(self.raft.is_leader() && self.owns_data()) =>
                     {
                         None
                     }

@@ -58,59 +58,49 @@ pub(super) fn received(request: &Request) {
     let Action::Read(_, query) = &request.action else { return };
     QUERIES.count();
     let Some((family, service, tags)) = service_of(query) else { return };
-    telemetry::count(&[family, ".service.query"].concat(), &[("service", service)]);
+    telemetry::count(family.query, &[("service", service)]);
     if !tags.is_empty() {
         let all = tags.join(",");
-        telemetry::count(
-            &format!("{family}.service.query-tags"),
-            &[("service", service), ("tags", &all)],
-        );
+        telemetry::count(family.tags, &[("service", service), ("tags", &all)]);
     }
 }
 
+/// Names of the counters of queries for the instances of a service.
+struct Family {
+    query: &'static str,
+    tags: &'static str,
+    not_found: &'static str,
+}
+
+static CATALOG: Family = Family {
+    query: "catalog.service.query",
+    tags: "catalog.service.query-tags",
+    not_found: "catalog.service.not-found",
+};
+static HEALTH: Family = Family {
+    query: "health.service.query",
+    tags: "health.service.query-tags",
+    not_found: "health.service.not-found",
+};
+
 /// Returns the metric family, service and tags of a query for the instances of one service.
-fn service_of(query: &Query) -> Option<(&'static str, &str, &[String])> {
+fn service_of(query: &Query) -> Option<(&'static Family, &str, &[String])> {
     match query {
-        Query::ServiceNodes { service, tags, .. } => Some(("catalog", service.as_str(), tags)),
-        Query::ServiceHealth { service, tags, .. } => Some(("health", service.as_str(), tags)),
+        Query::ServiceNodes { service, tags, .. } => Some((&CATALOG, service.as_str(), tags)),
+        Query::ServiceHealth { service, tags, .. } => Some((&HEALTH, service.as_str(), tags)),
         _ => None,
     }
 }
 
-/// Type of a read, as needed for its response; the query itself is no longer available then.
-pub(super) enum ReadKind {
-    /// Instances of one service.
-    Service(&'static str, String),
-    /// Execution of a prepared query.
-    Execution,
-    /// Read-only transaction.
-    TxnRead,
-    /// Anything else.
-    Other,
-}
-
-impl ReadKind {
-    /// Returns the type of a query.
-    pub(super) fn of(query: &Query) -> Self {
-        match query {
-            Query::ExecuteQuery(_) => Self::Execution,
-            Query::Txn { .. } => Self::TxnRead,
-            query => match service_of(query) {
-                Some((family, service, _)) => Self::Service(family, service.to_owned()),
-                None => Self::Other,
-            },
-        }
-    }
-
-    /// Records the response.
-    pub(super) fn answered(&self, body: &Body, started: Instant) {
-        match self {
-            Self::Execution => EXECUTED.since(started),
-            Self::TxnRead => TXN_READ.since(started),
-            Self::Service(family, service) if is_empty(body) => {
-                telemetry::count(&format!("{family}.service.not-found"), &[("service", service)]);
+/// Records the response to a query.
+pub(super) fn answered(query: &Query, body: &Body, started: Instant) {
+    match query {
+        Query::ExecuteQuery(_) => EXECUTED.since(started),
+        Query::Txn { .. } => TXN_READ.since(started),
+        query => {
+            if let Some((family, service, _)) = service_of(query).filter(|_| is_empty(body)) {
+                telemetry::count(family.not_found, &[("service", service)]);
             }
-            Self::Service(..) | Self::Other => {}
         }
     }
 }

@@ -72,7 +72,7 @@ impl Server {
             // Imported services are in the local state.
             FailoverDestination::Peer(peer) => {
                 wanted.service.peer.clone_from(peer);
-                self.read_now(token, &options, Query::ServeQuery(Box::new(wanted)), consistency)
+                self.read_now(token, &options, &Query::ServeQuery(Box::new(wanted)), consistency)
             }
         };
         match response {

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use backend::tokens::now;
-use model::{SessionId, Token};
+use model::Token;
 use server::blocking::{self, Reading, Requester};
 use server::request::{
     Action, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError, Response, Rows,
@@ -32,7 +32,7 @@ impl Server {
         {
             return None;
         }
-        let is_leader = self.raft.leadership().is_local();
+        let is_leader = self.raft.is_leader();
         let is_fresh = match options.consistency {
             // The token may be newer than the state of this server, but the leader knows it.
             Consistency::Stale if self.guard.settings().enabled && !is_leader => false,
@@ -47,7 +47,7 @@ impl Server {
         }
         metrics::received(request);
         metrics::ready(options.consistency, Instant::now());
-        Some(self.read_now(&request.token, options, query.clone(), options.consistency))
+        Some(self.read_now(&request.token, options, query, options.consistency))
     }
 
     /// Returns whether the state of this server is too old for a stale read.
@@ -62,7 +62,7 @@ impl Server {
         &self,
         token: &Token,
         options: &ReadOptions,
-        query: Query,
+        query: &Query,
     ) -> Attempt {
         // A stale read gets here if this server is too far behind the leader.
         let consistency = match options.consistency {
@@ -93,7 +93,7 @@ impl Server {
         &self,
         token: &Token,
         options: &ReadOptions,
-        query: Query,
+        query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
         if blocking::is_expensive(options) {
@@ -111,21 +111,21 @@ impl Server {
         &self,
         token: &Token,
         options: &ReadOptions,
-        query: Query,
+        query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
-        if options.min_index > 0 && !endpoint::never_blocks(&query) {
+        if options.min_index > 0 && !endpoint::never_blocks(query) {
             return self.read_later(token, options, query, done).await;
         }
-        let executed =
-            if let Query::ExecuteQuery(wanted) = &query { Some(wanted.clone()) } else { None };
         let mut response = self.read_now(token, options, query, done)?;
-        if let (Some(executed), Response::Read(_, Body::Rows(Rows::Execution(found)))) =
-            (executed, &mut response)
+        if let (
+            Query::ExecuteQuery(executed),
+            Response::Read(_, Body::Rows(Rows::Execution(found))),
+        ) = (query, &mut response)
             && found.nodes.is_empty()
         {
             let here = std::mem::take(found);
-            *found = Box::pin(self.fail_over(token, done, &executed, here)).await;
+            *found = Box::pin(self.fail_over(token, done, executed, here)).await;
         }
         Ok(response)
     }
@@ -135,13 +135,13 @@ impl Server {
         &self,
         token: &Token,
         options: &ReadOptions,
-        query: Query,
+        query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
         let random: u32 = rand::random();
         let sleep = tokio::time::sleep;
         let _waiting = metrics::Waiting::new();
-        let asked = ReadContext::new(&query);
+        let started = Instant::now();
         if fault_injection::has(fault_injection::InjectedBug::LostWakeUp)
             && random.is_multiple_of(4)
         {
@@ -151,8 +151,9 @@ impl Server {
         let (reader, requester) = (self.raft.reader(), self.requester(token));
         let options = self.with_limited_wait(token, options);
         let reading =
-            blocking::read(reader, &self.shared, requester, &options, query, random, sleep).await?;
-        Ok(self.response(asked, reading, done))
+            blocking::read(reader, &self.shared, requester, &options, query.clone(), random, sleep)
+                .await?;
+        Ok(self.response(query, started, reading, done))
     }
 
     /// Executes a non-blocking read.
@@ -160,33 +161,39 @@ impl Server {
         &self,
         token: &Token,
         options: &ReadOptions,
-        query: Query,
+        query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
-        let asked = ReadContext::new(&query);
+        let started = Instant::now();
         let reading = blocking::read_now(
             self.raft.reader(),
             &self.shared,
             self.requester(token),
             options,
-            query,
+            query.clone(),
         )?;
-        Ok(self.response(asked, reading, done))
+        Ok(self.response(query, started, reading, done))
     }
 
     fn requester<'a>(&'a self, token: &'a Token) -> Requester<'a> {
         Requester { guard: &self.guard, token, now }
     }
 
-    fn response(&self, asked: ReadContext, reading: Reading, done: Consistency) -> Response {
-        asked.kind.answered(&reading.body, asked.started);
+    fn response(
+        &self,
+        query: &Query,
+        started: Instant,
+        reading: Reading,
+        done: Consistency,
+    ) -> Response {
+        metrics::answered(query, &reading.body, started);
+        let session = if let Query::Session { id } = query { Some(id) } else { None };
         let meta = ReadMeta {
             fencing_token: reading.fencing_token,
             is_filtered: reading.is_filtered,
-            session_ttl_ms: asked
-                .session
+            session_ttl_ms: session
                 .filter(|_| !reading.is_filtered)
-                .and_then(|id| self.sessions.remaining_ms(self.leading_term()?, &id)),
+                .and_then(|id| self.sessions.remaining_ms(self.leading_term()?, id)),
             ..self.read_meta(reading.index, done)
         };
         Response::Read(meta, reading.body)
@@ -196,25 +203,10 @@ impl Server {
     pub(super) fn read_meta(&self, index: u64, consistency: Consistency) -> ReadMeta {
         ReadMeta {
             index,
-            known_leader: self.raft.leadership().has_leader(),
+            known_leader: self.raft.has_leader(),
             last_contact_ms: self.raft.last_contact_ms().unwrap_or(0),
             consistency,
             ..ReadMeta::default()
         }
-    }
-}
-
-/// Properties of a query that are needed for its response; the query itself is no longer available
-/// then.
-struct ReadContext {
-    kind: metrics::ReadKind,
-    session: Option<SessionId>,
-    started: Instant,
-}
-
-impl ReadContext {
-    fn new(query: &Query) -> Self {
-        let session = if let Query::Session { id } = query { Some(id.clone()) } else { None };
-        Self { kind: metrics::ReadKind::of(query), session, started: Instant::now() }
     }
 }

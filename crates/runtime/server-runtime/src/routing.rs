@@ -70,7 +70,7 @@ impl Server {
     /// See [`Server::call`].
     pub async fn call_trusted(&self, mut request: Request) -> Result<Response, RequestError> {
         request.token = self.own_token();
-        self.route(request, None).await
+        self.route(&request, None).await
     }
 
     /// Executes an internal request of the leader's tasks. It is never forwarded, because the
@@ -117,30 +117,30 @@ impl Server {
         encoded: Option<&Bytes>,
     ) -> Result<Response, RequestError> {
         self.rates.before_answering(&request)?;
-        self.route(request, encoded).await
+        self.route(&request, encoded).await
     }
 
     /// Executes a request without rate limits: locally, on the leader or in another datacenter.
     pub(super) async fn route(
         &self,
-        request: Request,
+        request: &Request,
         encoded: Option<&Bytes>,
     ) -> Result<Response, RequestError> {
-        metrics::received(&request);
+        metrics::received(request);
         acl::check_enabled(self.guard.settings(), &request.action)?;
-        if !self.is_for_us(&request) {
+        if !self.is_for_us(request) {
             return Box::pin(
-                self.datacenters.call(&self.for_remote_datacenter(request), Method::Across),
+                self.datacenters.call(&self.for_remote_datacenter(request.clone()), Method::Across),
             )
             .await;
         }
         if self.replicator.primary.is_some() {
-            if let Some(response) = Box::pin(self.at_primary(&request)).await {
+            if let Some(response) = Box::pin(self.at_primary(request)).await {
                 return response;
             }
             Box::pin(self.resolve_in_primary(&request.token)).await;
         }
-        if let Some(response) = self.handle_on_any_server(&request).await {
+        if let Some(response) = self.handle_on_any_server(request).await {
             return response;
         }
         let mut give_up = None;
@@ -149,8 +149,8 @@ impl Server {
         loop {
             let leader = leadership.current();
             let tried = match &leader.leader {
-                _ if leader.is_local => self.try_as_leader(&request).await,
-                Some((id, _)) => self.try_at_leader(id, &request, encoded).await,
+                _ if leader.is_local => self.try_as_leader(request).await,
+                Some((id, _)) => Box::pin(self.try_at_leader(id, request, encoded)).await,
                 None => Attempt::Retry,
             };
             if let Attempt::Done(response) = tried {
@@ -177,7 +177,7 @@ impl Server {
         metrics::received(&request);
         self.check_datacenter(&request)?;
         acl::check_enabled(self.guard.settings(), &request.action)?;
-        if !self.raft.leadership().is_local() {
+        if !self.raft.is_leader() {
             return Err(RequestError::no_leader());
         }
         if self.replicator.primary.is_some() {
@@ -230,7 +230,8 @@ impl Server {
         }
         match &request.action {
             Action::Read(options, query) => {
-                self.try_read(&request.token, options, query.clone()).await
+                // Boxed, to keep writes small.
+                Box::pin(self.try_read(&request.token, options, query)).await
             }
             Action::Write(write) => self.try_write(&request.token, write).await,
             Action::Cluster(cluster) => {
@@ -302,7 +303,7 @@ impl Server {
         token: model::Token,
         action: Action,
     ) -> Result<Response, RequestError> {
-        self.route(Request { datacenter: datacenter.to_owned(), token, action }, None).await
+        self.route(&Request { datacenter: datacenter.to_owned(), token, action }, None).await
     }
 }
 

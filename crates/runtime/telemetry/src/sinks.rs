@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
@@ -53,19 +53,19 @@ struct Event {
     value: f64,
 }
 
-/// Sender from the series to the sinks. Does nothing if there are no sinks.
+/// Sender from the series to the sinks. Without sinks, it does nothing and takes no lock.
 #[derive(Clone, Default)]
-pub struct Sender(Arc<Mutex<Vec<mpsc::Sender<Arc<Event>>>>>);
+pub struct Sender(Arc<OnceLock<Mutex<Vec<Queue>>>>);
+
+/// Queue of one sink.
+type Queue = mpsc::Sender<Arc<Event>>;
 
 impl Sender {
     pub(super) fn send(&self, series: &Series, value: f64) {
-        let queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if queues.is_empty() {
-            return;
-        }
+        let Some(queues) = self.0.get() else { return };
         let (name, labels) = (series.name.clone(), series.labels.clone());
         let event = Arc::new(Event { kind: series.kind, name, labels, value });
-        for queue in queues.iter() {
+        for queue in queues.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             // The queue is full because the sink is slow: drop the value.
             let _ = queue.try_send(event.clone());
         }
@@ -73,7 +73,8 @@ impl Sender {
 
     fn listen(&self) -> mpsc::Receiver<Arc<Event>> {
         let (sender, receiver) = mpsc::channel(SINK_EVENTS_MAX);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
+        let queues = self.0.get_or_init(Mutex::default);
+        queues.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
         receiver
     }
 }

@@ -108,7 +108,9 @@ pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
             let target = format!("{}/", super::escape::encode_path(&path));
             return redirect(&head.method, target, raw_query);
         }
-        RouteMatch::Nothing if let Some(ui) = &state.ui => return page(ui, &head, &path).await,
+        RouteMatch::Nothing if let Some(ui) = &state.ui => {
+            return Box::pin(page(ui, &head, &path)).await;
+        }
         RouteMatch::Nothing if *path == *b"/" => {
             return plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await;
         }

@@ -54,7 +54,7 @@ impl TestCluster {
     }
 
     fn position(&self, is_leader: bool) -> Option<usize> {
-        self.servers.iter().position(|server| server.raft.leadership().is_local() == is_leader)
+        self.servers.iter().position(|server| server.raft.is_leader() == is_leader)
     }
 
     async fn leader(&self) -> usize {
@@ -79,7 +79,7 @@ impl TestCluster {
 async fn leader_of(servers: &[TestServer]) -> usize {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(at) = servers.iter().position(|server| server.raft.leadership().is_local()) {
+        if let Some(at) = servers.iter().position(|server| server.raft.is_leader()) {
             return at;
         }
         assert!(Instant::now() < deadline, "no leader in time");

@@ -38,7 +38,7 @@ async fn form(servers: &[TestServer]) {
     gossip(servers);
     let members: Vec<_> = servers.iter().map(TestServer::as_new).collect();
     servers[0].raft.bootstrap(&members).await.unwrap();
-    until("the first server leads", || servers[0].raft.leadership().is_local()).await;
+    until("the first server leads", || servers[0].raft.is_leader()).await;
     put(&servers[0].backend, "first", "1").await.unwrap();
 }
 
@@ -142,5 +142,5 @@ async fn a_leadership_transfer_is_repeated_if_its_request_is_lost() {
     form(&servers).await;
     servers[0].raft.transfer_leader(Some(servers[1].id)).await.unwrap();
     assert!(requests.load(Ordering::SeqCst) > 1);
-    until("the other server leads", || servers[1].raft.leadership().is_local()).await;
+    until("the other server leads", || servers[1].raft.is_leader()).await;
 }
