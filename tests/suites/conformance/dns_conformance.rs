@@ -441,22 +441,22 @@ fn a_reload_applies_dns_settings() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let file = dir.path().join("dns.hcl");
     let write = |ttl: &str| {
-        std::fs::write(&file, format!("dns_config {{ node_ttl = \"{ttl}\" }}")).expect("writable");
+        let settings = format!("node_ttl = {ttl:?}, service_ttl {{ web = {ttl:?} }}");
+        std::fs::write(&file, format!("dns_config {{ {settings} }}")).expect("writable");
     };
     write("3s");
     let agent =
         Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", file.display())]);
     agent.put("/v1/catalog/register", CATALOG[0]);
+    agent.put("/v1/catalog/register", CATALOG[1]);
     let expect = |ttl: &str| {
-        eventually("the TTL of the configuration", Duration::from_secs(30), || {
-            let response =
-                Question::parse("a1.node.consul A").send_request(agent.address().port(8600))?;
-            if response.contains(&format!("a1.node.consul. {ttl} A")) {
-                Ok(())
-            } else {
-                Err(response)
-            }
-        });
+        for name in ["a1.node.consul", "web.service.consul"] {
+            eventually("the TTL of the configuration", Duration::from_secs(30), || {
+                let question = Question::parse(&format!("{name} A"));
+                let response = question.send_request(agent.address().port(8600))?;
+                if response.contains(&format!("{name}. {ttl} A")) { Ok(()) } else { Err(response) }
+            });
+        }
     };
     expect("3");
     write("9s");

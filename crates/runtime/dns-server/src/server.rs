@@ -48,12 +48,11 @@ pub struct Freshness {
     pub token_ttl: Option<Duration>,
 }
 
-/// Caches of the DNS interface.
+/// Caches that do not depend on settings, and are kept when the configuration is reloaded.
 #[derive(Default)]
 pub(super) struct Caches {
     answers: ResponseCache,
     query_cache: QueryCache,
-    choices: ShuffleCache,
 }
 
 /// Handler of DNS requests.
@@ -68,6 +67,8 @@ pub struct DnsServer {
     /// Region and zone of this agent.
     pub(super) locality: Option<model::Locality>,
     pub(super) memory: Arc<Caches>,
+    /// Records, which depend on the settings.
+    choices: ShuffleCache,
 }
 
 static DOMAIN: Timer = Timer::new("dns.domain_query");
@@ -98,6 +99,7 @@ impl DnsServer {
             node: NodeName::default(),
             locality: None,
             memory: Arc::default(),
+            choices: ShuffleCache::default(),
         }
     }
 
@@ -299,7 +301,7 @@ impl DnsServer {
         datacenter: &str,
         rows: &Arc<Vec<CheckServiceNode>>,
     ) -> Draft {
-        self.memory.choices.of(context, datacenter, rows).some(context, &mut rand::rng())
+        self.choices.of(context, datacenter, rows).some(context, &mut rand::rng())
     }
 
     /// Executes a prepared query for the client, or for the client subnet sent by a resolver.
