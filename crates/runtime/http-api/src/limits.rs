@@ -17,6 +17,8 @@ pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const HEAD_BYTES_MAX: usize = 128 * 1024;
 /// Bounds of `http_config.max_header_bytes`. The HTTP library needs a buffer of at least 8 KiB.
 pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
+/// Number of bytes of later requests that are read during a blocking query, to detect a disconnect.
+pub const READ_AHEAD_BYTES: usize = 8 * 1024;
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another
@@ -32,6 +34,9 @@ pub const HTTP2_TRUST_WAIT: Duration = Duration::from_secs(2);
 pub const HTTP2_UNSENT_BYTES_MAX: u64 = 16 << 20;
 /// Time after which such a read is refused.
 pub const HTTP2_UNSENT_WAIT: Duration = Duration::from_secs(30);
+/// Size of those responses from which large results of reads that had already started are dropped,
+/// in bytes.
+pub const HTTP2_DROP_BYTES: u64 = 64 << 20;
 /// Memory of an HTTP/2 request without its head and body, in bytes.
 pub const HTTP2_REQUEST_BYTES: usize = 16 * 1024;
 /// Timeout for a request head and for idle connections. It is greater than the 90 seconds after

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::raw_target::Escaping;
 use super::{Answer, Server, close, is_blocking};
+use crate::limits::READ_AHEAD_BYTES;
 use crate::sockets::Wire;
 
 /// Request that has the same framing of its response as all that [`is_watch`] accepts.
@@ -144,9 +145,12 @@ async fn finish_watch<S: Wire>(
 ) -> bool {
     let (mut reader, writer) = tokio::io::split(stream);
     let disconnected = async {
-        if !next.is_empty() || reader.read_buf(next).await.is_ok_and(|length| length > 0) {
-            pending::<()>().await;
+        while next.len() < READ_AHEAD_BYTES {
+            if !reader.read_buf(next).await.is_ok_and(|length| length > 0) {
+                return;
+            }
         }
+        pending().await
     };
     let sent = answer.then(|answer| {
         Box::pin(async move {

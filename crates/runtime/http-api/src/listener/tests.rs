@@ -143,7 +143,8 @@ const HANG: &[u8] = b"GET /hang HTTP/1.1\r\nHost: x\r\n\r\n";
 async fn a_request_is_aborted_when_its_client_disconnects() {
     let (sender, mut events) = mpsc::unbounded_channel();
     let running = start(hanging(sender), 0, WAITS);
-    for request in [HANG, b"GET /hang?index=1 HTTP/1.1\r\n\r\n"] {
+    let watch = "GET /hang?index=1 HTTP/1.1\r\n\r\n";
+    for request in [HANG, watch.as_bytes(), format!("{watch}GET /").as_bytes()] {
         let stream = connect(running.address, request).await;
         assert_eq!(events.recv().await, Some("reached"));
         drop(stream);

@@ -32,9 +32,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::Server;
 use crate::limits::{
-    HEAD_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_REFUSALS_MAX, HTTP2_REQUEST_BYTES,
-    HTTP2_STREAMS_MAX, HTTP2_TRUST_WAIT, HTTP2_UNSENT_BYTES_MAX, HTTP2_UNSENT_WAIT,
-    LINGER_BYTES_MAX, LINGER_WAIT,
+    HEAD_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_DROP_BYTES, HTTP2_REFUSALS_MAX,
+    HTTP2_REQUEST_BYTES, HTTP2_STREAMS_MAX, HTTP2_TRUST_WAIT, HTTP2_UNSENT_BYTES_MAX,
+    HTTP2_UNSENT_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
 };
 use crate::sockets::Wire;
 
@@ -140,7 +140,8 @@ impl Server {
             None => return Ok(connection.refuse(held, UNAUTHENTICATED)),
         }
         // Writes have small responses, and may renew a session.
-        if request.method() == Method::GET && !Box::pin(connection.has_room()).await {
+        let is_read = request.method() == Method::GET;
+        if is_read && !Box::pin(connection.has_room()).await {
             return Ok(connection.refuse(held, UNREAD));
         }
         let request = request.map(|body| Body::new(Complete(Body::new(body))));
@@ -154,6 +155,10 @@ impl Server {
             }
         };
         let parts = response_parts(&response);
+        // Blocking queries pass the check above long before they have a response.
+        if parts > 0 && is_read && *connection.unsent.borrow() >= HTTP2_DROP_BYTES {
+            return Ok(held.until_sent((StatusCode::TOO_MANY_REQUESTS, UNREAD).into_response()));
+        }
         if parts > 0 && !held.permits.is_empty() {
             match take(parts) {
                 Some(permit) => held.permits.push(permit),

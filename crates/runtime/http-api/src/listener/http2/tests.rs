@@ -153,3 +153,17 @@ async fn reads_of_any_caller_wait_while_too_many_responses_are_unread() {
     drop(unread);
     assert_eq!(events.recv().await, Some("reached"));
 }
+
+#[tokio::test]
+async fn large_results_of_watches_are_dropped_while_far_too_many_responses_are_unread() {
+    let all_wait = Arc::new(tokio::sync::Barrier::new(3));
+    let watch = move || async move {
+        all_wait.wait().await;
+        vec![0; HTTP2_DROP_BYTES as usize / 2]
+    };
+    let running = start(axum::Router::new().fallback(watch), 0, WAITS);
+    let (client, _connection) = open(running.address, 0).await;
+    let watches = [(); 3].map(|()| async { send(&client, "/", TRUSTED).await.await });
+    let unread = futures::future::try_join_all(watches).await.expect("responses");
+    assert_eq!(unread.iter().filter(|response| response.status() == 429).count(), 1);
+}
