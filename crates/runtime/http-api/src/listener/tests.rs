@@ -253,6 +253,29 @@ async fn requests_around_blocking_queries_get_complete_responses_in_order() {
 }
 
 #[tokio::test]
+async fn a_blocking_query_does_not_cut_an_earlier_response_that_is_still_being_sent() {
+    // The library reads the next request early if a body ends after its response has begun.
+    let early = |body: Body| async {
+        tokio::spawn(axum::body::to_bytes(body, 1));
+        format!("{}!", "e".repeat(100_000))
+    };
+    let server =
+        server(watching(1).route("/early", put(early)), 1, WAITS, CancellationToken::new());
+    let (mut client, stream) = tokio::io::duplex(4096);
+    let mut text = String::new();
+    let exchange = async {
+        client.write_all(b"PUT /early HTTP/1.1\r\nContent-Length: 1\r\n\r\n").await?;
+        client.read_u8().await?;
+        let rest = format!("x{WATCH}GET /end HTTP/1.1\r\nConnection: close\r\n\r\n");
+        client.write_all(rest.as_bytes()).await?;
+        client.read_to_string(&mut text).await?;
+        client.shutdown().await
+    };
+    tokio::join!(exchange, server.serve_connection(stream, None)).0.expect("connected");
+    assert!(text.contains("e!HTTP/1.1 200") && text.contains("[w]"));
+}
+
+#[tokio::test]
 async fn a_large_response_is_complete_although_the_request_body_was_not_read() {
     let request = "GET /watch HTTP/1.1\r\nContent-Length: 100\r\n\r\n";
     assert!(through_pipe(watching(100_000), 4096, request).await.ends_with("w]"));
