@@ -447,15 +447,15 @@ fn a_reload_applies_dns_settings() {
     write("3s");
     let agent =
         Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", file.display())]);
+    // A later change of the catalog would replace cached records.
+    agent.wait_until_registered("n1");
     agent.put("/v1/catalog/register", CATALOG[0]);
     agent.put("/v1/catalog/register", CATALOG[1]);
     let expect = |ttl: &str| {
         for name in ["a1.node.consul", "web.service.consul"] {
-            eventually("the TTL of the configuration", Duration::from_secs(30), || {
-                let question = Question::parse(&format!("{name} A"));
-                let response = question.send_request(agent.address().port(8600))?;
-                if response.contains(&format!("{name}. {ttl} A")) { Ok(()) } else { Err(response) }
-            });
+            let question = Question::parse(&format!("{name} A"));
+            let response = question.send_request(agent.address().port(8600)).expect("a response");
+            assert!(response.contains(&format!("{name}. {ttl} A")), "{response}");
         }
     };
     expect("3");
