@@ -150,7 +150,7 @@ async fn finish_watch<S: Wire>(
                 return;
             }
         }
-        pending().await
+        pending::<()>().await;
     };
     let sent = answer.then(|answer| {
         Box::pin(async move {
