@@ -58,6 +58,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("cc", "gcc"),
     ("iptables", "iptables"),
+    ("nft", "nftables"),
     // The commands in docs/ use these.
     ("curl", "curl"),
     ("dig", "bind9-dnsutils"),
