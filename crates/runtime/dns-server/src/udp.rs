@@ -2,7 +2,7 @@
 //! listens on all addresses.
 //!
 //! Threads wait on the socket itself. With the event loop, each request and each sent response would
-//! wake a second thread, which costs more than the lookup.
+//! wake a second thread.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Shutdown, SocketAddr, UdpSocket};
