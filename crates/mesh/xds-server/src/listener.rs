@@ -21,8 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xds::limits::{
-    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, RETRY_FIRST, STREAMS_MAX,
-    STREAMS_PER_CONNECTION_MAX, UNAUTHENTICATED_STREAMS_MAX,
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, STREAMS_MAX, STREAMS_PER_CONNECTION_MAX,
+    UNAUTHENTICATED_STREAMS_MAX,
 };
 
 use crate::grpc::{self, Code, Requests, Status};
@@ -90,17 +90,8 @@ where
 }
 
 async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>) {
-    while let Some(accepted) = port.stop.run_until_cancelled(Callers::Clients.accept(&socket)).await
-    {
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Out of file descriptors, most likely: without a pause this loop would spin.
-                tracing::warn!(target: "agent::xds", %error, "cannot accept a connection of a proxy");
-                sleep(RETRY_FIRST).await;
-                continue;
-            }
-        };
+    let next = || Callers::Clients.accept("gRPC", || socket.accept());
+    while let Some((stream, peer)) = port.stop.run_until_cancelled(next()).await {
         // Options of a socket that is closed already do not matter.
         let _ = rpc::connection::tune(&stream);
         let (newcomer, port) = (port.newcomers.admit(peer.ip()), Arc::clone(&port));

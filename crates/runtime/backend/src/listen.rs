@@ -6,6 +6,8 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsRawFd;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
@@ -15,6 +17,32 @@ const BACKLOG: i32 = 1024;
 
 /// Number of file descriptors that connections of clients leave free; at most a quarter of all.
 const RESERVED_FILES: u64 = 256;
+
+/// Delay after a failure to accept a connection, which usually lasts until a descriptor is free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Minimum interval between warnings about such failures, for all ports together.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+static FAILURES: Mutex<Failures> = Mutex::new(Failures { count: 0, warned_at: None });
+
+/// Failures to accept a connection since the last warning.
+struct Failures {
+    count: u64,
+    warned_at: Option<Instant>,
+}
+
+impl Failures {
+    /// Counts a failure. Returns the number to report if a warning is due.
+    fn add(&mut self, now: Instant) -> Option<u64> {
+        self.count += 1;
+        if self.warned_at.is_some_and(|at| now.duration_since(at) < WARNING_INTERVAL) {
+            return None;
+        }
+        self.warned_at = Some(now);
+        Some(std::mem::take(&mut self.count))
+    }
+}
 
 /// Callers of a port. When few file descriptors are left, clients are refused first.
 #[derive(Clone, Copy, Debug)]
@@ -51,16 +79,25 @@ impl Callers {
         }
     }
 
-    /// Accepts a connection. Canceling it loses none.
-    ///
-    /// # Errors
-    /// Returns the error of the system, or that of [`Callers::admit`].
-    pub async fn accept(
+    /// Repeats `accept` until it returns a connection that is admitted. Failures are logged as
+    /// summaries, with the `protocol` of the port. Canceling it loses no connection.
+    pub async fn accept<S: AsRawFd, A, F: Future<Output = io::Result<(S, A)>>>(
         self,
-        listener: &tokio::net::TcpListener,
-    ) -> io::Result<(tokio::net::TcpStream, SocketAddr)> {
-        let (stream, peer) = listener.accept().await?;
-        self.admit(&stream).map(|()| (stream, peer))
+        protocol: &'static str,
+        accept: impl Fn() -> F,
+    ) -> (S, A) {
+        loop {
+            let admit = |(stream, peer)| self.admit(&stream).map(|()| (stream, peer));
+            let error = match accept().await.and_then(admit) {
+                Ok(accepted) => return accepted,
+                Err(error) => error,
+            };
+            let due = FAILURES.lock().unwrap_or_else(PoisonError::into_inner).add(Instant::now());
+            if let Some(failures) = due {
+                tracing::warn!(target: "agent::agent", %error, protocol, failures, "cannot accept connections");
+            }
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+        }
     }
 }
 
@@ -128,6 +165,21 @@ mod tests {
         assert_eq!(is_admitted(3), [true, true]);
         assert_eq!(is_admitted(Callers::Clients.usable_files(limit)), [false, true]);
         assert_eq!(is_admitted(limit - 1), [false, false]);
+    }
+
+    #[test]
+    fn failures_are_reported_at_once_and_then_as_summaries() {
+        let (mut failures, start) = (Failures { count: 0, warned_at: None }, Instant::now());
+        let reported = [0, 1, 9, 10, 11].map(|at| failures.add(start + Duration::from_secs(at)));
+        assert_eq!(reported, [Some(1), None, None, Some(3), None]);
+    }
+
+    #[tokio::test]
+    async fn failures_and_connections_in_the_reserve_are_skipped() {
+        let results = [Err(io::ErrorKind::Other.into()), Ok((i32::MAX, "late")), Ok((3, "early"))];
+        let results = Mutex::new(results.into_iter());
+        let next = || std::future::ready(results.lock().unwrap().next().unwrap());
+        assert_eq!(Callers::Clients.accept("test", next).await, (3, "early"));
     }
 
     #[test]

@@ -28,9 +28,6 @@ pub const TCP_IDLE: Duration = Duration::from_secs(10);
 /// Timeout for lookups; clients retry after about five seconds.
 pub const LOOKUP_WAIT: Duration = Duration::from_secs(4);
 
-/// Delay after a failure to accept a connection.
-pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
 /// Maximum length of an alias chain in one response.
 pub const ALIASES_MAX: usize = 5;
 

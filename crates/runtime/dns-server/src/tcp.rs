@@ -12,9 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
-use super::limits::{ACCEPT_PAUSE, TCP_CONNECTIONS_MAX, TCP_IDLE, TCP_PER_CLIENT_MAX};
+use super::limits::{TCP_CONNECTIONS_MAX, TCP_IDLE, TCP_PER_CLIENT_MAX};
 use super::server::Current;
 
 /// Accepts connections until `stop` is canceled. At the connection limit, new connections wait to
@@ -24,29 +23,15 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
     let permits = Arc::new(Semaphore::new(TCP_CONNECTIONS_MAX));
     loop {
         let Ok(slot) = Arc::clone(&permits).acquire_owned().await else { return };
-        let accepted = tokio::select! {
-            accepted = Callers::Clients.accept(&listener) => accepted,
-            () = stop.cancelled() => return,
-        };
-        match accepted {
-            Ok((stream, client)) => {
-                let Some(permit) = limiter.take(client.ip()) else { continue };
-                let (server, stop) = (Arc::clone(&server), stop.clone());
-                tokio::spawn(async move {
-                    let _held = (slot, permit);
-                    stop.run_until_cancelled(Box::pin(serve_connection(
-                        &server,
-                        stream,
-                        client.ip(),
-                    )))
-                    .await;
-                });
-            }
-            Err(error) => {
-                debug!("cannot accept a DNS connection: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let accept = Callers::Clients.accept("DNS", || listener.accept());
+        let Some((stream, client)) = stop.run_until_cancelled(accept).await else { return };
+        let Some(permit) = limiter.take(client.ip()) else { continue };
+        let (server, stop) = (Arc::clone(&server), stop.clone());
+        tokio::spawn(async move {
+            let _held = (slot, permit);
+            stop.run_until_cancelled(Box::pin(serve_connection(&server, stream, client.ip())))
+                .await;
+        });
     }
 }
 

@@ -171,15 +171,14 @@ pub(super) enum Accepted {
 }
 
 impl OpenListener {
-    pub(super) async fn accept(&self) -> io::Result<Accepted> {
+    pub(super) async fn accept(&self) -> Accepted {
         match self {
-            Self::Tcp(listener, tls) => Callers::Clients
-                .accept(listener)
-                .await
-                .map(|(stream, peer)| Accepted::Tcp(stream, peer, tls.clone())),
+            Self::Tcp(listener, tls) => {
+                let (stream, peer) = Callers::Clients.accept("HTTP", || listener.accept()).await;
+                Accepted::Tcp(stream, peer, tls.clone())
+            }
             Self::Unix(listener, _) => {
-                let (stream, _) = listener.accept().await?;
-                Callers::Clients.admit(&stream).map(|()| Accepted::Unix(stream))
+                Accepted::Unix(Callers::Clients.accept("HTTP", || listener.accept()).await.0)
             }
         }
     }

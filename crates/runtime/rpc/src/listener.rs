@@ -172,27 +172,14 @@ impl Listener {
 }
 
 async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
-    loop {
-        let accepted = tokio::select! {
-            accepted = Callers::Agents.accept(&listener) => accepted,
-            () = shared.closed.cancelled() => return,
-        };
-        match accepted {
-            Ok((stream, peer)) => {
-                let shared = shared.clone();
-                tokio::spawn(async move {
-                    if let Err(error) = serve(stream, peer, shared).await {
-                        tracing::debug!(%peer, %error, "server RPC connection ended");
-                    }
-                });
+    let next = || Callers::Agents.accept("RPC", || listener.accept());
+    while let Some((stream, peer)) = shared.closed.run_until_cancelled(next()).await {
+        let shared = shared.clone();
+        tokio::spawn(async move {
+            if let Err(error) = serve(stream, peer, shared).await {
+                tracing::debug!(%peer, %error, "server RPC connection ended");
             }
-            Err(error) => {
-                // Most likely the process has no file descriptors left. Without a delay, this loop
-                // would spin.
-                tracing::warn!(%error, "cannot accept a server RPC connection");
-                tokio::time::sleep(limits::HOLD_RETRY).await;
-            }
-        }
+        });
     }
 }
 

@@ -13,7 +13,7 @@ use gossip::wire::stream::{Frame, FrameReader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::metrics;
 use super::shared::Shared;
@@ -32,38 +32,30 @@ const UNVERIFIED_BYTES_MAX: usize = 64 * 1024;
 const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 /// Buffer size for reading.
 const READ_BYTES: usize = 8 * 1024;
-/// Delay after an accept error, such as too many open files.
-const ERROR_PAUSE: Duration = Duration::from_millis(50);
-
 pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
     let (open, memory) =
         (Newcomers::new(STREAMS), MemoryBudget::new(FRAME_BYTES_PER_ADDRESS_MAX, FRAME_BYTES_MAX));
     loop {
-        tokio::select! {
-            Some(_) = tasks.join_next() => {}
-            accepted = Callers::Agents.accept(&tcp) => match accepted {
-                Ok((_, from)) if !shared.read(|core| core.allows(from.ip())) => {
-                    tracing::debug!(%from, "gossip stream from an address outside the allowed networks");
-                }
-                Ok((stream, from)) => {
-                    metrics::TCP_ACCEPT.count();
-                    let (shared, newcomer, charge) = (shared.clone(), open.admit(from.ip()), memory.open(Some(from.ip())));
-                    tasks.spawn(async move {
-                        tokio::select! {
-                            served = serve(&shared, stream, charge) => if let Err(error) = served {
-                                tracing::debug!(%from, %error, "gossip stream failed");
-                            },
-                            () = newcomer.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
-                        }
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept gossip streams");
-                    sleep(ERROR_PAUSE).await;
-                }
-            },
+        let (stream, from) = tokio::select! {
+            Some(_) = tasks.join_next() => continue,
+            accepted = Callers::Agents.accept("gossip", || tcp.accept()) => accepted,
+        };
+        if !shared.read(|core| core.allows(from.ip())) {
+            tracing::debug!(%from, "gossip stream from an address outside the allowed networks");
+            continue;
         }
+        metrics::TCP_ACCEPT.count();
+        let (shared, newcomer, charge) =
+            (shared.clone(), open.admit(from.ip()), memory.open(Some(from.ip())));
+        tasks.spawn(async move {
+            tokio::select! {
+                served = serve(&shared, stream, charge) => if let Err(error) = served {
+                    tracing::debug!(%from, %error, "gossip stream failed");
+                },
+                () = newcomer.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
+            }
+        });
     }
 }
 

@@ -30,8 +30,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::extract::{Client, token_of};
 use super::limits::{
-    ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX,
-    LINGER_WAIT, STOP_WAIT,
+    CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
+    STOP_WAIT,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -137,15 +137,9 @@ impl Server {
                 biased;
                 () = self.stop.cancelled() => break,
                 Some(_) = tasks.join_next() => {}
-                accepted = self.accept(&listener) => match accepted {
-                    Ok((accepted, permit)) => {
-                        tasks.spawn(self.clone().serve_accepted(accepted, permit));
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept an HTTP connection");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+                Some((accepted, permit)) = self.accept(&listener) => {
+                    tasks.spawn(self.clone().serve_accepted(accepted, permit));
+                }
             }
         }
         drop(listener);
@@ -156,12 +150,9 @@ impl Server {
     }
 
     /// Accepts a connection when the limit allows it. Canceling it loses none.
-    async fn accept(
-        &self,
-        listener: &OpenListener,
-    ) -> io::Result<(Accepted, OwnedSemaphorePermit)> {
-        let permit = self.connections.clone().acquire_owned().await.map_err(io::Error::other)?;
-        Ok((listener.accept().await?, permit))
+    async fn accept(&self, listener: &OpenListener) -> Option<(Accepted, OwnedSemaphorePermit)> {
+        let permit = self.connections.clone().acquire_owned().await.ok()?;
+        Some((listener.accept().await, permit))
     }
 
     async fn serve_accepted(self: Arc<Self>, accepted: Accepted, permit: OwnedSemaphorePermit) {

@@ -14,7 +14,6 @@ use config::Config;
 use rpc::calls::{self, Client, Handler, ResponseFuture, Verdict, serve_calls};
 use rpc::connection::tune;
 use rpc::frame::ConnectionKind;
-use rpc::limits::HOLD_RETRY;
 use rpc::message::{self, leading_field};
 use rpc::tls::{AgentTls, reason};
 use rpc::wire::Wire;
@@ -113,43 +112,30 @@ impl PeerListener {
 }
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
-    loop {
-        let accepted = tokio::select! {
-            accepted = Callers::Clients.accept(&listener) => accepted,
-            () = shared.closed.cancelled() => return,
+    let next = || Callers::Clients.accept("peering", || listener.accept());
+    while let Some((stream, peer)) = shared.closed.run_until_cancelled(next()).await {
+        let Ok(permit) = Arc::clone(&shared.permits).try_acquire_owned() else {
+            tracing::warn!(
+                target: "agent::peering", %peer,
+                "rejected a peering connection: too many connections"
+            );
+            continue;
         };
-        match accepted {
-            Ok((stream, peer)) => {
-                let Ok(permit) = Arc::clone(&shared.permits).try_acquire_owned() else {
-                    tracing::warn!(
-                        target: "agent::peering", %peer,
-                        "rejected a peering connection: too many connections"
-                    );
-                    continue;
-                };
-                let handler = PeerHandler {
-                    server: Arc::clone(&shared.server),
-                    newcomer: shared.newcomers.admit(peer.ip()),
-                };
-                let shared = Arc::clone(&shared);
-                tokio::spawn(async move {
-                    let _permit = permit;
-                    let served = tokio::select! {
-                        served = serve(stream, peer, &handler, &shared) => served,
-                        () = handler.newcomer.dismissed() => Err("it did not authenticate in time".to_owned()),
-                    };
-                    if let Err(cause) = served {
-                        tracing::info!(target: "agent::peering", %peer, %cause, "rejected a peering connection");
-                    }
-                });
+        let handler = PeerHandler {
+            server: Arc::clone(&shared.server),
+            newcomer: shared.newcomers.admit(peer.ip()),
+        };
+        let shared = Arc::clone(&shared);
+        tokio::spawn(async move {
+            let _permit = permit;
+            let served = tokio::select! {
+                served = serve(stream, peer, &handler, &shared) => served,
+                () = handler.newcomer.dismissed() => Err("it did not authenticate in time".to_owned()),
+            };
+            if let Err(cause) = served {
+                tracing::info!(target: "agent::peering", %peer, %cause, "rejected a peering connection");
             }
-            Err(error) => {
-                // Most likely the process has no file descriptors left. Without a delay, this loop
-                // would spin.
-                tracing::warn!(target: "agent::peering", %error, "failed to accept a peering connection");
-                tokio::time::sleep(HOLD_RETRY).await;
-            }
-        }
+        });
     }
 }
 
