@@ -50,6 +50,8 @@ pub const STOP_WAIT: Duration = Duration::from_secs(2);
 pub const LINGER_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of bytes discarded during that time.
 pub const LINGER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Time that a connection above the limit has to begin its request before it gets the refusal.
+pub const REFUSAL_WAIT: Duration = Duration::from_millis(250);
 /// Maximum file size of a custom web UI (`ui_dir`) in bytes.
 pub const UI_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Timeout for requests to Prometheus for the web UI.

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use super::extract::{Client, token_of};
 use super::limits::{
     CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
-    STOP_WAIT,
+    REFUSAL_WAIT, STOP_WAIT,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -296,10 +296,13 @@ async fn close<S: Wire>(mut stream: S) {
     let _ = tokio::time::timeout(LINGER_WAIT, unread).await;
 }
 
-async fn refuse(mut stream: TcpStream) {
+/// Answers a connection above the limit of its client.
+async fn refuse<S: Wire>(mut stream: S) {
     const ANSWER: &[u8] =
         b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
         Your IP is issuing too many concurrent connections, please rate limit your calls\n";
+    // Clients discard a response that arrives before they have sent a request.
+    let _ = timeout(REFUSAL_WAIT, stream.read_u8()).await;
     // Ignore errors, because the client may have disconnected.
     let _ = stream.write_all(ANSWER).await;
     close(stream).await;

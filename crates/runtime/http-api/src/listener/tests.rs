@@ -94,6 +94,17 @@ async fn too_many_connections_of_one_client_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
+async fn a_refusal_is_sent_after_the_request_has_begun() {
+    let (mut client, stream) = tokio::io::duplex(4096);
+    let mut refusal = std::pin::pin!(refuse(stream));
+    assert!(refusal.as_mut().now_or_never().is_none());
+    assert!(client.read_u8().now_or_never().is_none());
+    client.write_all(OK).await.expect("connected");
+    assert!(refusal.as_mut().now_or_never().is_none());
+    assert!(client.read_u8().now_or_never().is_some());
+}
+
+#[tokio::test]
 async fn an_answer_arrives_although_the_request_was_not_read() {
     let router =
         Router::new().route("/refuse", put(|| async { ([("connection", "close")], "no") }));
