@@ -3,9 +3,9 @@
 //! People type `?filter=Node=="n1"` as it is, and Consul accepts it. The library refuses some of
 //! these characters, and cuts a target at `#`.
 //!
-//! Only the library decides where a request ends: it reports the length of each body through
-//! [`Progress`]. After a body without a known length, the rest of the connection is passed on
-//! unchanged. So no body is ever modified.
+//! The library decides how a body is framed, and reports it through [`Progress`]. Bodies are passed
+//! on unchanged. Chunks are only followed here, not validated: the library closes the connection
+//! if they are malformed.
 
 use std::io;
 use std::pin::Pin;
@@ -16,7 +16,9 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// Values of [`Progress::body_length`] that the library does not accept as lengths.
 const UNKNOWN: u64 = u64::MAX;
+const CHUNKED: u64 = u64::MAX - 1;
 
 /// Returns whether the library mishandles this byte in a target.
 pub(super) fn is_refused(byte: u8) -> bool {
@@ -31,13 +33,17 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Reports the length of a request whose head was just parsed.
+    /// Reports the length of a request whose head was just parsed; `None` if it is chunked.
     pub(super) fn report_body(&self, length: Option<u64>) {
-        self.body_length.store(length.unwrap_or(UNKNOWN), Ordering::Relaxed);
+        self.body_length.store(length.unwrap_or(CHUNKED), Ordering::Relaxed);
     }
 
-    fn take_body(&self) -> Option<u64> {
-        Some(self.body_length.swap(UNKNOWN, Ordering::Relaxed)).filter(|length| *length != UNKNOWN)
+    fn take_body(&self) -> Part {
+        match self.body_length.swap(UNKNOWN, Ordering::Relaxed) {
+            UNKNOWN => Part::Unknown,
+            CHUNKED => Part::ChunkSize(0),
+            length => Part::Body(length),
+        }
     }
 
     /// Returns whether the library has tried to write since its last complete flush.
@@ -57,6 +63,16 @@ enum Part {
     HeadEnd,
     /// Body with its remaining length.
     Body(u64),
+    /// Size of a chunk (RFC 9112, section 7.1), with the value of its digits so far.
+    ChunkSize(u64),
+    /// Rest of the line with this size.
+    ChunkLine(u64),
+    /// Data of a chunk with its remaining length, including the final CRLF.
+    Chunk(u64),
+    TrailerStart,
+    Trailer,
+    /// Line feed after a trailer field.
+    TrailerEnd,
     Unknown,
 }
 
@@ -70,10 +86,20 @@ impl Part {
                 (Self::Target, _) if is_refused(*byte) => break,
                 (Self::Unknown, _) => return bytes.len(),
                 (Self::Body(0), _) => (Self::Method, 0),
-                (Self::Body(left), _) => {
-                    let length = left.min((bytes.len() - at) as u64);
-                    (Self::Body(left - length), length as usize)
-                }
+                (Self::Body(left), _) => skip(left, &bytes[at..], Self::Body),
+                (Self::ChunkSize(size), _) => match char::from(*byte).to_digit(16) {
+                    Some(digit) => (Self::ChunkSize(size.saturating_mul(16) | u64::from(digit)), 1),
+                    None => (Self::ChunkLine(size), 0),
+                },
+                (Self::ChunkLine(0), b'\n') | (Self::TrailerEnd, _) => (Self::TrailerStart, 1),
+                (Self::ChunkLine(size), b'\n') => (Self::Chunk(size.saturating_add(2)), 1),
+                (Self::ChunkLine(size), _) => (Self::ChunkLine(size), 1),
+                (Self::Chunk(0), _) => (Self::ChunkSize(0), 0),
+                (Self::Chunk(left), _) => skip(left, &bytes[at..], Self::Chunk),
+                // Only the last line feed is left.
+                (Self::TrailerStart, b'\r') => (Self::Body(1), 1),
+                (Self::Trailer, b'\r') => (Self::TrailerEnd, 1),
+                (Self::TrailerStart | Self::Trailer, _) => (Self::Trailer, 1),
                 (Self::Method, b' ') => (Self::Target, 1),
                 (Self::Target | Self::Line, b'\n') | (Self::LineStart, b'\r') => {
                     (Self::LineStart, 1)
@@ -94,6 +120,12 @@ impl Part {
         }
         at
     }
+}
+
+/// Moves over at most `left` bytes. Returns the part with the rest, and their number.
+fn skip(left: u64, bytes: &[u8], part: fn(u64) -> Part) -> (Part, usize) {
+    let length = left.min(bytes.len() as u64);
+    (part(left - length), length as usize)
 }
 
 /// Connection whose request targets are escaped.
@@ -150,7 +182,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.part == Part::HeadEnd {
-            this.part = this.progress.take_body().map_or(Part::Unknown, Part::Body);
+            this.part = this.progress.take_body();
         }
         if this.held.is_empty() && this.escape.is_empty() {
             let start = buffer.filled().len();

@@ -203,17 +203,23 @@ async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
             "PUT /< HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{decoy}\r\n0\r\n\r\n",
             decoy.len()
         ),
-        "GET /end HTTP/1.1\r\nConnection: close\r\n\r\n".to_owned(),
+        "PUT /b#1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n\
+         01 ;x=\"0\"\r\n#\r\nA\r\n0\r\n\r\nX /#\"\r\n00;y\r\nT: a #\r\nU: \"\r\n\r\n"
+            .to_owned(),
+        "GET /end#2 HTTP/1.1\r\nConnection: close\r\n\r\n".to_owned(),
     ];
     let requests = requests.concat();
     // The size of the pipe decides where the requests are split.
     for capacity in [1, 2, 7, 50, 4096] {
         let text = through_pipe(Router::new().fallback(echo), capacity, &requests).await;
-        let first = "[/a%3Cb%3E%60%23?f=N==%22%C3%A9%22 ]".to_owned();
-        for echoed in
-            [first, format!("[/%22 {decoy}]"), format!("[/%3C {decoy}]"), "[/end ]".to_owned()]
-        {
-            assert!(text.contains(&echoed), "{capacity}: {echoed:?} is not in {text:?}");
+        for echoed in [
+            "[/a%3Cb%3E%60%23?f=N==%22%C3%A9%22 ]",
+            &format!("[/%22 {decoy}]"),
+            &format!("[/%3C {decoy}]"),
+            "[/b%231 #0\r\n\r\nX /#\"]",
+            "[/end%232 ]",
+        ] {
+            assert!(text.contains(echoed), "{capacity}: {echoed:?} is not in {text:?}");
         }
     }
 }
