@@ -347,7 +347,7 @@ fn keys_are_copied_and_moved() {
         (
             "kv move old/ old/x/",
             refused(
-                "Error! Did not move keys: Unexpected response code: 500 \
+                "Error! Did not move keys: Unexpected response code: 400 \
                  (cannot move \"old/\" to \"old/x/\", which is a part of it)",
             ),
         ),

@@ -177,3 +177,17 @@ pub struct KvCopy {
     #[serde(skip_serializing_if = "is_never")]
     pub time: Timestamp,
 }
+
+impl KvCopy {
+    /// Checks the conditions that do not depend on the stored keys.
+    ///
+    /// # Errors
+    /// Returns the message for the client if a tree would be moved into itself.
+    pub fn validate(&self) -> Result<(), String> {
+        let Self { from, to, is_move, .. } = self;
+        if *is_move && to.starts_with(from) {
+            return Err(format!("cannot move \"{from}\" to \"{to}\", which is a part of it"));
+        }
+        Ok(())
+    }
+}

@@ -458,6 +458,7 @@ pub fn prepare_write(
             Command::RegisterAll(registrations.iter().map(prepare).collect::<Result<_, _>>()?)
         }
         Write::KvCopy(copy) => {
+            copy.validate().map_err(|text| RequestError::new(ErrorKind::BadRequest, text))?;
             Command::KvCopy(KvCopy { time: context.time.whole_milliseconds(), ..copy.clone() })
         }
         Write::Mesh(write) => mesh::prepare(view, write, context.time)?,
