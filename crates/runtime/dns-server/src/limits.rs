@@ -6,6 +6,9 @@ use std::time::Duration;
 /// two cores, a second thread needs more CPU time and answers no more requests.
 pub const UDP_THREADS_MAX: usize = 2;
 
+/// Maximum number of UDP requests that a thread handles before it sends their responses.
+pub const UDP_BATCH_MAX: usize = 16;
+
 /// Maximum number of pending UDP requests per socket; further ones are dropped, and clients retry.
 pub const UDP_WAITING_MAX: usize = 4096;
 

@@ -5,23 +5,28 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::Backend;
+use backend::transfer::{Piece, Pull, Push};
+use backend::{Backend, Pending, RequestHandler};
 use dns::DnsSettings;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
+use model::{ServerId, Token};
 use rpc::directory::Directory;
 use rpc::pool::ConnectionPool;
 use rpc::router::Router;
+use server::acl::Caller;
+use server::request::{Request, RequestError, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::limits::UDP_THREADS_MAX;
 use super::server::Current;
 use super::{DnsServer, Freshness, Recursors, bind, serve};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const WAIT: Duration = Duration::from_secs(20);
+pub(super) const WAIT: Duration = Duration::from_secs(20);
 
 struct Running {
     address: SocketAddr,
@@ -39,6 +44,15 @@ fn start_with_timeout(ip: IpAddr, recursors: Vec<SocketAddr>, timeout: Duration)
     let pool = ConnectionPool::new();
     let directory = Directory::new(pool.clone(), None);
     let backend = Backend::new(Arc::new(Router::new("dc1", pool, directory)));
+    start_with(backend, ip, recursors, timeout)
+}
+
+fn start_with(
+    backend: Backend,
+    ip: IpAddr,
+    recursors: Vec<SocketAddr>,
+    timeout: Duration,
+) -> Running {
     let settings = DnsSettings { has_recursors: !recursors.is_empty(), ..DnsSettings::default() };
     let freshness = Freshness {
         allows_stale: true,
@@ -165,6 +179,42 @@ async fn garbage_does_not_stop_the_service() {
     }
     let answer = send_request(running.address, &question(9, "0a000001.addr.consul.")).await;
     assert_eq!(addresses(&answer), ["10.0.0.1"]);
+}
+
+/// Backend with a bug in each lookup.
+struct Panicking;
+
+impl RequestHandler for Panicking {
+    fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
+        panic!("a bug")
+    }
+
+    fn call(&self, _: Request) -> Pending<'_, Response> {
+        unreachable!("the first attempt panics")
+    }
+
+    fn pull(&self, _: ServerId, _: Pull) -> Pending<'_, Piece> {
+        unreachable!("DNS needs no snapshots")
+    }
+
+    fn push(&self, _: ServerId, _: Push) -> Pending<'_, ()> {
+        unreachable!("DNS needs no snapshots")
+    }
+
+    fn caller(&self, _: &Token) -> Option<Caller> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_panic_only_loses_its_request() {
+    let running = start_with(Backend::new(Arc::new(Panicking)), LOOPBACK, Vec::new(), WAIT);
+    let socket = client(running.address).await;
+    for id in 0..=UDP_THREADS_MAX as u16 {
+        socket.send(&question(id, "web.service.consul.")).await.expect("loopback");
+    }
+    socket.send(&question(9, "0a000001.addr.consul.")).await.expect("loopback");
+    assert_eq!(receive(&socket).await.metadata.id, 9);
 }
 
 #[tokio::test]

@@ -2,21 +2,21 @@
 //! listens on all addresses.
 //!
 //! Threads wait on the socket itself. With the event loop, each request and each sent response would
-//! wake a second thread.
+//! wake a second thread. A thread takes the requests that have arrived with one system call, and
+//! sends their responses with another one. It never waits to fill a batch.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Shutdown, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dns::Transport;
 use futures::FutureExt as _;
-use nix::errno::Errno;
 use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg,
+    ControlMessage, ControlMessageOwned, MsgFlags, MultiHeaders, RecvMsg, SockaddrStorage,
+    recvmmsg, sendmmsg,
 };
 use nix::{cmsg_space, libc};
 use socket2::SockRef;
@@ -25,13 +25,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::limits::{UDP_REQUEST_BYTES_MAX, UDP_THREADS_MAX, UDP_WAITING_MAX};
+use super::limits::{UDP_BATCH_MAX, UDP_REQUEST_BYTES_MAX, UDP_THREADS_MAX, UDP_WAITING_MAX};
 use super::server::Current;
 
 /// UDP socket with the limit for pending requests.
 struct Socket {
     udp: UdpSocket,
-    is_wildcard: bool,
     waiting: Arc<Semaphore>,
     is_closed: AtomicBool,
 }
@@ -41,6 +40,12 @@ struct Socket {
 struct Route {
     client: SocketAddr,
     destination: Option<IpAddr>,
+}
+
+/// Request or response.
+struct Packet {
+    bytes: Vec<u8>,
+    route: Route,
 }
 
 /// Ends the threads of a socket when it is dropped.
@@ -61,9 +66,8 @@ pub(super) fn serve(
     stop: CancellationToken,
 ) -> io::Result<impl Future<Output = ()> + use<>> {
     udp.set_nonblocking(false)?;
-    let is_wildcard = udp.local_addr()?.ip().is_unspecified();
     let waiting = Arc::new(Semaphore::new(UDP_WAITING_MAX));
-    let socket = Arc::new(Socket { udp, is_wildcard, waiting, is_closed: false.into() });
+    let socket = Arc::new(Socket { udp, waiting, is_closed: false.into() });
     let mut threads = JoinSet::new();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for _ in 0..(cores / 2).clamp(1, UDP_THREADS_MAX) {
@@ -81,121 +85,178 @@ pub(super) fn serve(
 /// Handles requests until the socket is closed. Requests that can be answered immediately are
 /// handled in place; others continue in a task.
 fn respond(server: &Current, socket: &Arc<Socket>, stop: &CancellationToken) {
-    let mut buffer = vec![0; UDP_REQUEST_BYTES_MAX];
-    let mut control = cmsg_space!(libc::in_pktinfo, libc::in6_pktinfo);
-    // The memory of a completed future is used for the next one.
-    let mut spare = None;
+    let (mut inbox, mut responses) = (Inbox::new(), Vec::new());
     while !socket.is_closed.load(Ordering::SeqCst) {
-        let (length, route) = match socket.receive(&mut buffer, &mut control) {
-            Ok(received) => received,
-            Err(error) => {
-                // The error may belong to an earlier response that could not be delivered; the
-                // socket remains usable.
-                debug!("cannot read a DNS request: {error}");
-                continue;
-            }
-        };
-        let (server, packet) = (server.load_full(), buffer[..length].to_vec());
-        let answer = async move { server.handle(&packet, route.client.ip(), Transport::Udp).await };
-        let mut answer = match spare.take() {
-            None => Box::pin(answer),
-            Some(mut spare) => {
-                Pin::set(&mut spare, answer);
-                spare
-            }
-        };
-        // A panic must only affect its request, as in a task.
-        if let Some(response) = AssertUnwindSafe(answer.as_mut()).catch_unwind().now_or_never() {
-            socket.send(response.unwrap_or_default(), route, MsgFlags::empty());
-            spare = Some(answer);
-        } else if let Ok(permit) = Arc::clone(&socket.waiting).try_acquire_owned() {
-            let (socket, stop) = (Arc::clone(socket), stop.clone());
-            tokio::spawn(async move {
-                let _permit = permit;
-                let response = stop.run_until_cancelled(answer).await.flatten();
-                // A task must not block. If the buffer is full, the client retries.
-                socket.send(response, route, MsgFlags::MSG_DONTWAIT);
+        // An error may belong to an earlier response that could not be delivered; the socket
+        // remains usable.
+        let requests = inbox.receive(&socket.udp);
+        let requests = requests.inspect_err(|error| debug!("cannot read DNS requests: {error}"));
+        for Packet { bytes, route } in requests.unwrap_or_default() {
+            let server = server.load_full();
+            let mut answer = Box::pin(async move {
+                let bytes = server.handle(&bytes, route.client.ip(), Transport::Udp).await?;
+                Some(Packet { bytes, route })
             });
-        }
-    }
-}
-
-impl Socket {
-    fn receive(&self, buffer: &mut [u8], control: &mut [u8]) -> io::Result<(usize, Route)> {
-        if self.is_wildcard {
-            return receive_with_destination(&self.udp, buffer, control);
-        }
-        let (length, client) = self.udp.recv_from(buffer)?;
-        Ok((length, Route { client, destination: None }))
-    }
-
-    fn send(&self, response: Option<Vec<u8>>, route: Route, flags: MsgFlags) {
-        let Some(response) = response else { return };
-        let Route { client, destination } = route;
-        let sent = match destination {
-            Some(source) => send_from(&self.udp, &response, source, client, flags),
-            None => {
-                SockRef::from(&self.udp).send_to_with_flags(&response, &client.into(), flags.bits())
+            // A panic must only affect its request, as in a task.
+            if let Some(done) = AssertUnwindSafe(answer.as_mut()).catch_unwind().now_or_never() {
+                responses.extend(done.unwrap_or_default());
+            } else if let Ok(permit) = Arc::clone(&socket.waiting).try_acquire_owned() {
+                let (socket, stop) = (Arc::clone(socket), stop.clone());
+                tokio::spawn(async move {
+                    let _permit = permit;
+                    let response = stop.run_until_cancelled(answer).await.flatten();
+                    // A task must not block. If the buffer is full, the client retries.
+                    send(&socket.udp, response.as_slice(), MsgFlags::MSG_DONTWAIT);
+                });
             }
-        };
-        if let Err(error) = sent {
-            debug!("cannot send a DNS response to {client}: {error}");
         }
+        send(&socket.udp, &responses, MsgFlags::empty());
+        responses.clear();
     }
 }
 
-fn receive_with_destination(
-    socket: &UdpSocket,
-    buffer: &mut [u8],
-    control: &mut [u8],
-) -> io::Result<(usize, Route)> {
-    let mut parts = [IoSliceMut::new(buffer)];
-    let message = recvmsg::<SockaddrStorage>(
-        socket.as_raw_fd(),
-        &mut parts,
-        Some(control),
-        MsgFlags::empty(),
-    )?;
-    let client = message.address.as_ref().and_then(to_socket_address).ok_or(Errno::EAFNOSUPPORT)?;
-    let destination = message.cmsgs()?.find_map(|control| match control {
+/// Buffers for a batch of requests from one socket.
+struct Inbox {
+    buffers: Vec<[u8; UDP_REQUEST_BYTES_MAX]>,
+    /// The system shortens their lengths to those of the last address and control message, which
+    /// are the same for all packets of a socket.
+    headers: MultiHeaders<SockaddrStorage>,
+}
+
+impl Inbox {
+    fn new() -> Self {
+        let control = cmsg_space!(libc::in6_pktinfo);
+        Self {
+            buffers: vec![[0; UDP_REQUEST_BYTES_MAX]; UDP_BATCH_MAX],
+            headers: MultiHeaders::preallocate(UDP_BATCH_MAX, Some(control)),
+        }
+    }
+
+    /// Waits for a request, and returns it with those that have arrived after it.
+    fn receive(&mut self, socket: &UdpSocket) -> nix::Result<Vec<Packet>> {
+        let mut parts = Vec::from_iter(self.buffers.iter_mut().map(|it| [IoSliceMut::new(it)]));
+        let flags = MsgFlags::MSG_WAITFORONE;
+        let messages = recvmmsg(socket.as_raw_fd(), &mut self.headers, &mut parts, flags, None)?;
+        let packet = |message: RecvMsg<'_, '_, _>| {
+            Some(Packet { route: route_of(&message)?, bytes: message.iovs().next()?.to_vec() })
+        };
+        Ok(messages.filter_map(packet).collect())
+    }
+}
+
+fn route_of(message: &RecvMsg<'_, '_, SockaddrStorage>) -> Option<Route> {
+    let client = to_socket_address(message.address.as_ref()?)?;
+    let destination = message.cmsgs().ok()?.find_map(|control| match control {
         ControlMessageOwned::Ipv4PacketInfo(info) => {
             Some(IpAddr::from(info.ipi_addr.s_addr.to_ne_bytes()))
         }
         ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
         _ => None,
     });
-    Ok((message.bytes, Route { client, destination }))
+    Some(Route { client, destination })
 }
 
+/// Sends responses. One that cannot be sent does not affect the others.
+fn send(socket: &UdpSocket, responses: &[Packet], flags: MsgFlags) {
+    for mut rest in responses.chunk_by(|a, b| a.route.destination == b.route.destination) {
+        while let Some(Packet { route, .. }) = rest.first() {
+            let sent = send_from(socket, route.destination, rest, flags).unwrap_or_else(|error| {
+                debug!("cannot send a DNS response to {}: {error}", route.client);
+                0
+            });
+            rest = &rest[sent.max(1)..];
+        }
+    }
+}
+
+/// Sends responses until one fails. Returns their number, or the error of the first one.
 fn send_from(
     socket: &UdpSocket,
-    response: &[u8],
-    source: IpAddr,
-    client: SocketAddr,
+    source: Option<IpAddr>,
+    responses: &[Packet],
     flags: MsgFlags,
-) -> io::Result<usize> {
+) -> nix::Result<usize> {
     let (v4, v6);
-    let control = match source {
-        IpAddr::V4(ip) => {
+    let (control, space) = match source {
+        None => None,
+        Some(IpAddr::V4(ip)) => {
             let nowhere = libc::in_addr { s_addr: 0 };
             let source = libc::in_addr { s_addr: u32::from_ne_bytes(ip.octets()) };
             v4 = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: source, ipi_addr: nowhere };
-            ControlMessage::Ipv4PacketInfo(&v4)
+            Some((ControlMessage::Ipv4PacketInfo(&v4), cmsg_space!(libc::in_pktinfo)))
         }
-        IpAddr::V6(ip) => {
-            v6 = libc::in6_pktinfo {
-                ipi6_addr: libc::in6_addr { s6_addr: ip.octets() },
-                ipi6_ifindex: 0,
-            };
-            ControlMessage::Ipv6PacketInfo(&v6)
+        Some(IpAddr::V6(ip)) => {
+            let source = libc::in6_addr { s6_addr: ip.octets() };
+            v6 = libc::in6_pktinfo { ipi6_addr: source, ipi6_ifindex: 0 };
+            Some((ControlMessage::Ipv6PacketInfo(&v6), cmsg_space!(libc::in6_pktinfo)))
         }
-    };
-    let client = SockaddrStorage::from(client);
-    let parts = [IoSlice::new(response)];
-    Ok(sendmsg(socket.as_raw_fd(), &parts, &[control], flags, Some(&client))?)
+    }
+    .unzip();
+    let clients = responses.iter().map(|it| Some(SockaddrStorage::from(it.route.client)));
+    let clients = Vec::from_iter(clients);
+    let parts = Vec::from_iter(responses.iter().map(|it| [IoSlice::new(&it.bytes)]));
+    let mut headers = MultiHeaders::preallocate(responses.len(), space);
+    let socket = socket.as_raw_fd();
+    Ok(sendmmsg(socket, &mut headers, &parts, &clients, control.as_slice(), flags)?.count())
 }
 
 fn to_socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from((v4.ip(), v4.port())));
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn local(last: u8) -> IpAddr {
+        Ipv4Addr::new(127, 0, 0, last).into()
+    }
+
+    #[test]
+    fn each_response_of_a_batch_has_the_addresses_of_its_request() {
+        // The socket for IPv6 also receives IPv4, with mapped addresses.
+        let sockets = ["0.0.0.0:0", "[::]:0"].map(|any| crate::bind(&[any.parse().unwrap()]));
+        for listener in sockets.into_iter().flatten().flatten() {
+            listener.udp.set_nonblocking(false).unwrap();
+            let request = |number: u8| {
+                let client = UdpSocket::bind((local(1), 0)).unwrap();
+                client.set_read_timeout(Some(crate::tests::WAIT)).unwrap();
+                client.connect((local(1 + number / 3), listener.address.port())).unwrap();
+                client.send(&vec![number; usize::from(number) + 1]).unwrap();
+                client
+            };
+            let clients = Vec::from_iter((0..40).map(request));
+            let (mut inbox, mut packets) = (Inbox::new(), Vec::new());
+            while packets.len() < clients.len() {
+                packets.extend(inbox.receive(&listener.udp).unwrap());
+            }
+            send(&listener.udp, &packets, MsgFlags::empty());
+            for (number, client) in (0..).zip(clients) {
+                let mut echo = [0; 64];
+                let length = client.recv(&mut echo).unwrap();
+                assert_eq!(echo[..length], vec![number; usize::from(number) + 1]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_response_that_cannot_be_sent_does_not_affect_its_batch() {
+        let [server, client] = [1, 2].map(|last| UdpSocket::bind((local(last), 0)).unwrap());
+        client.set_read_timeout(Some(crate::tests::WAIT)).unwrap();
+        let port = client.local_addr().unwrap().port();
+        // A forged request can come from port 0.
+        let responses = [(0, 0), (1, port), (2, 0), (3, 0), (4, port)].map(|(number, port)| {
+            let route = Route { client: (local(2), port).into(), destination: None };
+            Packet { bytes: vec![number], route }
+        });
+        send(&server, &responses, MsgFlags::empty());
+        for expected in [1, 4] {
+            let mut response = [0];
+            client.recv(&mut response).unwrap();
+            assert_eq!(response, [expected]);
+        }
+    }
 }
