@@ -43,6 +43,22 @@ fn until_closed(mut stream: &TcpStream) {
     }
 }
 
+/// Writes until the other side stops taking bytes, and returns their number.
+fn fill_buffers(mut stream: &TcpStream) -> usize {
+    /// More than the kernel can hold on the way through two proxies and back: six hops of 36 MiB.
+    const BUFFERED_BYTES_MAX: usize = 512 << 20;
+    stream.set_write_timeout(Some(Duration::from_millis(250))).expect("a socket option");
+    let mut sent = 0;
+    loop {
+        match stream.write(&[7; 16 << 10]) {
+            Ok(count) => sent += count,
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return sent,
+            Err(error) => panic!("the connection broke after {sent} bytes: {error}"),
+        }
+        assert!(sent < BUFFERED_BYTES_MAX, "a proxy buffers without a limit");
+    }
+}
+
 #[test]
 fn an_intention_closes_the_connections_that_it_denies_and_no_others() {
     let (agent, _proxies) = mesh();
@@ -166,21 +182,11 @@ fn idle_silent_and_slow_clients_do_not_affect_others() {
 
     // This client sends until all buffers are full, and reads nothing meanwhile.
     let mut slow = &first;
-    slow.set_nonblocking(true).expect("a socket option");
-    let mut sent = 0;
-    eventually("all buffers are full", TIMEOUT, || match slow.write(&[7; 64 << 10]) {
-        Ok(count) => {
-            sent += count;
-            Err(format!("{sent} bytes"))
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(()),
-        Err(error) => panic!("the connection broke after {sent} bytes: {error}"),
-    });
+    let sent = fill_buffers(slow);
     let by_other = connect(address.port(9002)).expect("another caller is served");
     assert_echo(&by_other, "hello").expect("another caller is served");
     assert_echo(&idle[0], "still here").expect("an idle connection stays open");
 
-    slow.set_nonblocking(false).expect("a socket option");
     slow.shutdown(Shutdown::Write).expect("the connection is open");
     let mut received = Vec::new();
     slow.read_to_end(&mut received).expect("the connection is open");
