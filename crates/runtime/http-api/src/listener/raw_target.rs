@@ -4,8 +4,8 @@
 //! these characters, and cuts a target at `#`.
 //!
 //! The library decides how a body is framed, and reports it through [`Progress`]. Bodies are passed
-//! on unchanged. Chunks are only followed here, not validated: the library closes the connection
-//! if they are malformed.
+//! on unchanged. The library rejects malformed chunks, except for a bare line feed in the trailer,
+//! which is rejected here.
 
 use std::io;
 use std::pin::Pin;
@@ -73,6 +73,8 @@ enum Part {
     Trailer,
     /// Line feed after a trailer field.
     TrailerEnd,
+    /// A proxy could see another end of the request than the library, so nothing more is read.
+    Ambiguous,
     Unknown,
 }
 
@@ -82,7 +84,7 @@ impl Part {
         let mut at = 0;
         while let Some(byte) = bytes.get(at) {
             let (next, length) = match (*self, byte) {
-                (Self::HeadEnd, _) => break,
+                (Self::HeadEnd | Self::Ambiguous, _) => break,
                 (Self::Target, _) if is_refused(*byte) => break,
                 (Self::Unknown, _) => return bytes.len(),
                 (Self::Body(0), _) => (Self::Method, 0),
@@ -99,6 +101,7 @@ impl Part {
                 // Only the last line feed is left.
                 (Self::TrailerStart, b'\r') => (Self::Body(1), 1),
                 (Self::Trailer, b'\r') => (Self::TrailerEnd, 1),
+                (Self::TrailerStart | Self::Trailer, b'\n') => (Self::Ambiguous, 1),
                 (Self::TrailerStart | Self::Trailer, _) => (Self::Trailer, 1),
                 (Self::Method, b' ') => (Self::Target, 1),
                 (Self::Target | Self::Line, b'\n') | (Self::LineStart, b'\r') => {
@@ -158,7 +161,7 @@ impl<S> Escaping<S> {
         while buffer.remaining() > 0 {
             if !self.escape.is_empty() {
                 buffer.put_slice(&self.escape.split_to(self.escape.len().min(buffer.remaining())));
-            } else if self.held.is_empty() || self.part == Part::HeadEnd {
+            } else if self.held.is_empty() || matches!(self.part, Part::HeadEnd | Part::Ambiguous) {
                 break;
             } else {
                 match self.part.pass(&self.held[..self.held.len().min(buffer.remaining())]) {
@@ -181,6 +184,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this.part == Part::Ambiguous {
+            let cause = "a line of the trailer does not end with CRLF";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, cause)));
+        }
         if this.part == Part::HeadEnd {
             this.part = this.progress.take_body();
         }

@@ -224,6 +224,21 @@ async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
     }
 }
 
+#[tokio::test]
+async fn a_bare_line_feed_in_a_trailer_cannot_smuggle_a_request() {
+    let echo = |uri: Uri, _: String| async move { format!("[{uri}]") };
+    let smuggled = "GET /smuggled HTTP/1.1\r\nConnection: close\r\n\r\n";
+    for trailer in ["\n", "A: b\n\r\n"] {
+        let requests = format!(
+            "PUT /one HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n{trailer}\
+             PUT /two HTTP/1.1\r\nContent-Length: {}\r\n\r\n{smuggled}",
+            smuggled.len()
+        );
+        let text = through_pipe(Router::new().fallback(echo), 4096, &requests).await;
+        assert!(!text.contains("[/"), "{trailer:?}: {text:?}");
+    }
+}
+
 const WATCH: &str = "GET /watch?index=1 HTTP/1.1\r\n\r\n";
 
 /// Returns a router whose `/watch` lets other tasks run before it responds with `length` bytes.
