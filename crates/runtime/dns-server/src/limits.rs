@@ -9,6 +9,9 @@ pub const UDP_THREADS_MAX: usize = 2;
 /// Maximum number of UDP requests that a thread handles before it sends their responses.
 pub const UDP_BATCH_MAX: usize = 16;
 
+/// Time after which a batch counts as slow, and each response is sent as soon as it is ready.
+pub const UDP_HOLD_MAX: Duration = Duration::from_millis(1);
+
 /// Maximum number of pending UDP requests per socket; further ones are dropped, and clients retry.
 pub const UDP_WAITING_MAX: usize = 4096;
 

@@ -11,6 +11,7 @@ use std::os::fd::AsRawFd;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use dns::Transport;
 use futures::FutureExt as _;
@@ -25,7 +26,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::limits::{UDP_BATCH_MAX, UDP_REQUEST_BYTES_MAX, UDP_THREADS_MAX, UDP_WAITING_MAX};
+use super::limits::{
+    UDP_BATCH_MAX, UDP_HOLD_MAX, UDP_REQUEST_BYTES_MAX, UDP_THREADS_MAX, UDP_WAITING_MAX,
+};
 use super::server::Current;
 
 /// UDP socket with the limit for pending requests.
@@ -91,6 +94,7 @@ fn respond(server: &Current, socket: &Arc<Socket>, stop: &CancellationToken) {
         // remains usable.
         let requests = inbox.receive(&socket.udp);
         let requests = requests.inspect_err(|error| debug!("cannot read DNS requests: {error}"));
+        let received_at = Instant::now();
         for Packet { bytes, route } in requests.unwrap_or_default() {
             let server = server.load_full();
             let mut answer = Box::pin(async move {
@@ -105,12 +109,14 @@ fn respond(server: &Current, socket: &Arc<Socket>, stop: &CancellationToken) {
                 tokio::spawn(async move {
                     let _permit = permit;
                     let response = stop.run_until_cancelled(answer).await.flatten();
-                    // A task must not block. If the buffer is full, the client retries.
-                    send(&socket.udp, response.as_slice(), MsgFlags::MSG_DONTWAIT);
+                    send(&socket.udp, response.as_slice());
                 });
             }
+            if received_at.elapsed() > UDP_HOLD_MAX {
+                send(&socket.udp, &std::mem::take(&mut responses));
+            }
         }
-        send(&socket.udp, &responses, MsgFlags::empty());
+        send(&socket.udp, &responses);
         responses.clear();
     }
 }
@@ -156,11 +162,11 @@ fn route_of(message: &RecvMsg<'_, '_, SockaddrStorage>) -> Option<Route> {
     Some(Route { client, destination })
 }
 
-/// Sends responses. One that cannot be sent does not affect the others.
-fn send(socket: &UdpSocket, responses: &[Packet], flags: MsgFlags) {
+/// Sends responses without blocking. One that cannot be sent is dropped, and its client retries.
+fn send(socket: &UdpSocket, responses: &[Packet]) {
     for mut rest in responses.chunk_by(|a, b| a.route.destination == b.route.destination) {
         while let Some(Packet { route, .. }) = rest.first() {
-            let sent = send_from(socket, route.destination, rest, flags).unwrap_or_else(|error| {
+            let sent = send_from(socket, route.destination, rest).unwrap_or_else(|error| {
                 debug!("cannot send a DNS response to {}: {error}", route.client);
                 0
             });
@@ -174,7 +180,6 @@ fn send_from(
     socket: &UdpSocket,
     source: Option<IpAddr>,
     responses: &[Packet],
-    flags: MsgFlags,
 ) -> nix::Result<usize> {
     let (v4, v6);
     let (control, space) = match source {
@@ -196,7 +201,7 @@ fn send_from(
     let clients = Vec::from_iter(clients);
     let parts = Vec::from_iter(responses.iter().map(|it| [IoSlice::new(&it.bytes)]));
     let mut headers = MultiHeaders::preallocate(responses.len(), space);
-    let socket = socket.as_raw_fd();
+    let (socket, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
     Ok(sendmmsg(socket, &mut headers, &parts, &clients, control.as_slice(), flags)?.count())
 }
 
@@ -233,7 +238,7 @@ mod tests {
             while packets.len() < clients.len() {
                 packets.extend(inbox.receive(&listener.udp).unwrap());
             }
-            send(&listener.udp, &packets, MsgFlags::empty());
+            send(&listener.udp, &packets);
             for (number, client) in (0..).zip(clients) {
                 let mut echo = [0; 64];
                 let length = client.recv(&mut echo).unwrap();
@@ -252,7 +257,7 @@ mod tests {
             let route = Route { client: (local(2), port).into(), destination: None };
             Packet { bytes: vec![number], route }
         });
-        send(&server, &responses, MsgFlags::empty());
+        send(&server, &responses);
         for expected in [1, 4] {
             let mut response = [0];
             client.recv(&mut response).unwrap();
