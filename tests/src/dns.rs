@@ -12,6 +12,7 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode}
 use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
+use crate::LoopbackAddress;
 use crate::dns_text::show;
 
 /// Timeout for a response on a busy machine.
@@ -130,7 +131,8 @@ impl Upstream {
     /// Panics when no port is free.
     #[must_use]
     pub fn start(respond: Respond) -> Self {
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        // On a shared address, the port could be in use for UDP.
+        let tcp = TcpListener::bind(LoopbackAddress::free().port(0)).expect("a free port");
         let address = tcp.local_addr().expect("bound");
         let udp = UdpSocket::bind(address).expect("the same port for UDP");
         let stop = Arc::new(AtomicBool::new(false));

@@ -2,6 +2,7 @@ server           = true
 bootstrap_expect = 3
 data_dir         = "DIR/data"
 bind_addr        = "ADDRESS"
+client_addr      = "SECOND"
 addresses {
   http  = "ADDRESS"
   https = "ADDRESS"

@@ -7,8 +7,9 @@
 //! refuses. The agent must start with each of them; its warnings are recorded in `NAME.warnings`
 //! (`UPDATE=1` updates them).
 //!
-//! In the files, `ADDRESS` stands for a free loopback address and `DIR` for a directory with
-//! `ca.pem`, `cert.pem` and `key.pem`.
+//! In the files, `ADDRESS` and `SECOND` stand for free loopback addresses and `DIR` for a directory
+//! with `ca.pem`, `cert.pem` and `key.pem`. The agent must listen on no other address, because the
+//! ports are fixed and tests run concurrently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -56,6 +57,7 @@ struct Configured {
     is_oracle: bool,
     file: PathBuf,
     address: LoopbackAddress,
+    placeholders: [(&'static str, String); 3],
     dir: tempfile::TempDir,
 }
 
@@ -63,11 +65,13 @@ impl Configured {
     fn start(program: &Program, file: &Path) -> Self {
         let (address, dir) = (LoopbackAddress::free(), tempfile::tempdir().unwrap());
         write_certificates(dir.path());
-        let directory = dir.path().display().to_string();
-        let text = fs::read_to_string(file)
-            .unwrap()
-            .replace("ADDRESS", &address.to_string())
-            .replace("DIR", &directory);
+        let placeholders = [
+            ("ADDRESS", address.to_string()),
+            ("SECOND", LoopbackAddress::free().to_string()),
+            ("DIR", dir.path().display().to_string()),
+        ];
+        let text = fs::read_to_string(file).unwrap();
+        let text = placeholders.iter().fold(text, |text, (name, value)| text.replace(name, value));
         let own = dir.path().join(file.file_name().unwrap());
         fs::write(&own, text).unwrap();
         fs::create_dir(dir.path().join("log")).unwrap();
@@ -84,12 +88,30 @@ impl Configured {
             .stderr(log)
             .spawn()
             .unwrap();
-        Self { process: Running(child), is_oracle: program.is_oracle, file: own, address, dir }
+        let (process, is_oracle) = (Running(child), program.is_oracle);
+        Self { process, is_oracle, file: own, address, placeholders, dir }
+    }
+
+    /// Replaces the addresses and the directory with their placeholders.
+    fn with_placeholders(&self, text: String) -> String {
+        self.placeholders.iter().fold(text, |text, (name, value)| text.replace(value, name))
+    }
+
+    /// Asserts that the agent listens only on the addresses that were chosen for it.
+    fn assert_isolated(&self) {
+        let sockets = Command::new("ss").arg("-Hltnp").output().expect("ss is installed");
+        let sockets = self.with_placeholders(String::from_utf8(sockets.stdout).unwrap());
+        let process = format!("pid={},", self.process.0.id());
+        let own = sockets.lines().filter(|line| line.contains(&process));
+        let (chosen, shared): (Vec<_>, Vec<_>) =
+            own.partition(|line| line.contains("ADDRESS") || line.contains("SECOND"));
+        assert!(!chosen.is_empty(), "ss does not list the agent:\n{sockets}");
+        assert!(shared.is_empty(), "{} needs client_addr: {shared:?}", self.file.display());
     }
 
     /// Requests `/v1/agent/self` until the status is accepted. Returns the body.
     fn answer(&mut self, is_good: impl Fn(u16) -> bool) -> String {
-        eventually("an answer of the agent", TIMEOUT, || {
+        let body = eventually("an answer of the agent", TIMEOUT, || {
             let output = || fs::read_to_string(self.dir.path().join("output")).unwrap_or_default();
             if let Ok(Some(status)) = self.process.0.try_wait() {
                 panic!("the agent ended with {status}:\n{}", output());
@@ -111,17 +133,17 @@ impl Configured {
             let response =
                 HTTP_PORTS.iter().find_map(|port| send_request(port).ok()).ok_or_else(output)?;
             if is_good(response.status) { Ok(response.text()) } else { Err(response.text()) }
-        })
+        });
+        self.assert_isolated();
+        body
     }
 
-    /// Returns the warnings of `consul validate`, with placeholders for the address and the
-    /// directory.
+    /// Returns the warnings of `consul validate`, with placeholders.
     fn warnings(&self, program: &Program) -> String {
         let output = Command::new(program.path()).arg("validate").arg(&self.file).output().unwrap();
         let text = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{} is not valid: {text}", self.file.display());
-        text.replace(&self.address.to_string(), "ADDRESS")
-            .replace(&self.dir.path().display().to_string(), "DIR")
+        self.with_placeholders(text)
     }
 
     /// Returns `DebugConfig` with the same placeholders and without values that differ at each
@@ -129,8 +151,7 @@ impl Configured {
     fn debug_config(&mut self) -> Value {
         let text = self.answer(|status| status == 200);
         let host = nix::unistd::gethostname().unwrap().to_string_lossy().into_owned();
-        let directory = self.dir.path().display().to_string();
-        let text = text.replace(&self.address.to_string(), "ADDRESS").replace(&directory, "DIR");
+        let text = self.with_placeholders(text);
         let text = text.replace(&format!("\"NodeName\":\"{host}\""), "\"NodeName\":\"HOST\"");
         let mut rendered = serde_json::from_str::<Value>(&text).unwrap()["DebugConfig"].take();
         if rendered["NodeName"] == host.as_str() {
