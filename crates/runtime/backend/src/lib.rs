@@ -6,6 +6,7 @@ pub mod authentication;
 pub mod ca_client;
 pub mod cache;
 pub mod connection_limit;
+pub mod failures;
 pub mod leaf_certificates;
 pub mod listen;
 pub mod query_cache;

@@ -6,11 +6,12 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsRawFd;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
+
+use crate::failures::Failures;
 
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -21,28 +22,8 @@ const RESERVED_FILES: u64 = 256;
 /// Delay after a failure to accept a connection, which usually lasts until a descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Minimum interval between warnings about such failures, for all ports together.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-
-static FAILURES: Mutex<Failures> = Mutex::new(Failures { count: 0, warned_at: None });
-
-/// Failures to accept a connection since the last warning.
-struct Failures {
-    count: u64,
-    warned_at: Option<Instant>,
-}
-
-impl Failures {
-    /// Counts a failure. Returns the number to report if a warning is due.
-    fn add(&mut self, now: Instant) -> Option<u64> {
-        self.count += 1;
-        if self.warned_at.is_some_and(|at| now.duration_since(at) < WARNING_INTERVAL) {
-            return None;
-        }
-        self.warned_at = Some(now);
-        Some(std::mem::take(&mut self.count))
-    }
-}
+/// Failures to accept a connection, for all ports together.
+static FAILURES: Failures = Failures::new();
 
 /// Callers of a port. When few file descriptors are left, clients are refused first.
 #[derive(Clone, Copy, Debug)]
@@ -92,8 +73,7 @@ impl Callers {
                 Ok(accepted) => return accepted,
                 Err(error) => error,
             };
-            let due = FAILURES.lock().unwrap_or_else(PoisonError::into_inner).add(Instant::now());
-            if let Some(failures) = due {
+            if let Some(failures) = FAILURES.add(Instant::now()) {
                 tracing::warn!(target: "agent::agent", %error, protocol, failures, "cannot accept connections");
             }
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -153,6 +133,8 @@ pub fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
 
     #[test]
@@ -165,13 +147,6 @@ mod tests {
         assert_eq!(is_admitted(3), [true, true]);
         assert_eq!(is_admitted(Callers::Clients.usable_files(limit)), [false, true]);
         assert_eq!(is_admitted(limit - 1), [false, false]);
-    }
-
-    #[test]
-    fn failures_are_reported_at_once_and_then_as_summaries() {
-        let (mut failures, start) = (Failures { count: 0, warned_at: None }, Instant::now());
-        let reported = [0, 1, 9, 10, 11].map(|at| failures.add(start + Duration::from_secs(at)));
-        assert_eq!(reported, [Some(1), None, None, Some(3), None]);
     }
 
     #[tokio::test]
