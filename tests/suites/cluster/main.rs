@@ -9,6 +9,7 @@ mod compatibility;
 mod damage;
 mod data_directory;
 mod datacenters;
+mod dns_links;
 mod entrypoint;
 mod expiry;
 mod floods;

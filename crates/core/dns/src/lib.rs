@@ -28,7 +28,7 @@ pub use choices::{Choices, is_usable};
 pub use context::{Context, Transport};
 pub use draft::{Data, Draft, Group, Owner, Record};
 pub use name::{Name, WrongName};
-pub use pack::{pack, request};
+pub use pack::{pack, relay, request};
 pub use plan::{Lookup, Plan, Target, plan};
 pub use question::{ClientSubnet, Edns, Question, Rcode, RecordType, Rejected};
 pub use settings::{DnsSettings, ServiceTtls, Soa};

@@ -9,7 +9,7 @@ use crate::draft::{Draft, Group, Record};
 use crate::limits::{RECORD_BYTES_MIN, TCP_BYTES_MAX, UDP_BYTES_MAX, UDP_BYTES_PLAIN};
 use crate::question::Edns;
 use crate::writer::{Full, Writer};
-use crate::{DnsSettings, Question};
+use crate::{DnsSettings, Question, Rcode};
 
 const RECURSION_DESIRED: u8 = 1;
 
@@ -44,6 +44,21 @@ pub fn pack(context: Context<'_>, draft: &Draft) -> Vec<u8> {
     best.or_else(|| packer.build(&groups[..one], false, is_cut && settings.enable_truncate).ok())
         .or_else(|| packer.build(&[], false, true).ok())
         .unwrap_or_default()
+}
+
+/// Returns the encoded response of another server if the client accepts its size. Otherwise returns
+/// an empty response with TC, so that the client retries over TCP (RFC 2181, section 9).
+#[must_use]
+pub fn relay(context: Context<'_>, response: Vec<u8>) -> Vec<u8> {
+    let Context { question, settings, transport, .. } = context;
+    let bytes_max = bytes_max(question, transport);
+    if response.len() <= bytes_max {
+        return response;
+    }
+    let draft = Draft { is_authoritative: false, ..Draft::empty(context, Rcode::NoError) };
+    let opt = question.edns.as_ref().map(opt_record).unwrap_or_default();
+    let packer = Packer { question, draft: &draft, settings, opt: &opt, bytes_max };
+    packer.build(&[], false, true).unwrap_or_default()
 }
 
 /// Encodes a request to another server, with recursion desired and without an OPT record.

@@ -521,7 +521,7 @@ impl DnsServer {
         if let Some(answer) =
             self.recursors.resolve(packet, context.transport, context.client).await
         {
-            return answer;
+            return dns::relay(context, answer);
         }
         let is_reverse = context
             .question

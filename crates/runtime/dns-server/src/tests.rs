@@ -8,14 +8,14 @@ use std::time::Duration;
 use backend::transfer::{Piece, Pull, Push};
 use backend::{Backend, Pending, RequestHandler};
 use dns::DnsSettings;
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use model::{ServerId, Token};
 use rpc::directory::Directory;
 use rpc::pool::ConnectionPool;
 use rpc::router::Router;
 use server::acl::Caller;
-use server::request::{Request, RequestError, Response};
+use server::request::{ErrorKind, Request, RequestError, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -44,15 +44,10 @@ fn start_with_timeout(ip: IpAddr, recursors: Vec<SocketAddr>, timeout: Duration)
     let pool = ConnectionPool::new();
     let directory = Directory::new(pool.clone(), None);
     let backend = Backend::new(Arc::new(Router::new("dc1", pool, directory)));
-    start_with(backend, ip, recursors, timeout)
+    start_with(server(backend, recursors, timeout), ip)
 }
 
-fn start_with(
-    backend: Backend,
-    ip: IpAddr,
-    recursors: Vec<SocketAddr>,
-    timeout: Duration,
-) -> Running {
+pub(super) fn server(backend: Backend, recursors: Vec<SocketAddr>, timeout: Duration) -> DnsServer {
     let settings = DnsSettings { has_recursors: !recursors.is_empty(), ..DnsSettings::default() };
     let freshness = Freshness {
         allows_stale: true,
@@ -62,13 +57,11 @@ fn start_with(
         token_ttl: None,
     };
     let recursors = Recursors::new(recursors, timeout);
-    let server = Arc::new(Current::from_pointee(DnsServer::new(
-        backend,
-        settings,
-        freshness,
-        recursors,
-        Arc::default(),
-    )));
+    DnsServer::new(backend, settings, freshness, recursors, Arc::default())
+}
+
+fn start_with(server: DnsServer, ip: IpAddr) -> Running {
+    let server = Arc::new(Current::from_pointee(server));
     let listeners = bind(&[(ip, 0).into()]).expect("a free port");
     let address = listeners[0].address;
     let stop = CancellationToken::new();
@@ -76,7 +69,7 @@ fn start_with(
     Running { address, stop, task }
 }
 
-fn question(id: u16, name: &str) -> Vec<u8> {
+pub(super) fn question(id: u16, name: &str) -> Vec<u8> {
     let mut message = Message::new(id, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
     message.add_query(Query::query(Name::from_ascii(name).expect("a name"), RecordType::A));
@@ -181,16 +174,21 @@ async fn garbage_does_not_stop_the_service() {
     assert_eq!(addresses(&answer), ["10.0.0.1"]);
 }
 
-/// Backend with a bug in each lookup.
-struct Panicking;
+/// Returns a backend whose lookups call `hook` and then fail.
+pub(super) fn backend_with(hook: impl Fn() + Send + Sync + 'static) -> Backend {
+    Backend::new(Arc::new(Hooked(hook)))
+}
 
-impl RequestHandler for Panicking {
+struct Hooked<F>(F);
+
+impl<F: Fn() + Send + Sync> RequestHandler for Hooked<F> {
     fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
-        panic!("a bug")
+        self.0();
+        Some(Err(RequestError::new(ErrorKind::Failed, "a test")))
     }
 
     fn call(&self, _: Request) -> Pending<'_, Response> {
-        unreachable!("the first attempt panics")
+        unreachable!("the first attempt has a result")
     }
 
     fn pull(&self, _: ServerId, _: Pull) -> Pending<'_, Piece> {
@@ -208,7 +206,7 @@ impl RequestHandler for Panicking {
 
 #[tokio::test]
 async fn a_panic_only_loses_its_request() {
-    let running = start_with(Backend::new(Arc::new(Panicking)), LOOPBACK, Vec::new(), WAIT);
+    let running = start_with(server(backend_with(|| panic!("a bug")), Vec::new(), WAIT), LOOPBACK);
     let socket = client(running.address).await;
     for id in 0..=UDP_THREADS_MAX as u16 {
         socket.send(&question(id, "web.service.consul.")).await.expect("loopback");
@@ -234,7 +232,7 @@ async fn without_servers_lookups_fail_and_outside_names_are_refused() {
 }
 
 /// Starts an upstream server that always responds with one response code and, for `NoError`, one
-/// address.
+/// address for each letter of the name's first label. It ignores the size that the client accepts.
 async fn upstream(code: ResponseCode) -> (SocketAddr, AbortOnDropHandle<()>) {
     let socket = UdpSocket::bind((LOOPBACK, 0)).await.expect("a free port");
     let address = socket.local_addr().expect("bound");
@@ -246,9 +244,11 @@ async fn upstream(code: ResponseCode) -> (SocketAddr, AbortOnDropHandle<()>) {
             answer.metadata.response_code = code;
             answer.add_queries(request.queries.clone());
             if code == ResponseCode::NoError {
-                let data = RData::A(Ipv4Addr::new(192, 0, 2, 1).into());
-                let name = request.queries[0].name().clone();
-                answer.add_answer(hickory_proto::rr::Record::from_rdata(name, 60, data));
+                let name = request.queries[0].name();
+                for (last, _) in (1..).zip(name.iter().next().expect("a label")) {
+                    let data = RData::A(Ipv4Addr::new(192, 0, 2, last).into());
+                    answer.add_answer(Record::from_rdata(name.clone(), 60, data));
+                }
             }
             let packet = answer.to_vec().expect("a message");
             let _ = socket.send_to(&packet, from).await;
@@ -269,7 +269,7 @@ async fn recursors_are_asked_in_order_until_one_answers() {
             vec![silent.local_addr().expect("bound"), failing, good],
             timeout,
         );
-        let answer = send_request(running.address, &question(77, "Example.com.")).await;
+        let answer = send_request(running.address, &question(77, "E.example.com.")).await;
         // On a busy machine, the timeout can also expire for the recursor that works.
         timeout *= 2;
         if answer.metadata.response_code != ResponseCode::ServFail || timeout > WAIT / 2 {
@@ -286,4 +286,20 @@ async fn the_response_is_an_error_if_all_recursors_fail() {
     let running = start(LOOPBACK, vec![failing]);
     let answer = send_request(running.address, &question(78, "example.com.")).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
+}
+
+#[tokio::test]
+async fn a_response_of_a_recursor_that_is_too_large_for_the_client_is_truncated() {
+    let (recursor, _a) = upstream(ResponseCode::NoError).await;
+    let running = start(LOOPBACK, vec![recursor]);
+    for (size, expected) in [(None, (true, 0)), (Some(600), (true, 0)), (Some(1232), (false, 50))] {
+        let name = format!("{}.example.com.", "a".repeat(50));
+        let mut request = Message::from_vec(&question(5, &name)).expect("a message");
+        if let Some(size) = size {
+            request.edns.insert(Edns::new()).set_max_payload(size);
+        }
+        let answer = send_request(running.address, &request.to_vec().expect("a message")).await;
+        assert_eq!((answer.metadata.truncation, answer.answers.len()), expected, "{size:?}");
+        assert_eq!((answer.metadata.id, answer.queries), (5, request.queries));
+    }
 }

@@ -4,17 +4,22 @@
 //! Threads wait on the socket itself. With the event loop, each request and each sent response would
 //! wake a second thread. A thread takes the requests that have arrived with one system call, and
 //! sends their responses with another one. It never waits to fill a batch.
+//!
+//! Responses stay in the socket's send buffer while a link is congested or a neighbor does not
+//! respond. Half of that buffer is reserved for clients on this machine.
 
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{IpAddr, Shutdown, SocketAddr, UdpSocket};
-use std::os::fd::AsRawFd;
+use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, UdpSocket};
+use std::os::fd::{AsFd, AsRawFd};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use backend::failures::Failures;
 use dns::Transport;
 use futures::FutureExt as _;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, MultiHeaders, RecvMsg, SockaddrStorage,
     recvmmsg, sendmmsg,
@@ -24,12 +29,15 @@ use socket2::SockRef;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::limits::{
     UDP_BATCH_MAX, UDP_HOLD_MAX, UDP_REQUEST_BYTES_MAX, UDP_THREADS_MAX, UDP_WAITING_MAX,
 };
-use super::server::Current;
+use super::server::{Current, DnsServer};
+
+/// Responses that were dropped because of a full send buffer, for all sockets together.
+static DROPPED: Failures = Failures::new();
 
 /// UDP socket with the limit for pending requests.
 struct Socket {
@@ -38,11 +46,35 @@ struct Socket {
     is_closed: AtomicBool,
 }
 
+impl Socket {
+    fn new(udp: UdpSocket) -> Arc<Self> {
+        let waiting = Arc::new(Semaphore::new(UDP_WAITING_MAX));
+        Arc::new(Self { udp, waiting, is_closed: false.into() })
+    }
+}
+
 /// Addresses of the client and, for a wildcard socket, the one that received the request.
 #[derive(Clone, Copy)]
 struct Route {
     client: SocketAddr,
-    destination: Option<IpAddr>,
+    destination: Option<Destination>,
+}
+
+impl Route {
+    /// Returns whether the client is known to be on this machine.
+    fn is_local(self) -> bool {
+        let client = self.client.ip();
+        client.to_canonical().is_loopback() || self.destination.is_some_and(|it| it.ip == client)
+    }
+}
+
+/// Address of this machine that received a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Destination {
+    ip: IpAddr,
+    /// Index of the interface for a link-local IPv6 address. For others it is 0, so that the
+    /// routing table decides.
+    interface: u32,
 }
 
 /// Request or response.
@@ -69,8 +101,7 @@ pub(super) fn serve(
     stop: CancellationToken,
 ) -> io::Result<impl Future<Output = ()> + use<>> {
     udp.set_nonblocking(false)?;
-    let waiting = Arc::new(Semaphore::new(UDP_WAITING_MAX));
-    let socket = Arc::new(Socket { udp, waiting, is_closed: false.into() });
+    let socket = Socket::new(udp);
     let mut threads = JoinSet::new();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for _ in 0..(cores / 2).clamp(1, UDP_THREADS_MAX) {
@@ -85,40 +116,49 @@ pub(super) fn serve(
     })
 }
 
-/// Handles requests until the socket is closed. Requests that can be answered immediately are
-/// handled in place; others continue in a task.
+/// Handles requests until the socket is closed.
 fn respond(server: &Current, socket: &Arc<Socket>, stop: &CancellationToken) {
-    let (mut inbox, mut responses) = (Inbox::new(), Vec::new());
+    let mut inbox = Inbox::new();
     while !socket.is_closed.load(Ordering::SeqCst) {
-        // An error may belong to an earlier response that could not be delivered; the socket
-        // remains usable.
-        let requests = inbox.receive(&socket.udp);
-        let requests = requests.inspect_err(|error| debug!("cannot read DNS requests: {error}"));
-        let received_at = Instant::now();
-        for Packet { bytes, route } in requests.unwrap_or_default() {
-            let server = server.load_full();
-            let mut answer = Box::pin(async move {
-                let bytes = server.handle(&bytes, route.client.ip(), Transport::Udp).await?;
-                Some(Packet { bytes, route })
-            });
-            // A panic must only affect its request, as in a task.
-            if let Some(done) = AssertUnwindSafe(answer.as_mut()).catch_unwind().now_or_never() {
-                responses.extend(done.unwrap_or_default());
-            } else if let Ok(permit) = Arc::clone(&socket.waiting).try_acquire_owned() {
-                let (socket, stop) = (Arc::clone(socket), stop.clone());
-                tokio::spawn(async move {
-                    let _permit = permit;
-                    let response = stop.run_until_cancelled(answer).await.flatten();
-                    send(&socket.udp, response.as_slice());
-                });
-            }
-            if received_at.elapsed() > UDP_HOLD_MAX {
-                send(&socket.udp, &std::mem::take(&mut responses));
-            }
+        match inbox.receive(&socket.udp) {
+            Ok(requests) => handle_batch(&server.load_full(), socket, stop, requests),
+            // It may belong to an earlier response that could not be delivered; the socket remains
+            // usable.
+            Err(error) => debug!("cannot read DNS requests: {error}"),
         }
-        send(&socket.udp, &responses);
-        responses.clear();
     }
+}
+
+/// Handles requests in place if they can be answered immediately; others continue in a task.
+fn handle_batch(
+    server: &Arc<DnsServer>,
+    socket: &Arc<Socket>,
+    stop: &CancellationToken,
+    requests: Vec<Packet>,
+) {
+    let (mut responses, received_at) = (Vec::with_capacity(requests.len()), Instant::now());
+    for Packet { bytes, route } in requests {
+        let server = Arc::clone(server);
+        let mut answer = Box::pin(async move {
+            let bytes = server.handle(&bytes, route.client.ip(), Transport::Udp).await?;
+            Some(Packet { bytes, route })
+        });
+        // A panic must only affect its request, as in a task.
+        if let Some(done) = AssertUnwindSafe(answer.as_mut()).catch_unwind().now_or_never() {
+            responses.extend(done.unwrap_or_default());
+        } else if let Ok(permit) = Arc::clone(&socket.waiting).try_acquire_owned() {
+            let (socket, stop) = (Arc::clone(socket), stop.clone());
+            tokio::spawn(async move {
+                let _permit = permit;
+                let response = stop.run_until_cancelled(answer).await.flatten();
+                send(&socket.udp, Vec::from_iter(response));
+            });
+        }
+        if received_at.elapsed() > UDP_HOLD_MAX {
+            send(&socket.udp, std::mem::take(&mut responses));
+        }
+    }
+    send(&socket.udp, responses);
 }
 
 /// Buffers for a batch of requests from one socket.
@@ -154,16 +194,31 @@ fn route_of(message: &RecvMsg<'_, '_, SockaddrStorage>) -> Option<Route> {
     let client = to_socket_address(message.address.as_ref()?)?;
     let destination = message.cmsgs().ok()?.find_map(|control| match control {
         ControlMessageOwned::Ipv4PacketInfo(info) => {
-            Some(IpAddr::from(info.ipi_addr.s_addr.to_ne_bytes()))
+            Some(Destination { ip: info.ipi_addr.s_addr.to_ne_bytes().into(), interface: 0 })
         }
-        ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
+        ControlMessageOwned::Ipv6PacketInfo(info) => {
+            let ip = Ipv6Addr::from(info.ipi6_addr.s6_addr);
+            let interface = if ip.is_unicast_link_local() { info.ipi6_ifindex } else { 0 };
+            Some(Destination { ip: ip.into(), interface })
+        }
         _ => None,
     });
     Some(Route { client, destination })
 }
 
 /// Sends responses without blocking. One that cannot be sent is dropped, and its client retries.
-fn send(socket: &UdpSocket, responses: &[Packet]) {
+fn send(socket: &UdpSocket, mut responses: Vec<Packet>) {
+    if responses.iter().any(|it| !it.route.is_local()) && is_half_full(socket) {
+        for Packet { route, .. } in responses.extract_if(.., |it| !it.route.is_local()) {
+            if let Some(dropped) = DROPPED.add(Instant::now()) {
+                warn!(
+                    target: "agent::dns", dropped, client = %route.client,
+                    "dropping UDP responses because earlier ones are still waiting to be sent: look \
+                     for a congested link or forged source addresses, or raise net.core.wmem_max"
+                );
+            }
+        }
+    }
     for mut rest in responses.chunk_by(|a, b| a.route.destination == b.route.destination) {
         while let Some(Packet { route, .. }) = rest.first() {
             let sent = send_from(socket, route.destination, rest).unwrap_or_else(|error| {
@@ -175,24 +230,30 @@ fn send(socket: &UdpSocket, responses: &[Packet]) {
     }
 }
 
+/// Returns whether at least half of the send buffer is in use, which is when Linux stops reporting
+/// a UDP socket as writable.
+fn is_half_full(socket: &UdpSocket) -> bool {
+    poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
+}
+
 /// Sends responses until one fails. Returns their number, or the error of the first one.
 fn send_from(
     socket: &UdpSocket,
-    source: Option<IpAddr>,
+    source: Option<Destination>,
     responses: &[Packet],
 ) -> nix::Result<usize> {
     let (v4, v6);
     let (control, space) = match source {
         None => None,
-        Some(IpAddr::V4(ip)) => {
+        Some(Destination { ip: IpAddr::V4(ip), .. }) => {
             let nowhere = libc::in_addr { s_addr: 0 };
             let source = libc::in_addr { s_addr: u32::from_ne_bytes(ip.octets()) };
             v4 = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: source, ipi_addr: nowhere };
             Some((ControlMessage::Ipv4PacketInfo(&v4), cmsg_space!(libc::in_pktinfo)))
         }
-        Some(IpAddr::V6(ip)) => {
+        Some(Destination { ip: IpAddr::V6(ip), interface }) => {
             let source = libc::in6_addr { s6_addr: ip.octets() };
-            v6 = libc::in6_pktinfo { ipi6_addr: source, ipi6_ifindex: 0 };
+            v6 = libc::in6_pktinfo { ipi6_addr: source, ipi6_ifindex: interface };
             Some((ControlMessage::Ipv6PacketInfo(&v6), cmsg_space!(libc::in6_pktinfo)))
         }
     }
@@ -215,6 +276,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
+    use crate::tests::{WAIT, backend_with, question, server};
 
     fn local(last: u8) -> IpAddr {
         Ipv4Addr::new(127, 0, 0, last).into()
@@ -228,7 +290,7 @@ mod tests {
             listener.udp.set_nonblocking(false).unwrap();
             let request = |number: u8| {
                 let client = UdpSocket::bind((local(1), 0)).unwrap();
-                client.set_read_timeout(Some(crate::tests::WAIT)).unwrap();
+                client.set_read_timeout(Some(WAIT)).unwrap();
                 client.connect((local(1 + number / 3), listener.address.port())).unwrap();
                 client.send(&vec![number; usize::from(number) + 1]).unwrap();
                 client
@@ -238,7 +300,7 @@ mod tests {
             while packets.len() < clients.len() {
                 packets.extend(inbox.receive(&listener.udp).unwrap());
             }
-            send(&listener.udp, &packets);
+            send(&listener.udp, packets);
             for (number, client) in (0..).zip(clients) {
                 let mut echo = [0; 64];
                 let length = client.recv(&mut echo).unwrap();
@@ -250,18 +312,39 @@ mod tests {
     #[test]
     fn a_response_that_cannot_be_sent_does_not_affect_its_batch() {
         let [server, client] = [1, 2].map(|last| UdpSocket::bind((local(last), 0)).unwrap());
-        client.set_read_timeout(Some(crate::tests::WAIT)).unwrap();
+        client.set_read_timeout(Some(WAIT)).unwrap();
         let port = client.local_addr().unwrap().port();
         // A forged request can come from port 0.
         let responses = [(0, 0), (1, port), (2, 0), (3, 0), (4, port)].map(|(number, port)| {
             let route = Route { client: (local(2), port).into(), destination: None };
             Packet { bytes: vec![number], route }
         });
-        send(&server, &responses);
+        send(&server, responses.into());
         for expected in [1, 4] {
             let mut response = [0];
             client.recv(&mut response).unwrap();
             assert_eq!(response, [expected]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_slow_batch_does_not_hold_finished_responses() {
+        let [udp, client] = [1, 2].map(|last| UdpSocket::bind((local(last), 0)).unwrap());
+        client.set_read_timeout(Some(WAIT)).unwrap();
+        let route = Route { client: client.local_addr().unwrap(), destination: None };
+        let (is_first, (observer, observed)) = (AtomicBool::new(true), std::sync::mpsc::channel());
+        // The first lookup is slow, and the second one lasts until the client has a response.
+        let backend = backend_with(move || {
+            if is_first.swap(false, Ordering::SeqCst) {
+                std::thread::sleep(UDP_HOLD_MAX * 2);
+            } else {
+                observer.send(client.peek(&mut [0]).is_ok()).unwrap();
+            }
+        });
+        let server = Arc::new(server(backend, Vec::new(), WAIT));
+        let requests = ["0a000001.addr.consul.", "a.service.consul.", "b.service.consul."]
+            .map(|name| Packet { bytes: question(1, name), route });
+        handle_batch(&server, &Socket::new(udp), &CancellationToken::new(), requests.into());
+        assert_eq!(observed.try_recv(), Ok(true));
     }
 }
