@@ -52,6 +52,9 @@ pub const LINGER_WAIT: Duration = Duration::from_millis(500);
 pub const LINGER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Time that a connection above the limit has to begin its request before it gets the refusal.
 pub const REFUSAL_WAIT: Duration = Duration::from_millis(250);
+/// Maximum number of such connections that stay open until their clients have read the refusal. With
+/// more, one client could use up the file descriptors despite its limit.
+pub const REFUSALS_MAX: usize = 64;
 /// Maximum file size of a custom web UI (`ui_dir`) in bytes.
 pub const UI_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Timeout for requests to Prometheus for the web UI.

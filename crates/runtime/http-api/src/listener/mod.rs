@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use super::extract::{Client, token_of};
 use super::limits::{
     CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
-    REFUSAL_WAIT, STOP_WAIT,
+    REFUSAL_WAIT, REFUSALS_MAX, STOP_WAIT,
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
@@ -93,6 +93,8 @@ struct Server {
     handler: Handler,
     trust: TrustOf,
     connections: Arc<Semaphore>,
+    /// Limit of the refused connections that are still open.
+    refusals: Semaphore,
     limiter: Arc<ConnectionLimiter>,
     waits: Timeouts,
     configured: config::HttpLimits,
@@ -112,6 +114,7 @@ impl Server {
             handler,
             trust,
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            refusals: Semaphore::new(REFUSALS_MAX),
             limiter,
             waits,
             configured: config::HttpLimits::default(),
@@ -165,7 +168,7 @@ impl Server {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
                     // The rejection is not encrypted even if TLS is enabled, because a handshake
                     // would be too expensive.
-                    Box::pin(refuse(stream)).await;
+                    Box::pin(refuse(stream, &self.refusals)).await;
                     return;
                 };
                 if let Err(error) = stream.set_nodelay(true) {
@@ -296,16 +299,22 @@ async fn close<S: Wire>(mut stream: S) {
     let _ = tokio::time::timeout(LINGER_WAIT, unread).await;
 }
 
-/// Answers a connection above the limit of its client.
-async fn refuse<S: Wire>(mut stream: S) {
+/// Answers a connection above the limit of its client. Without a permit of `refusals`, it is closed
+/// at once, and the client may see a reset instead.
+async fn refuse<S: Wire>(mut stream: S, refusals: &Semaphore) {
     const ANSWER: &[u8] =
         b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
         Your IP is issuing too many concurrent connections, please rate limit your calls\n";
-    // Clients discard a response that arrives before they have sent a request.
-    let _ = timeout(REFUSAL_WAIT, stream.read_u8()).await;
+    let permit = refusals.try_acquire();
+    if permit.is_ok() {
+        // Clients discard a response that arrives before they have sent a request.
+        let _ = timeout(REFUSAL_WAIT, stream.read_u8()).await;
+    }
     // Ignore errors, because the client may have disconnected.
     let _ = stream.write_all(ANSWER).await;
-    close(stream).await;
+    if permit.is_ok() {
+        close(stream).await;
+    }
 }
 
 #[cfg(test)]
