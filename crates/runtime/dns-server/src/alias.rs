@@ -4,9 +4,7 @@
 //! Names in the DNS zone are looked up in the catalog, others are resolved by recursors. Only the
 //! requested address family is resolved, whereas Consul 1.8.7 adds every family it finds.
 
-use dns::{
-    Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType, Transport,
-};
+use dns::{Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType};
 use futures::future::join_all;
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
@@ -73,7 +71,7 @@ impl DnsServer {
             Plan::Recurse => {
                 let outside = question(if is_family { asked } else { RecordType::A });
                 let request = dns::request(&outside);
-                let answer = self.recursors.resolve(&request, Transport::Udp, context.client).await;
+                let answer = self.recursors.resolve_completely(&request, context.client).await;
                 return answer.map(|answer| read_addresses(&answer)).unwrap_or_default();
             }
         };

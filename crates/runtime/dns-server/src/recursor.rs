@@ -23,6 +23,8 @@ use super::tcp::read_message;
 
 const RCODE_SERVER_FAILURE: u8 = 2;
 const RCODE_REFUSED: u8 = 5;
+/// TC flag in the third byte of a message.
+const TRUNCATED: u8 = 0x02;
 const HEADER_BYTES: usize = 12;
 /// Maximum size of a UDP response in bytes.
 const RESPONSE_BYTES_MAX: usize = 65_535;
@@ -94,6 +96,20 @@ impl Recursors {
         self.cache
             .answer(packet, transport, Instant::now(), || self.query_servers(packet, transport))
             .await
+    }
+
+    /// Like [`Self::resolve`] over UDP, but repeats the request over TCP if the response is
+    /// truncated. If that fails, it returns the truncated response.
+    pub(super) async fn resolve_completely(
+        &self,
+        packet: &[u8],
+        client: Option<IpAddr>,
+    ) -> Option<Vec<u8>> {
+        let response = self.resolve(packet, Transport::Udp, client).await?;
+        if response.get(2)? & TRUNCATED == 0 {
+            return Some(response);
+        }
+        self.resolve(packet, Transport::Tcp, client).await.or(Some(response))
     }
 
     /// Contacts the servers one after the other. An error or a refusal counts as no response.
@@ -206,6 +222,26 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_truncated_response_is_completed_over_tcp() {
+        let listener = crate::bind(&[(Ipv4Addr::LOCALHOST, 0).into()]).unwrap().remove(0);
+        let recursors = Recursors::new(vec![listener.address], crate::tests::WAIT);
+        let udp = UdpSocket::from_std(listener.udp).unwrap();
+        let tcp = tokio::net::TcpListener::from_std(listener.tcp).unwrap();
+        tokio::spawn(async move {
+            let mut header = [0; HEADER_BYTES];
+            let (_, client) = udp.recv_from(&mut header).await.unwrap();
+            header[2] = 0x80 | TRUNCATED;
+            udp.send_to(&header, client).await.unwrap();
+            let (mut stream, _) = tcp.accept().await.unwrap();
+            let mut message = read_message(&mut stream).await.unwrap().unwrap();
+            message[2] = 0x80;
+            stream.write_all(&[&[0, HEADER_BYTES as u8], &message[..]].concat()).await.unwrap();
+        });
+        let response = recursors.resolve_completely(&[0; HEADER_BYTES], None).await.unwrap();
+        assert_eq!(response[2], 0x80);
+    }
 
     #[tokio::test]
     async fn a_silent_recursor_gets_a_limited_number_of_requests_of_each_client() {
