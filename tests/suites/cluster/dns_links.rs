@@ -47,6 +47,12 @@ fn responses_on_a_congested_link_affect_neither_local_clients_nor_a_stop() {
             }
             query_locally().expect("a response");
         }
+        let local = UdpSocket::bind((server.address, 0)).expect("a free port");
+        local.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        for ip in [server.address, Ipv4Addr::LOCALHOST] {
+            local.send_to(&packet, (ip, PORT)).expect("a route");
+            local.recv(&mut [0; 512]).expect("a response");
+        }
     });
     assert!(agent.log().contains("dropping UDP responses"), "{}", agent.log());
     agent.terminate();

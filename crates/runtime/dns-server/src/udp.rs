@@ -64,7 +64,9 @@ impl Route {
     /// Returns whether the client is known to be on this machine.
     fn is_local(self) -> bool {
         let client = self.client.ip();
-        client.to_canonical().is_loopback() || self.destination.is_some_and(|it| it.ip == client)
+        let is_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
+        is_loopback(client)
+            || self.destination.is_some_and(|it| it.ip == client || is_loopback(it.ip))
     }
 }
 
