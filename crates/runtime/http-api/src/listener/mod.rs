@@ -314,6 +314,9 @@ async fn refuse<S: Wire>(mut stream: S, refusals: &Semaphore) {
     let _ = stream.write_all(ANSWER).await;
     if permit.is_ok() {
         close(stream).await;
+    } else {
+        // End the response before the unread request causes a reset.
+        let _ = stream.shutdown().await;
     }
 }
 
