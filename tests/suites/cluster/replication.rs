@@ -292,3 +292,20 @@ fn keys_are_compared_again_after_a_restore_on_either_side() {
         until_like();
     }
 }
+
+#[test]
+fn keys_converge_after_all_are_deleted_on_either_side() {
+    let source = Agent::server(&Program::ours(), &["-datacenter=dc1"]);
+    let join = format!("-retry-join-wan={}", source.address());
+    let copied = r#"-hcl=kv_replication { source_datacenter = "dc1" prefixes = ["app/"] }"#;
+    let copy = Agent::server(&Program::ours(), &["-datacenter=dc2", &join, copied]);
+    let until_keys = |keys| until(&copy, "", ("GET", "/v1/kv/app/?keys"), 200, keys);
+    source.put("/v1/kv/app/a", "1");
+    until_keys(r#"["app/a"]"#);
+    source.request_with_retry("DELETE", "/v1/kv/?recurse", b"");
+    source.put("/v1/kv/app/b", "1");
+    until_keys(r#"["app/b"]"#);
+    copy.request_with_retry("DELETE", "/v1/kv/?recurse", b"");
+    source.put("/v1/kv/app/c", "1");
+    until_keys(r#"["app/b","app/c"]"#);
+}

@@ -187,3 +187,41 @@ fn lists_come_in_pages() {
     let rows: Vec<Value> = page.as_array().expect("a list").iter().map(names).collect();
     assert_eq!(rows, [json!(["db", "n3"]), json!(["web", "n1"])]);
 }
+
+#[test]
+fn a_stream_starts_again_after_a_restore() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    agent.put("/v1/kv/s/a", "1");
+    let snapshot = agent.request_with_retry("GET", "/v1/snapshot", b"").body;
+    agent.put("/v1/kv/s/b", "1");
+    let mut open = Stream::open(&agent, "/v1/kv/s/?stream", None);
+    assert_eq!([open.brief(), open.brief()], ["put s/a", "put s/b"]);
+    let index = open.event().id;
+    agent.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+    for mut stream in [Stream::open(&agent, "/v1/kv/s/?stream", index), open] {
+        for wanted in ["reset ", "put s/a", "current "] {
+            assert_eq!(stream.brief(), wanted);
+        }
+    }
+}
+
+#[test]
+fn the_deletion_of_all_keys_reaches_streams_and_raises_indexes() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
+    agent.put("/v1/kv/s/gone", "1");
+    agent.request_with_retry("DELETE", "/v1/kv/s/gone", b"");
+    agent.put("/v1/kv/s/a", "1");
+    let mut streams =
+        ["/v1/kv/s/?stream", "/v1/kv/?recurse&stream"].map(|path| Stream::open(&agent, path, None));
+    for stream in &mut streams {
+        assert_eq!([stream.brief(), stream.brief()], ["put s/a", "current "]);
+    }
+    let index = || agent.request("GET", "/v1/kv/s/?recurse", b"").expect("an answer").index();
+    let before = index();
+    agent.request_with_retry("DELETE", "/v1/kv/?recurse", b"");
+    assert!(index() > before);
+    for stream in &mut streams {
+        assert_eq!([stream.brief(), stream.brief()], ["reset ", "current "]);
+    }
+}

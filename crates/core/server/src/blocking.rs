@@ -119,10 +119,14 @@ where
     };
     let mut sleep = Some(sleep);
     let mut deadline = pin!(None);
+    let mut last_index = 0;
     loop {
         let watches = {
             let view = reader.load();
-            if view.index_of(source.as_source()) > min_index
+            let index = view.index_of(source.as_source());
+            // The index decreases if a node or the last gateway of a kind is deleted.
+            if index > min_index
+                || index < std::mem::replace(&mut last_index, index)
                 || view.permission_version(caller.accessor()) != permissions
             {
                 return read.answer(&view);

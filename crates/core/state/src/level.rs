@@ -10,6 +10,7 @@
 //! | 2 | [`crate::Command::Checkpoint`], [`crate::Command::PutDataId`]; all servers check the [`crate::Authorization`] of a command |
 //! | 3 | [`model::MeshCa::vault_cert`] |
 //! | 4 | [`crate::Command::Migration`] |
+//! | 5 | a tombstone for the deletion of all keys; records of revoked management tokens |
 
 use std::fmt;
 
@@ -40,8 +41,10 @@ impl Level {
     pub const VAULT_CA: Self = Self(3);
     /// Level from which a cluster can follow a running Consul.
     pub const MIGRATION: Self = Self(4);
+    /// Level from which the state has limits, and records more of what was deleted.
+    pub const LIMITS: Self = Self(5);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::MIGRATION;
+    pub const SUPPORTED: Self = Self::LIMITS;
 
     /// Returns the level of an encoded command.
     #[must_use]

@@ -58,6 +58,7 @@ pub use restore::{RestoreChange, RestoreStep};
 pub use snapshot::Snapshot;
 pub use source::{Source, Table};
 pub use store::{Reader, Retired, Store};
+pub use tables::INITIAL_TOKEN_DESCRIPTION;
 pub use tables::Imported;
 pub use view::{HistoryError, View};
 pub use watch::{Watch, Watches};

@@ -33,3 +33,6 @@ pub const TXN_RESULT_BYTES: usize = 128;
 /// Distance between Consul's index and the first one after the switch of a migration. Consul's
 /// servers continue for a while, and a watcher that moves later must not see a lower index.
 pub const SWITCH_INDEX_MARGIN: u64 = 1_000_000;
+
+/// Number of recorded revocations above which only those of initial management tokens are added.
+pub(crate) const REVOCATIONS_MAX: usize = 4096;

@@ -126,6 +126,7 @@ fn frame(event: &str, index: Option<u64>, data: &impl Serialize) -> Bytes {
 }
 
 /// Source of the changes.
+#[derive(Clone)]
 struct Source {
     backend: Backend,
     datacenter: String,
@@ -177,6 +178,13 @@ impl Source {
         }
     }
 
+    /// Returns whether even the leader is below an index that this stream has seen, because the
+    /// servers have started again without their data.
+    async fn is_rebuilt(&self, prefix: &Key, seen: u64) -> bool {
+        let leader = Self { consistency: Consistency::Default, ..self.clone() };
+        leader.since(prefix, seen, 0).await.is_ok_and(|(_, changes)| changes.index < seen)
+    }
+
     async fn known_keys(&self, prefix: &Key) -> Result<BTreeSet<Key>, End> {
         match self.read(Query::KvKeys { prefix: prefix.clone(), separator: Vec::new() }, 0).await? {
             (_, Rows::Keys(keys)) => within_limit(keys.len()).map(|()| keys.into_iter().collect()),
@@ -212,12 +220,13 @@ async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) ->
     loop {
         let wait_for = meta.index;
         (meta, changes) = source.since(&prefix, index, wait_for).await?;
-        if changes.index < index {
+        let is_lower = changes.index < index;
+        if is_lower && !source.is_rebuilt(&prefix, index).await {
             // The response came from a server that is behind.
             meta.index = wait_for;
             continue;
         }
-        if !changes.is_complete {
+        if is_lower || !changes.is_complete {
             frames.event("reset", None, &json!({"Index": changes.index})).await?;
             known.clear();
             (meta, changes) = source.since(&prefix, 0, 0).await?;

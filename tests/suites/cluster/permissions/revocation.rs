@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::{Guarded, LIMIT};
+use super::{Guarded, LIMIT, MANAGEMENT};
 
 const READ_ALL: &str = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" } agent_prefix "" { policy = "read" }"#;
 
@@ -55,4 +55,25 @@ fn streams_end_with_their_token() {
             other => Err(format!("the stream continues: {other:?}")),
         });
     }
+}
+
+#[test]
+fn a_deleted_initial_management_token_stays_deleted() {
+    let mut agent = Guarded::start();
+    let other =
+        agent.manage("PUT", "acl/token", &json!({"Policies": [{"Name": "global-management"}]}));
+    let other = other["SecretID"].as_str().expect("a secret");
+    let path =
+        format!("acl/token/{}", agent.get("acl/token/self")["AccessorID"].as_str().expect("an ID"));
+    assert_eq!(agent.call("DELETE", &path, other, &Value::Null).status, 200);
+    agent.call("PUT", "catalog/deregister", other, &json!({"Node": "n1"}));
+    agent.0.terminate();
+    agent.0.restart();
+    // A new leader initializes the ACL system before it registers the members.
+    eventually("the node is registered", LIMIT, || {
+        let text =
+            agent.0.request("GET", &format!("/v1/health/node/n1?token={other}"), b"")?.text();
+        text.contains("serfHealth").then_some(()).ok_or(text)
+    });
+    assert_eq!(agent.call("GET", "acl/tokens", MANAGEMENT, &Value::Null).status, 403);
 }

@@ -620,7 +620,8 @@ fn builtin_policy(id: &str) -> Option<AclPolicy> {
 }
 
 /// Returns the commands that initialize the ACL system: built-in policies, the anonymous token, the
-/// configured management token, and the secret of the servers. Empty if everything exists.
+/// configured management token, and the secret of the servers. Empty if everything exists. A
+/// management token that was deleted is not created again.
 #[must_use]
 pub fn initialize(
     view: &View,
@@ -641,13 +642,11 @@ pub fn initialize(
         commands.push(AclCommand::PutPolicy(Box::new(policy)));
     }
     let link = AclLink { id: MANAGEMENT_POLICY_ID.to_owned(), name: String::new() };
-    if !initial_management.secret().is_empty()
-        && view.acl_token_by_secret(initial_management).is_none()
-    {
+    if !initial_management.secret().is_empty() && !view.is_acl_secret_used(initial_management) {
         let mut token = AclToken {
             accessor_id: (context.new_id)(),
             secret_id: initial_management.clone(),
-            description: "Initial Management Token".to_owned(),
+            description: state::INITIAL_TOKEN_DESCRIPTION.to_owned(),
             policies: vec![link],
             create_time: context.now,
             ..AclToken::default()

@@ -274,3 +274,18 @@ fn follow(reader: &state::Reader, shared: &server::Shared, query: &Query, form: 
         index = reading.index;
     }
 }
+
+#[test]
+fn a_deletion_that_lowers_the_index_ends_the_wait() {
+    let mut fixture = Fixture::new();
+    fixture.register(json!({"Node": "x", "Address": "1"})).expect("accepted");
+    let (reader, shared) = (fixture.reader.clone(), Arc::clone(&fixture.shared));
+    let (options, query) =
+        (waiting(fixture.index, Form::Json), Query::NodeServices { node: "x".into() });
+    let mut of_node = pin!(read(&reader, &shared, requester(), &options, query, 0, never));
+    let mut context = Context::from_waker(Waker::noop());
+    assert!(of_node.as_mut().poll(&mut context).is_pending());
+    let node = model::Deregistration { node: "x".into(), ..Default::default() };
+    fixture.write(&server::request::Write::Deregister(node)).expect("accepted");
+    assert!(of_node.as_mut().poll(&mut context).is_ready());
+}

@@ -64,6 +64,7 @@ pub(crate) fn apply_restore(
                 tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());
             // The limits of the key history are settings of this cluster.
             let limits = draft.tables.history.limits;
+            restored.keep_revocations(&draft.tables);
             draft.replace(restored);
             draft.limit_history(next, limits);
         }

@@ -76,6 +76,9 @@ impl Draft {
         let old = self.tables.acl.tokens.get(&key([&token.accessor_id]));
         token.create_index = old.map_or(index, |old| old.create_index);
         token.modify_index = index;
+        if let Some(old) = old.cloned() {
+            self.note_revocation(index, &old);
+        }
         self.insert_token(token);
         self.bump(Table::AclTokens, index);
     }
@@ -84,6 +87,7 @@ impl Draft {
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.tokens.remove(&key([accessor]), &mut self.changes) {
             acl.secrets.remove(old.secret_id.secret().as_bytes(), &mut self.changes);
+            self.note_revocation(index, &old);
             self.bump(Table::AclTokens, index);
         }
     }

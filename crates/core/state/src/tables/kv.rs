@@ -14,6 +14,7 @@ use model::{Key, KvChange, KvEntry, Timestamp};
 
 use super::{Draft, FORGOTTEN, Tables};
 use crate::key::Bytes;
+use crate::level::Level;
 use crate::source::Table;
 
 /// Returns a key that sorts entries by expiration time and then by key.
@@ -146,7 +147,7 @@ impl Draft {
             self.remember_deletion(index, &entry);
         }
         if self.tables.kv.remove_prefix(prefix, &mut self.changes) > 0 {
-            if !prefix.is_empty() {
+            if !prefix.is_empty() || self.tables.level >= Level::LIMITS {
                 self.insert_tombstone(index, prefix);
             }
             self.bump(Table::Kv, index);

@@ -18,6 +18,7 @@ mod mesh_ca;
 mod nodes;
 mod peerings;
 mod prepared_queries;
+mod revocations;
 mod services;
 mod sessions;
 mod virtual_ips;
@@ -42,6 +43,7 @@ pub use imported::Imported;
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
 pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
 pub(crate) use nodes::NodePlan;
+pub use revocations::INITIAL_TOKEN_DESCRIPTION;
 
 /// Version of all data that is visible to readers.
 #[derive(Clone, Default)]

@@ -124,6 +124,12 @@ impl View {
         self.tables.indexes.get(&key([BOOTSTRAP])).copied().unwrap_or(0)
     }
 
+    /// Returns whether a token has this secret, or a management token had it before.
+    #[must_use]
+    pub fn is_acl_secret_used(&self, secret: &Token) -> bool {
+        self.acl_token_by_secret(secret).is_some() || self.tables.was_revoked(secret)
+    }
+
     /// Returns the secret that the servers share; `None` until a leader has created it.
     #[must_use]
     pub fn server_secret(&self) -> Option<&Token> {

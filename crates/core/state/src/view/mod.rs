@@ -434,7 +434,8 @@ impl View {
                 .map(|(_, entry)| Arc::clone(entry))
                 .collect(),
             deleted: tombstones.into_iter().map(|(key, index)| (Key::new(key), *index)).collect(),
-            is_complete: since >= forgotten && above <= since,
+            // A restore leaves no tombstones, and its entries keep their old indexes.
+            is_complete: since >= forgotten.max(above).max(tables.restored.index),
             index: tables.index,
         }
     }

@@ -1,9 +1,11 @@
 //! Tests of restores through the log: atomicity, increasing indexes, woken readers, and servers
 //! that receive a Raft snapshot during a restore.
 
-use model::{Blob, Key, KvChange, KvVerb};
+use model::{AclLink, AclToken, Blob, Key, KvChange, KvVerb, Token};
 use proptest::prelude::*;
-use state::{Command, Outcome, RestoreChange, RestoreStep, Source, Store, Table};
+use state::{
+    AclCommand, Command, Level, Outcome, RestoreChange, RestoreStep, Source, Store, Table,
+};
 
 fn put(store: &mut Store, index: u64, key: &str) -> Outcome {
     let value = Blob::new(key.as_bytes().to_vec());
@@ -167,5 +169,37 @@ proptest! {
         let _ = state::Snapshot::read(&*bytes, no_entries);
         let header = [&b"\x81\xa9LastIndex\x05"[..], &bytes].concat();
         let _ = state::Snapshot::read(&*header, no_entries);
+    }
+}
+
+#[test]
+fn revocations_and_the_deletion_of_all_keys_are_recorded_from_their_level_on() {
+    for (level, is_recorded) in [(Level::MIGRATION, false), (Level::LIMITS, true)] {
+        let plain =
+            AclToken { accessor_id: "a".into(), secret_id: Token::new("s"), ..AclToken::default() };
+        let link = AclLink { id: model::MANAGEMENT_POLICY_ID.into(), name: String::new() };
+        let commands = [
+            Command::Checkpoint(level),
+            Command::Acl(AclCommand::PutToken(
+                AclToken { policies: vec![link], ..plain.clone() }.into(),
+            )),
+            Command::Acl(AclCommand::PutToken(plain.into())),
+            Command::Acl(AclCommand::DeleteTokens(vec!["a".into()])),
+            Command::KvChange(KvChange { verb: KvVerb::DeleteTree, ..KvChange::default() }),
+        ];
+        let mut store = Store::new();
+        put(&mut store, 1, "p/a");
+        for (index, command) in (2..).zip(commands) {
+            store.apply(index, &command.encode());
+        }
+        store.restore(&*written(&store)).expect("its own snapshot");
+        assert_eq!(store.reader().view().kv_since(&"p/".into(), 1).is_complete, !is_recorded);
+        for (index, it) in
+            (10..).zip([RestoreStep::Begin, chunk(0, &archive(3)), RestoreStep::Finish])
+        {
+            assert_eq!(step(&mut store, index, 1, it), Outcome::Bool(true));
+        }
+        store.publish();
+        assert_eq!(store.reader().view().is_acl_secret_used(&Token::new("s")), is_recorded);
     }
 }

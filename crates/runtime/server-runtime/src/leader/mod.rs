@@ -24,9 +24,9 @@ use server::leader::failure_limiter::{FailureLimiter, Plan};
 use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
 use server::leader::tombstones::TombstoneReaper;
 use server::request::{Consistency, Write};
-use state::Command;
+use state::{Command, Level};
 use telemetry::{Counter, Timer};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use self::context::{MESH_INTERVAL, RETRY_INTERVAL, propose};
 use self::unknown_nodes::UnknownNodes;
@@ -99,6 +99,9 @@ async fn lead(context: &LeaderContext) {
     while context.raft.ready_to_read(Consistency::Default).await.is_err() {
         sleep(READY_INTERVAL).await;
     }
+    // A new cluster must record revocations from its first token on. If a server does not respond,
+    // the regular survey raises the level later.
+    let _ = timeout(RETRY_INTERVAL, context.raft.supports(Level::LIMITS)).await;
     // Before all other writes, because it creates the secret that authorizes the servers' internal
     // writes.
     ensure_acl(context).await;

@@ -40,10 +40,15 @@ impl ReplicationState {
     /// Returns whether to start again: the stored progress changed, a snapshot was restored, or a
     /// full comparison is due.
     fn is_over(&self, context: &LeaderContext, copy: &(ReplicatedKind, String)) -> bool {
-        mark(context, copy) != self.mark
-            || context.raft.reader().load().restore_index() != self.restored
+        self.is_replaced(context, copy)
             || !matches!(copy.0, ReplicatedKind::Keys(_))
                 && self.started.elapsed() >= limits::COPY_COMPARE_INTERVAL
+    }
+
+    /// Returns whether the copy is no longer the one that the progress describes.
+    fn is_replaced(&self, context: &LeaderContext, copy: &(ReplicatedKind, String)) -> bool {
+        mark(context, copy) != self.mark
+            || context.raft.reader().load().restore_index() != self.restored
     }
 }
 
@@ -107,6 +112,10 @@ async fn advance(
     state: &mut ReplicationState,
 ) -> Result<(), RequestError> {
     let (seen, source_changes) = fetch(context, copy, state).await?;
+    // The request may have waited. Its changes would store new progress for keys that are gone.
+    if state.is_replaced(context, copy) {
+        return Ok(());
+    }
     context
         .local
         .check_source(&copy.1, source_changes.progress.data)
@@ -124,7 +133,11 @@ async fn advance(
             done?;
         }
     }
-    (state.progress, state.mark) = (source_changes.progress, mark(context, copy));
+    state.progress = source_changes.progress;
+    if is_changed && matches!(copy.0, ReplicatedKind::Keys(_)) {
+        // Reading it from the state would hide a deletion since the write.
+        state.mark = source_changes.progress;
+    }
     if source_changes.is_all {
         state.seen = seen;
         context.local.replicator().succeeded(copy, source_changes.progress.written);
