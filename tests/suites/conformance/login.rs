@@ -439,6 +439,8 @@ fn methods_and_rules_are_refused_in_the_same_words() {
 struct Provider {
     signer: Signer,
     url: String,
+    /// Claim `aud` of its tokens.
+    audience: Value,
     /// Code, challenge and nonce of each login.
     logins: Vec<(String, String, String)>,
 }
@@ -486,7 +488,7 @@ impl Provider {
                 match at.filter(|_| request.header("authorization") == password) {
                     Some(at) => {
                         let (_, _, nonce) = self.logins.remove(at);
-                        let claims = json!({"iss": url, "aud": "us", "sub": "1", "exp": now() + 60, "nonce": nonce,
+                        let claims = json!({"iss": url, "aud": self.audience, "sub": "1", "exp": now() + 60, "nonce": nonce,
                             "name": "ann", "groups": ["eng"]});
                         (
                             200,
@@ -523,6 +525,7 @@ fn provider() -> (HttpsServer, Arc<Mutex<Provider>>) {
         signer: Signer::new(),
         url: String::new(),
         logins: Vec::new(),
+        audience: json!("us"),
     }));
     let responses = Arc::clone(&provider);
     let server = HttpsServer::start(move |request| {
@@ -588,6 +591,18 @@ fn users_log_in_through_an_oidc_provider() {
     assert_eq!(back(&one, "c4", "mine").0, 500);
     // Bearer tokens are for another type of auth method.
     assert_eq!(login(&agent, "sso", "a.b.c").expect_err("not for machines").0, 500);
+    // `BoundAudiences` applies in addition to the client ID.
+    let method = json!({"Name": "sso", "Type": "oidc", "Config": {"BoundAudiences": ["prod"],
+        "OIDCDiscoveryURL": server.url(), "OIDCDiscoveryCACert": server.ca(), "OIDCClientID": "us",
+        "OIDCClientSecret": "p/w", "AllowedRedirectURIs": [redirect], "OIDCScopes": ["groups"],
+        "ClaimMappings": {"name": "name"}, "ListClaimMappings": {"groups": "groups"}}});
+    put(&agent, "acl/auth-method/sso", &method);
+    for (audience, status) in
+        [(json!("us"), 500), (json!("prod"), 500), (json!(["us", "prod"]), 200)]
+    {
+        provider.lock().expect("nobody panicked").audience = audience.clone();
+        assert_eq!(back(&log_in("c5"), "c5", "mine").0, status, "{audience}");
+    }
 }
 
 /// Runs a command. Returns whether it succeeded, and its complete output.

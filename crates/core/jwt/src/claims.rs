@@ -16,8 +16,10 @@ pub struct Expectations {
     /// Expected `iss`; empty accepts any issuer.
     pub issuer: String,
     /// Accepted audiences, one of which must be in `aud`. If the list is empty, tokens with an
-    /// audience are rejected.
+    /// audience are rejected, unless there is a client ID.
     pub audiences: Vec<String>,
+    /// ID of the OIDC client, which must also be in `aud`.
+    pub client_id: Option<String>,
     /// Lifetime of a token without `exp`.
     pub expiration_leeway: i64,
     /// Time before `exp` at which a token without `nbf` and `iat` becomes valid.
@@ -79,10 +81,10 @@ pub fn check_claims(all: &Value, expected: &Expectations, now: i64) -> Result<()
     if now.saturating_add(skew) < issued {
         return Err(claims("token issued in the future (iat)"));
     }
-    check_audience(all, &expected.audiences)
+    check_audience(all, expected)
 }
 
-fn check_audience(all: &Value, wanted: &[String]) -> Result<(), JwtError> {
+fn check_audience(all: &Value, expected: &Expectations) -> Result<(), JwtError> {
     let has: Vec<&str> = match &all["aud"] {
         Value::Null => Vec::new(),
         Value::String(one) => vec![one],
@@ -91,8 +93,12 @@ fn check_audience(all: &Value, wanted: &[String]) -> Result<(), JwtError> {
         }
         _ => return Err(claims("aud is neither a text nor a list of texts")),
     };
+    if expected.client_id.as_deref().is_some_and(|id| !has.contains(&id)) {
+        return Err(claims("aud claim does not contain the client ID"));
+    }
+    let wanted = &expected.audiences;
     if wanted.is_empty() {
-        return if has.is_empty() {
+        return if has.is_empty() || expected.client_id.is_some() {
             Ok(())
         } else {
             Err(claims("audience claim found in JWT but no audiences are bound"))

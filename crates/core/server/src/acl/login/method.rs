@@ -274,6 +274,7 @@ fn jwt_method(config: &JwtConfig) -> Result<JwtMethod, RequestError> {
         expected: Expectations {
             issuer: config.bound_issuer.clone(),
             audiences: config.bound_audiences.clone().unwrap_or_default(),
+            client_id: None,
             expiration_leeway: config.expiration_leeway,
             not_before_leeway: config.not_before_leeway,
             clock_skew: config.clock_skew_leeway,
@@ -298,7 +299,7 @@ fn oidc_method(config: &JwtConfig) -> Result<Method, RequestError> {
     }
     let mut tokens = jwt_method(config)?;
     // The audience of a token that a provider issues for a login is the client ID.
-    tokens.expected.audiences.push(config.client_id.clone());
+    tokens.expected.client_id = Some(config.client_id.clone());
     Ok(Method::Oidc(OidcMethod {
         tokens,
         client_id: config.client_id.clone(),
