@@ -189,7 +189,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("load", &["grpc", "xds"]),
-    ("proxy", &["budget", "client", "connect-ca", "model"]),
+    ("proxy", &["budget", "client", "connect-ca", "model", "stored-file"]),
     (
         "server",
         &[
@@ -228,7 +228,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("operator-access", &["operator-api"]),
     ("kubectl-plugin", &["config", "model", "operator-api"]),
     ("kubernetes-catalog", &["model", "operator-api"]),
-    ("telemetry", &["client", "config", "model"]),
+    ("telemetry", &["client", "config", "model", "stored-file"]),
     ("xtask", &["config"]),
     ("acl", &["hcl"]),
     ("client", &["model"]),

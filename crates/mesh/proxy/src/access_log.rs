@@ -1,14 +1,13 @@
 //! Access log: a line for each finished connection, in the format that the same settings give with
 //! Envoy.
 
-use std::fs::{File, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use model::{ACCESS_LOG_FIELDS, Json};
 use serde_json::{Map, Value};
+use stored_file::LogFile;
 
 /// `AccessLogs` in the settings of a proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -150,19 +149,14 @@ impl Entry {
 #[derive(Clone, Debug, Default)]
 pub struct AccessLog {
     settings: AccessLogSettings,
-    file: Option<Arc<Mutex<File>>>,
+    file: Option<Arc<Mutex<LogFile>>>,
 }
 
 impl AccessLog {
     /// Opens the log. A file that cannot be opened is reported in the log of the proxy.
     #[must_use]
     pub fn open(settings: &AccessLogSettings) -> Self {
-        let open = |path: &str| match OpenOptions::new()
-            .append(true)
-            .create(true)
-            .mode(0o640)
-            .open(path)
-        {
+        let open = |path: &str| match LogFile::open(path.as_ref(), 0o640) {
             Ok(file) => Some(Arc::new(Mutex::new(file))),
             Err(error) => {
                 tracing::error!(target: "agent::proxy", path, %error, "cannot write the access log");
@@ -182,7 +176,7 @@ impl AccessLog {
             Target::Stdout => std::io::stdout().write_all(line().as_bytes()),
             Target::Stderr => std::io::stderr().write_all(line().as_bytes()),
             Target::File(_) => self.file.as_ref().map_or(Ok(()), |file| {
-                file.lock().unwrap_or_else(PoisonError::into_inner).write_all(line().as_bytes())
+                file.lock().unwrap_or_else(PoisonError::into_inner).append(line().as_bytes())
             }),
         };
     }

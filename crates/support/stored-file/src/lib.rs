@@ -4,12 +4,18 @@
 //! The files keep Consul's formats, which have no room for a checksum. Each therefore has a copy
 //! with a checksum, in the folder `copies` beside it. The copy is removed before the file changes
 //! and written afterwards, so that it can be missing after a crash, but never outdated.
+//!
+//! [`LogFile`] is for files that only grow.
+
+mod log_file;
 
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+
+pub use log_file::LogFile;
 
 /// Name of the folder with the copies.
 pub const COPIES: &str = "copies";

@@ -2,11 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use config::AuditSink;
+use stored_file::LogFile;
 
 use super::verify::{Link, read_link, sealed};
 use crate::log::file::{rotated_files, rotated_path};
@@ -20,14 +20,10 @@ pub struct Sink {
     bytes_max: u64,
     age_max: Duration,
     files_max: usize,
-    file: File,
-    bytes: u64,
+    file: LogFile,
+    is_rotation_failing: bool,
     since: SystemTime,
     last: Link,
-}
-
-fn open(path: &PathBuf) -> io::Result<File> {
-    File::options().create(true).read(true).append(true).mode(0o600).open(path)
 }
 
 impl Sink {
@@ -38,23 +34,18 @@ impl Sink {
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
             fs::create_dir_all(dir)?;
         }
-        let mut file = open(&path)?;
-        let mut last = end_of(&mut file)?;
-        if last.is_none() {
-            let mut old = rotated_files(&path)?;
-            old.sort();
-            if let Some((_, path)) = old.pop() {
-                last = end_of(&mut File::options().read(true).append(true).open(path)?)?;
-            }
-        }
-        let bytes = file.metadata()?.len();
+        let file = LogFile::open(&path, 0o600)?;
+        let last = match end_of(&mut File::options().read(true).append(true).open(&path)?)? {
+            Some(last) => Some(last),
+            None => end_of_rotated(&path)?,
+        };
         Ok(Self {
             path,
             bytes_max: settings.rotate_bytes,
             age_max: settings.rotate_duration,
             files_max: settings.rotate_max_files,
             file,
-            bytes,
+            is_rotation_failing: false,
             since: SystemTime::now(),
             last: last.unwrap_or_default(),
         })
@@ -63,31 +54,37 @@ impl Sink {
     /// Appends an event. On failure, a partially written line is removed.
     pub fn append(&mut self, event: &str) -> io::Result<()> {
         let (line, link) = sealed(event, &self.last);
-        let more = line.len() as u64;
-        if self.is_due(more) {
-            self.rotate()?;
+        let bytes = self.file.current()?.metadata()?.len();
+        if self.is_due(bytes, line.len() as u64) {
+            // A file that is too large is better than a lost event.
+            let rotated = self.rotate();
+            if let (Err(error), false) = (&rotated, self.is_rotation_failing) {
+                tracing::error!(target: "agent::audit", %error, "failed to rotate the audit log; check the permissions of its directory");
+            }
+            self.is_rotation_failing = rotated.is_err();
         }
-        if let Err(error) = self.file.write_all(line.as_bytes()) {
-            self.file.set_len(self.bytes)?;
+        let mut file = self.file.current()?;
+        let bytes = file.metadata()?.len();
+        if let Err(error) = file.write_all(line.as_bytes()) {
+            file.set_len(bytes)?;
             return Err(error);
         }
-        self.bytes += more;
         self.last = link;
         Ok(())
     }
 
-    fn is_due(&self, more: u64) -> bool {
+    fn is_due(&self, bytes: u64, more: u64) -> bool {
         let age = SystemTime::now().duration_since(self.since).unwrap_or_default();
-        let too_big = self.bytes_max > 0 && self.bytes + more > self.bytes_max;
-        self.bytes > 0 && (too_big || (!self.age_max.is_zero() && age >= self.age_max))
+        let too_big = self.bytes_max > 0 && bytes + more > self.bytes_max;
+        bytes > 0 && (too_big || (!self.age_max.is_zero() && age >= self.age_max))
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        self.file.sync_data()?;
+        let full = self.file.current()?;
         let stamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         fs::rename(&self.path, rotated_path(&self.path, &stamp.to_string()))?;
-        self.file = open(&self.path)?;
-        (self.bytes, self.since) = (0, SystemTime::now());
+        self.since = SystemTime::now();
+        full.sync_data()?;
         if self.files_max > 0 {
             let mut old = rotated_files(&self.path)?;
             old.sort();
@@ -96,6 +93,28 @@ impl Sink {
         }
         Ok(())
     }
+}
+
+/// Returns the end of the hash chain in the newest rotated file. Those of other programs have a
+/// suffix such as `.1` or `-20260101`, and are skipped if they are compressed.
+fn end_of_rotated(path: &Path) -> io::Result<Option<Link>> {
+    let mut ends = Vec::new();
+    if let Some((_, own)) = rotated_files(path)?.into_iter().max() {
+        let mut file = File::options().read(true).append(true).open(own)?;
+        ends.push((file.metadata()?.modified()?, end_of(&mut file)?));
+    }
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    for entry in fs::read_dir(path.with_file_name("."))? {
+        let entry = entry?;
+        if let Some([b'.' | b'-', b'0'..=b'9', ..]) = entry.file_name().as_encoded_bytes().strip_prefix(name)
+            // Opened for reading only, so that it is never truncated.
+            && let Ok(end) = File::open(entry.path()).and_then(|mut file| end_of(&mut file))
+        {
+            ends.push((entry.metadata()?.modified()?, end));
+        }
+    }
+    let ends = ends.into_iter().filter_map(|(modified, end)| Some((modified, end?)));
+    Ok(ends.max_by_key(|(modified, end)| (*modified, end.sequence)).map(|(_, end)| end))
 }
 
 /// Returns the position in the hash chain after the last line, or `None` if the file is empty.
@@ -129,8 +148,6 @@ fn end_of(file: &mut File) -> io::Result<Option<Link>> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::super::verify::verify;
     use super::*;
 
@@ -188,7 +205,7 @@ mod tests {
         sink.append(r#"{"a":1}"#).expect("written");
         let good = std::mem::replace(
             &mut sink.file,
-            File::options().write(true).open("/dev/full").expect("a full disk"),
+            LogFile::open(Path::new("/dev/full"), 0).expect("a full disk"),
         );
         assert!(sink.append(r#"{"a":2}"#).is_err());
         sink.file = good;
@@ -196,5 +213,22 @@ mod tests {
         let text = fs::read_to_string(&path).expect("the log");
         assert!(text.contains(r#""a":3"#) && !text.contains(r#""a":2"#));
         assert_eq!(verify(&[path]).expect("whole")[0].last.sequence, 2);
+    }
+
+    #[test]
+    fn the_hash_chain_continues_when_another_program_rotates() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let [moved, copied, path, compressed] =
+            [".2", ".1", "", ".3.gz"].map(|suffix| dir.path().join(format!("audit.json{suffix}")));
+        let mut sink = Sink::open(&settings(path.clone())).expect("open");
+        sink.append(r#"{"a":1}"#).expect("written");
+        fs::rename(&path, &moved).expect("moved");
+        sink.append(r#"{"a":2}"#).expect("written");
+        fs::copy(&path, &copied).and_then(|_| fs::write(&path, "")).expect("truncated");
+        fs::write(&compressed, b"\x1f\x8b").expect("written");
+        let mut sink = Sink::open(&settings(path.clone())).expect("open");
+        sink.append(r#"{"a":3}"#).expect("written");
+        assert_eq!(verify(&[moved, copied, path]).expect("whole")[2].last.sequence, 3);
+        assert_eq!(fs::read(compressed).expect("kept").len(), 2);
     }
 }

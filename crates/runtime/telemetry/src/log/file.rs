@@ -3,12 +3,13 @@
 //! As in Consul, the name of each file contains its creation time: `consul-NANOSECONDS.log`. Log
 //! shippers match `consul-*.log`.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use stored_file::LogFile;
 
 /// Settings of the log file and its rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub struct RotatingFile {
     /// File name before the time is added.
     base: PathBuf,
     path: PathBuf,
-    file: File,
+    file: LogFile,
     bytes: u64,
     since: SystemTime,
 }
@@ -55,17 +56,15 @@ impl RotatingFile {
     /// Appends a line.
     ///
     /// # Errors
-    /// If writing fails; the line may be incomplete.
+    /// If writing fails, so that the line may be incomplete, or if the rotation fails.
     pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
         self.write_at(line, SystemTime::now())
     }
 
     fn write_at(&mut self, line: &[u8], now: SystemTime) -> io::Result<()> {
-        if self.is_due(line.len() as u64, now) {
-            self.rotate(now)?;
-        }
+        let rotated = if self.is_due(line.len() as u64, now) { self.rotate(now) } else { Ok(()) };
         self.bytes += line.len() as u64;
-        self.file.write_all(line)
+        self.file.append(line).and(rotated)
     }
 
     fn is_due(&self, more: u64, now: SystemTime) -> bool {
@@ -96,10 +95,10 @@ impl RotatingFile {
 }
 
 /// Creates the file for the given time.
-fn create(base: &Path, now: SystemTime) -> io::Result<(PathBuf, File)> {
+fn create(base: &Path, now: SystemTime) -> io::Result<(PathBuf, LogFile)> {
     let stamp = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
     let path = rotated_path(base, &stamp.to_string());
-    let file = File::options().create(true).append(true).mode(0o640).open(&path)?;
+    let file = LogFile::open(&path, 0o640)?;
     Ok((path, file))
 }
 
