@@ -69,3 +69,27 @@ fn it_keeps_the_newest_and_one_works_at_a_time() {
     let inspected = server.output_of(&["snapshot", "inspect", &saved.to_string_lossy()]);
     assert!(inspected.contains("Session"), "{inspected}");
 }
+
+#[test]
+fn one_that_cannot_write_gives_up_the_lock_and_fails_its_check() {
+    let program = Program::ours();
+    let server = Agent::server(&program, &["-node=n1"]);
+    server.wait_until_registered("n1");
+    let dir = tempfile::tempdir().expect("a folder");
+    let (link, own, other) = (dir.path().join("link"), dir.path().join("own"), dir.path());
+    std::fs::create_dir(&own).expect("a folder");
+    std::os::unix::fs::symlink(&own, &link).expect("a link");
+    let until_saved =
+        |dir| eventually("a snapshot", TIMEOUT, || snapshots(dir).pop().ok_or_else(String::new));
+    let _failing = start(&program, &server, &link);
+    until_saved(&own);
+    let _standby = start(&program, &server, other);
+    std::fs::rename(&own, dir.path().join("gone")).expect("the link leads nowhere");
+    until_saved(other);
+    eventually("a check for each", TIMEOUT, || {
+        let checks = server.get_json("/v1/health/checks/consul-snapshot").to_string();
+        let is_shown =
+            ["critical", "snapshot failed", "passing"].iter().all(|it| checks.contains(it));
+        is_shown.then_some(()).ok_or(checks)
+    });
+}

@@ -1,7 +1,7 @@
 //! `consul snapshot agent`: snapshots at an interval, kept in a directory or in a bucket.
 //!
-//! Any number may run; a lock lets one work at a time, and another takes over when that one stops
-//! or its session ends.
+//! Any number may run; a lock lets one work at a time, and another takes over when that one stops,
+//! fails to save, or its session ends.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::health::{Health, LastSave};
 use super::settings::{FLAGS, Plan, plan};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -19,6 +20,8 @@ use crate::flags::Parsed;
 const LOCK_RETRY: Duration = Duration::from_secs(5);
 /// Timeout for releasing the lock when the agent is stopped.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which a snapshot counts as failed, unless the interval is longer.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -46,8 +49,9 @@ fn run(parsed: &Parsed) -> Outcome {
         };
         let (mut terminate, mut interrupt) =
             (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+        let last = watch::Sender::new(LastSave::None);
+        let worker = Worker { plan: &plan, client: &client, options: &options, last };
         if plan.interval.is_zero() {
-            let worker = Worker { plan: &plan, client: &client, options: &options };
             return worker.save().await.map(Report::line).map_err(Failure::new);
         }
         let (tell, stop) = watch::channel(false);
@@ -58,8 +62,13 @@ fn run(parsed: &Parsed) -> Outcome {
             }
             tell.send_replace(true);
         };
-        let worker = Worker { plan: &plan, client: &client, options: &options };
-        tokio::join!(signals, worker.work(stop));
+        let health = Health::new(&client, &plan.store);
+        tokio::select! {
+            _ = async { tokio::join!(signals, worker.work(stop)) } => {}
+            () = health.report(&worker.last, log_line) => {}
+        }
+        // If this fails, the check expires.
+        let _ = timeout(RELEASE_TIMEOUT, health.deregister()).await;
         Ok(Report::line("Stopped"))
     })
 }
@@ -68,6 +77,7 @@ struct Worker<'a> {
     plan: &'a Plan,
     client: &'a Client,
     options: &'a QueryOptions,
+    last: watch::Sender<LastSave>,
 }
 
 impl Worker<'_> {
@@ -82,9 +92,10 @@ impl Worker<'_> {
                 monitor_pause: Duration::from_secs(1),
                 datacenter: self.options.datacenter.clone(),
             };
+            let mut pause = LOCK_RETRY;
             match self.client.contend(options).await {
                 Ok(contender) => {
-                    self.work_in_turn(&contender, &mut stop).await;
+                    pause = self.work_in_turn(&contender, &mut stop).await;
                     // Standby agents then do not have to wait for the session to expire.
                     match timeout(RELEASE_TIMEOUT, contender.release()).await {
                         Ok(Ok(())) => log_line("Released the lock"),
@@ -95,40 +106,47 @@ impl Worker<'_> {
                 Err(error) => log_line(&format!("Cannot begin a session: {error}")),
             }
             tokio::select! {
-                () = sleep(LOCK_RETRY) => {}
+                () = sleep(pause) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }
     }
 
-    async fn work_in_turn(&self, contender: &Contender, stop: &mut Stop) {
+    /// Waits for the lock and works. Returns the time to wait before the next attempt.
+    async fn work_in_turn(&self, contender: &Contender, stop: &mut Stop) -> Duration {
         log_line("Waiting to obtain leadership...");
         let acquired = tokio::select! {
             acquired = contender.acquire() => acquired,
-            _ = stop.wait_for(|stop| *stop) => return,
+            _ = stop.wait_for(|stop| *stop) => return LOCK_RETRY,
         };
         if let Err(error) = acquired {
             log_line(&format!("Cannot get the lock: {error}"));
-            return;
+            return LOCK_RETRY;
         }
         log_line("Obtained leadership");
         tokio::select! {
-            () = self.save_at_intervals() => {}
+            // Earlier attempts would load the servers, and could replace all retained snapshots.
+            () = self.save_until_failure() => return self.plan.interval.max(LOCK_RETRY),
             () = contender.lost() => log_line("Lost leadership, stopped taking snapshots"),
             _ = stop.wait_for(|stop| *stop) => {}
         }
+        LOCK_RETRY
     }
 
-    async fn save_at_intervals(&self) {
+    async fn save_until_failure(&self) {
         let mut ticks = interval(self.plan.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+        let error = loop {
             ticks.tick().await;
-            match self.save().await {
-                Ok(text) => log_line(&text),
-                Err(error) => log_line(&format!("Snapshot failed: {error}")),
+            match timeout(self.plan.interval.max(SAVE_TIMEOUT), self.save()).await {
+                Ok(Ok(text)) => log_line(&text),
+                Ok(Err(error)) => break error,
+                Err(_) => break "timed out".to_owned(),
             }
-        }
+            self.last.send_replace(LastSave::Succeeded);
+        };
+        log_line(&format!("Snapshot failed: {error}"));
+        self.last.send_replace(LastSave::Failed);
     }
 
     /// Saves a snapshot and, if configured, its receipt. Returns the log message.

@@ -2,6 +2,7 @@
 
 pub mod agent;
 mod credentials;
+mod health;
 pub mod inspect;
 mod progress;
 pub mod restore;
