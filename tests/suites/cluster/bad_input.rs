@@ -506,3 +506,17 @@ fn a_full_disk_loses_nothing_acknowledged() {
     assert_keys(&agent, acknowledged.load(Ordering::SeqCst), &body);
     assert_eq!(agent.put("/v1/kv/after", "1"), "true");
 }
+
+#[test]
+fn completion_keeps_a_profile_that_is_not_utf8() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (file, own) = (home.path().join(".bashrc"), b"# caf\xe9\r\nalias l=ls\n");
+    std::fs::write(&file, own).expect("written");
+    let after = |flag| {
+        let mut command = std::process::Command::new(Program::ours().path());
+        assert!(command.arg(flag).env("HOME", home.path()).status().expect("it runs").success());
+        std::fs::read(&file).expect("a file")
+    };
+    assert!(after("-autocomplete-install").starts_with(own));
+    assert_eq!(after("-autocomplete-uninstall"), own);
+}

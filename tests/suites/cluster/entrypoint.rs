@@ -1,5 +1,7 @@
 //! Tests of the container image's entrypoint without a container.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -36,6 +38,12 @@ fn dir() -> tempfile::TempDir {
 
 #[test]
 fn an_agent_gets_dirs_and_configuration_from_the_environment() {
+    for program in [&[][..], &["consul"], &["/bin/consul"]] {
+        check_agent(program);
+    }
+}
+
+fn check_agent(program: &[&str]) {
     let (dir, address) = (dir(), LoopbackAddress::free());
     std::fs::write(
         dir.path().join("config/a.hcl"),
@@ -44,6 +52,7 @@ fn an_agent_gets_dirs_and_configuration_from_the_environment() {
     .expect("written");
     let local = json!({"datacenter": "local", "services": [{"name": "web", "port": 80}]});
     let agent = entrypoint(dir.path())
+        .args(program)
         .args(["agent", "-dev", &format!("-client={address}"), &format!("-bind={address}")])
         .env("CONSUL_LOCAL_CONFIG", local.to_string())
         .env("CONSUL_BIND_INTERFACE", "lo")
@@ -91,4 +100,15 @@ fn other_commands_run_as_they_are() {
     );
     let (code, text) = run(&["agent", "-help"]);
     assert!(code == Some(0) && text.contains("Usage: consul agent"), "{text}");
+}
+
+#[test]
+fn a_configuration_that_is_not_utf8_is_refused() {
+    let (dir, config) = (dir(), OsStr::from_bytes(b"{\"node_name\": \"\xe9\"}"));
+    let output = entrypoint(dir.path())
+        .args(["agent", "-bind=x"])
+        .env("CONSUL_LOCAL_CONFIG", config)
+        .output();
+    let text = String::from_utf8_lossy(&output.expect("it starts").stderr).into_owned();
+    assert!(text.contains("CONSUL_LOCAL_CONFIG is not valid UTF-8"), "{text}");
 }

@@ -1,6 +1,8 @@
 //! Shell completion. The shell runs this program with the command line in `COMP_LINE` and offers
 //! its output. `-autocomplete-install` configures bash, zsh and fish, in the same files as Consul.
 
+use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
@@ -116,41 +118,62 @@ fn failure(errors: &[String]) -> Failure {
     Failure::new(format!("Error executing CLI: {count} occurred:\n{list}\n"))
 }
 
+/// Returns the bytes of a startup file, which can have any encoding. Only a missing file is empty.
+fn read(file: &Path) -> io::Result<Vec<u8>> {
+    match fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        content => content,
+    }
+}
+
 fn add(profile: &ShellProfile) -> Result<(), String> {
     let file = profile.file.display();
-    let old = std::fs::read_to_string(&profile.file).unwrap_or_default();
+    let old = read(&profile.file).map_err(|error| format!("cannot read {file}: {error}"))?;
     if is_there(&old, profile) {
         return Err(format!("already installed in {file}"));
     }
     if let Some(dir) = profile.file.parent() {
-        std::fs::create_dir_all(dir)
+        fs::create_dir_all(dir)
             .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
     }
-    let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
-    let new =
-        if profile.is_whole { profile.text.clone() } else { format!("{old}{gap}{}", profile.text) };
-    std::fs::write(&profile.file, new).map_err(|error| format!("cannot write {file}: {error}"))
+    let gap = if old.is_empty() || old.ends_with(b"\n") { "" } else { "\n" };
+    let written = if profile.is_whole {
+        fs::write(&profile.file, &profile.text)
+    } else {
+        let opened = File::options().append(true).open(&profile.file);
+        opened.and_then(|mut opened| write!(opened, "{gap}{}", profile.text))
+    };
+    written.map_err(|error| format!("cannot write {file}: {error}"))
 }
 
 fn remove(profile: &ShellProfile) -> Result<(), String> {
     let file = profile.file.display();
-    let old = std::fs::read_to_string(&profile.file).unwrap_or_default();
+    let old = read(&profile.file).map_err(|error| format!("cannot read {file}: {error}"))?;
     if !is_there(&old, profile) {
         return Err(format!("does not installed in {file}"));
     }
     if profile.is_whole {
-        return std::fs::remove_file(&profile.file)
+        return fs::remove_file(&profile.file)
             .map_err(|error| format!("cannot remove {file}: {error}"));
     }
-    let ours: Vec<&str> = profile.text.lines().collect();
-    let retained: String =
-        old.lines().filter(|line| !ours.contains(line)).flat_map(|line| [line, "\n"]).collect();
-    std::fs::write(&profile.file, retained).map_err(|error| format!("cannot write {file}: {error}"))
+    let is_ours =
+        |line: &[u8]| profile.text.lines().any(|own| own.as_bytes() == line.trim_ascii_end());
+    let retained: Vec<u8> = lines(&old).filter(|line| !is_ours(line)).flatten().copied().collect();
+    // In place, which keeps links and the owner. Truncating first would lose it on a full disk.
+    let written = File::options().write(true).open(&profile.file).and_then(|mut opened| {
+        opened.write_all(&retained)?;
+        opened.set_len(retained.len() as u64)
+    });
+    written.map_err(|error| format!("cannot write {file}: {error}"))
 }
 
-fn is_there(text: &str, profile: &ShellProfile) -> bool {
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split_inclusive(|byte| *byte == b'\n')
+}
+
+fn is_there(text: &[u8], profile: &ShellProfile) -> bool {
     let last = profile.text.lines().last().unwrap_or_default();
-    text.lines().any(|line| line == last)
+    lines(text).any(|line| line.trim_ascii_end() == last.as_bytes())
 }
 
 #[cfg(test)]
@@ -199,11 +222,11 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let set_up = |install| set_up(home.path(), "/bin/consul", install);
         assert!(set_up(true).unwrap_err().message.contains("Did not find any shells to install"));
-        let read = |name: &str| std::fs::read_to_string(home.path().join(name)).unwrap_or_default();
+        let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap_or_default();
         for file in [".bashrc", ".zshrc"] {
-            std::fs::write(home.path().join(file), "alias l=ls").unwrap();
+            fs::write(home.path().join(file), "alias l=ls").unwrap();
         }
-        std::fs::create_dir_all(home.path().join(".config/fish")).unwrap();
+        fs::create_dir_all(home.path().join(".config/fish")).unwrap();
         set_up(true).unwrap();
         assert_eq!(read(".bashrc"), "alias l=ls\ncomplete -o default -C /bin/consul consul\n");
         assert!(read(".config/fish/completions/consul.fish").contains("/bin/consul"));

@@ -21,18 +21,12 @@ const USER: u32 = 65532;
 /// Runs the arguments that follow the image name in `docker run`.
 pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
     let (first, rest) = match words {
-        [first, rest @ ..] if first == "consul" || first == "/bin/consul" => {
-            return super::run(rest, start);
-        }
+        [first, rest @ ..] if is_this_program(first) => return run_command(rest, start),
         [first, rest @ ..] => (first.as_str(), rest),
         [] => return super::run(words, start),
     };
-    if first == "agent" && !rest.iter().any(|word| command::is_help(word)) {
-        return run_agent(rest, start)
-            .unwrap_or_else(|message| command::end(Err(Failure::new(message))));
-    }
     if first.starts_with('-') || COMMANDS.iter().any(|command| command.name == first) {
-        return super::run(words, start);
+        return run_command(words, start);
     }
     // An image that is built on this one may have other programs.
     let error = Command::new(first).args(rest).exec();
@@ -43,19 +37,42 @@ pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
     ))))
 }
 
+fn is_this_program(word: &str) -> bool {
+    let is_same = |own| Path::new(word).canonicalize().is_ok_and(|named| named == own);
+    matches!(word, "consul" | "/bin/consul") || std::env::current_exe().is_ok_and(is_same)
+}
+
+/// Runs a command of this program.
+fn run_command(words: &[String], start: StartAgent) -> ExitCode {
+    match words {
+        [first, rest @ ..]
+            if first == "agent" && !rest.iter().any(|word| command::is_help(word)) =>
+        {
+            run_agent(rest, start)
+                .unwrap_or_else(|message| command::end(Err(Failure::new(message))))
+        }
+        // No other spelling may start an agent as root and without its configuration.
+        _ => super::run(words, |_, _| {
+            command::end(Err(Failure::new(
+                "cannot start the agent with these arguments: use `agent [options]`",
+            )))
+        }),
+    }
+}
+
 fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode, String> {
     let environment = Environment::read(|name| std::env::var(name).ok());
     let stays_root = environment.user.as_ref().is_some_and(|user| user.parse() == Ok(0_u32));
-    if is_root() && !stays_root && std::env::var_os("CONSUL_DISABLE_PERM_MGMT").is_none() {
+    if !stays_root && std::env::var_os("CONSUL_DISABLE_PERM_MGMT").is_none() && may_be_root() {
         return Err(environment.run_as_user(words));
     }
     let words = environment.arguments(words, &sources::host().interfaces)?;
     Ok(start(&words, environment.local_config()))
 }
 
-/// Reports whether the effective user, who owns `/proc/self`, is root.
-fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|dir| dir.uid() == 0)
+/// Reports whether the effective user, who owns `/proc/self`, is root or unknown.
+fn may_be_root() -> bool {
+    !std::fs::metadata("/proc/self").is_ok_and(|dir| dir.uid() != 0)
 }
 
 /// Variables of the official image. An empty variable counts as unset.

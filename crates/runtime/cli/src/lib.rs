@@ -22,6 +22,7 @@ pub mod command;
 pub mod complete;
 mod connect;
 mod debug;
+mod descendants;
 mod entrypoint;
 mod event;
 mod exec;
@@ -215,6 +216,14 @@ pub fn run(words: &[String], start: StartAgent) -> ExitCode {
         .is_some_and(|program| Path::new(&program).ends_with(node_proxy::plugin::NAME))
     {
         return node_proxy::plugin::program::run();
+    }
+    // Such a variable would count as unset, and with it a token, a CA or the whole configuration.
+    let mut unreadable = std::env::vars_os().filter(|(_, value)| value.to_str().is_none());
+    if let Some((name, _)) =
+        unreadable.find(|(name, _)| name.as_encoded_bytes().starts_with(b"CONSUL_"))
+    {
+        let text = format!("{} is not valid UTF-8; correct or unset it", name.display());
+        return command::end(Err(command::Failure::new(text)));
     }
     // A shell requests completions.
     if let Some(line) = std::env::var("COMP_LINE").ok().filter(|line| !line.is_empty()) {

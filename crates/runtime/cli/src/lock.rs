@@ -1,7 +1,7 @@
 //! `consul lock`: runs a program while a lock or a place in a semaphore is held.
 //!
-//! The child receives SIGTERM when the lock is lost or this command stops, and is killed if it does
-//! not exit in time.
+//! The child and the processes that it has started receive SIGTERM when the lock is lost or this
+//! command stops, and are killed if they do not exit in time.
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -13,14 +13,21 @@ use nix::unistd::Pid;
 use tokio::process::{Child, Command as Program};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
+use crate::descendants::Descendants;
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Time for the program to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// Interval for checking whether the processes have exited after a signal.
+const EXIT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Minimum time between two searches for orphans that have exited.
+const REAP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Delay before the lock is checked again after an error.
 const MONITOR_PAUSE: Duration = Duration::from_secs(1);
@@ -182,6 +189,7 @@ impl Job {
     /// Runs the child while the lock is held.
     async fn hold(&self, contender: &Contender, signals: &mut Signals) -> Outcome {
         self.print_verbose("Starting handler");
+        let descendants = Descendants::adopt();
         let mut child = match self.program().spawn() {
             Ok(child) => child,
             Err(error) => {
@@ -190,21 +198,23 @@ impl Job {
                 return Ok(self.child_failed(text));
             }
         };
-        let pid = child.id();
+        let pid = pid_of(&child);
         let ended = tokio::select! {
-            status = child.wait() => WaitOutcome::Child(status),
+            status = wait(&mut child, &descendants) => WaitOutcome::Child(status),
             () = contender.lost() => WaitOutcome::Lost,
             () = signals.forward_until_stop(pid) => WaitOutcome::Stop,
         };
         let status = match ended {
-            WaitOutcome::Child(status) => status,
+            WaitOutcome::Child(Ok(status)) if status.code().is_some() => Ok(status),
+            // A shell that a signal has killed leaves its command running.
+            WaitOutcome::Child(_) => end(&mut child, &descendants).await,
             WaitOutcome::Lost => {
                 self.print_verbose("Lock lost, killing child");
-                end(&mut child).await
+                end(&mut child, &descendants).await
             }
             WaitOutcome::Stop => {
                 self.print_verbose("Shutdown triggered, killing child");
-                end(&mut child).await
+                end(&mut child, &descendants).await
             }
         };
         self.print_verbose("Child terminated, releasing lock");
@@ -266,24 +276,45 @@ async fn expired(timeout: Option<Duration>) {
     }
 }
 
-/// Ends the child in good order, or after a while in any order.
-async fn end(child: &mut Child) -> std::io::Result<ExitStatus> {
-    send(child.id(), Signal::SIGTERM);
-    tokio::select! {
-        status = child.wait() => status,
-        () = sleep(GRACE) => {
-            child.kill().await?;
-            child.wait().await
+/// Ends the child and all processes that it has started: with SIGTERM, and later with SIGKILL.
+async fn end(child: &mut Child, descendants: &Descendants) -> std::io::Result<ExitStatus> {
+    let started = Instant::now();
+    let mut signal = Some(Signal::SIGTERM);
+    loop {
+        let status = child.try_wait()?;
+        let left = descendants.reap_and_list(pid_of(child));
+        if let Some(status) = status.filter(|_| left.is_empty()) {
+            return Ok(status);
+        }
+        for pid in &left {
+            // It may have exited in the meantime.
+            let _ = kill(*pid, signal);
+        }
+        if signal == Some(Signal::SIGKILL) && started.elapsed() >= GRACE * 2 {
+            let left: Vec<String> = left.iter().map(Pid::to_string).collect();
+            let text = format!("cannot kill the processes {}; stop them by hand", left.join(", "));
+            return Err(std::io::Error::other(text));
+        }
+        sleep(EXIT_INTERVAL).await;
+        signal = (started.elapsed() >= GRACE).then_some(Signal::SIGKILL);
+    }
+}
+
+/// Waits for the child, and removes the orphans that exit before it.
+async fn wait(child: &mut Child, descendants: &Descendants) -> std::io::Result<ExitStatus> {
+    let mut exits = signal(SignalKind::child())?;
+    loop {
+        descendants.reap_and_list(pid_of(child));
+        tokio::select! {
+            status = child.wait() => return status,
+            _ = async { tokio::join!(exits.recv(), sleep(REAP_PAUSE)) } => {}
         }
     }
 }
 
-/// Sends a signal to the child, unless it has ended and was waited for.
-fn send(pid: Option<u32>, signal: Signal) {
-    if let Some(pid) = pid.and_then(|pid| i32::try_from(pid).ok()) {
-        // It may have ended in this very moment, which is fine.
-        let _ = kill(Pid::from_raw(pid), signal);
-    }
+/// Returns the process ID of the child, unless it has ended and was waited for.
+fn pid_of(child: &Child) -> Option<Pid> {
+    child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw)
 }
 
 fn describe(status: ExitStatus) -> String {
@@ -329,9 +360,12 @@ impl Signals {
     }
 
     /// Passes signals on to the child until one means the end.
-    async fn forward_until_stop(&mut self, pid: Option<u32>) {
+    async fn forward_until_stop(&mut self, pid: Option<Pid>) {
         while let Some(came) = self.0.recv().await {
-            send(pid, came);
+            if let Some(pid) = pid {
+                // It may have exited in the meantime.
+                let _ = kill(pid, came);
+            }
             if matches!(came, Signal::SIGINT | Signal::SIGTERM) {
                 return;
             }

@@ -112,8 +112,12 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
 
 /// Adds this node to a new session that has none. Consul would use the node of its server.
 fn with_node(body: &Bytes, node: &str) -> Bytes {
-    let mut fields: serde_json::Map<String, Json> =
-        serde_json::from_slice(body).unwrap_or_default();
+    let mut fields: serde_json::Map<String, Json> = match serde_json::from_slice::<Option<_>>(body)
+    {
+        // An empty object in its place would create a session without the TTL and the checks.
+        Err(_) if !body.trim_ascii().is_empty() => return body.clone(),
+        fields => fields.ok().flatten().unwrap_or_default(),
+    };
     fields.retain(|name, value| {
         !name.eq_ignore_ascii_case("node") || value.as_str().is_some_and(|it| !it.is_empty())
     });

@@ -295,7 +295,11 @@ pub async fn apply_setting(
 ) -> Result<(), RecoverError> {
     let marker = data_dir.join("raft").join(APPLIED_FILE);
     let own_text = own.to_string();
-    let is_applied = std::fs::read_to_string(&marker).is_ok_and(|name| name == recovery.id);
+    let is_applied = match std::fs::read(&marker) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
+        // A second recovery would replace the members of a running cluster.
+        name => name? == recovery.id.as_bytes(),
+    };
     if is_applied || !recovery.peers.iter().any(|(id, _)| *id == own_text) {
         return Ok(());
     }

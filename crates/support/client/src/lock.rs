@@ -5,6 +5,7 @@
 //! locked by its session, which shows that it is alive.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::{Key, KvEntry, SessionBehavior, SessionId, format_duration};
@@ -97,6 +98,8 @@ pub struct Contender {
     client: Client,
     options: LockOptions,
     session: SessionId,
+    /// Start of the last request that created or renewed the session.
+    renewed: Mutex<Instant>,
 }
 
 impl Client {
@@ -111,8 +114,9 @@ impl Client {
             behavior: if is_semaphore { SessionBehavior::Delete } else { SessionBehavior::Release },
             ..SessionRequest::default()
         };
+        let renewed = Mutex::new(Instant::now());
         let session = self.session_create(&request, &options.datacenter).await?;
-        Ok(Contender { client: self.clone(), options, session })
+        Ok(Contender { client: self.clone(), options, session, renewed })
     }
 }
 
@@ -169,9 +173,10 @@ impl Contender {
 
     /// Renews the session. Returns when it is lost.
     async fn renew(&self) {
-        let mut renewed = Instant::now();
-        let mut pause = SESSION_TTL / 2;
+        let last_renewal = || self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pause = (SESSION_TTL / 2).saturating_sub(last_renewal().elapsed());
         loop {
+            let renewed = *last_renewal();
             let renewal = async {
                 sleep(pause).await;
                 (
@@ -186,7 +191,7 @@ impl Contender {
                 return;
             };
             match response {
-                Ok(Some(_)) => (renewed, pause) = (asked, SESSION_TTL / 2),
+                Ok(Some(_)) => (*last_renewal(), pause) = (asked, SESSION_TTL / 2),
                 Ok(None) => return,
                 Err(_) => pause = RENEW_RETRY,
             }

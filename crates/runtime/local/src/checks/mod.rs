@@ -9,7 +9,7 @@ mod http;
 mod os_service;
 mod outcome;
 pub mod output;
-mod script;
+pub(crate) mod script;
 mod tcp;
 pub mod thresholds;
 pub mod ttl;

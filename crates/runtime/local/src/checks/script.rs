@@ -22,9 +22,19 @@ use super::output::Tail;
 use crate::limits::SCRIPT_LINGER;
 
 /// Process group that is killed on drop.
-struct Group(Option<Pid>);
+pub(crate) struct Group(Option<Pid>);
 
 impl Group {
+    /// Returns the group that a child leads.
+    pub(crate) fn of(child: &Child) -> Self {
+        Self(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
+    }
+
+    /// Leaves the remaining processes running.
+    pub(crate) fn release(mut self) {
+        self.0 = None;
+    }
+
     fn kill(&mut self) {
         if let Some(group) = self.0.take() {
             // An error means that all processes have ended already.
@@ -80,7 +90,7 @@ pub async fn execute(
     let name = args.first().map_or("", String::as_str);
     let failed = |error: io::Error| format!("fork/exec {name}: {}", os_error_text(&error));
     let (mut child, mut printed) = start(args).map_err(failed)?;
-    let mut group = Group(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
+    let mut group = Group::of(&child);
     let mut output = Tail::new(limit);
     let finished =
         tokio::time::timeout(timeout, collect_output(&mut child, &mut printed, &mut output)).await;

@@ -168,11 +168,13 @@ impl Handler {
         match self {
             Self::Program(args) => {
                 let mut command = command(args, change.index);
-                command.stdout(Stdio::piped()).stderr(Stdio::piped());
+                command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
                 let child = feed(command, body(change)?).map_err(|error| error.to_string())?;
+                let group = checks::script::Group::of(&child);
                 let output = tokio::time::timeout(PROGRAM_TIME_MAX, child.wait_with_output()).await;
                 let output = output.map_err(|_| "it took too long and was killed".to_owned())?;
                 let output = output.map_err(|error| error.to_string())?;
+                group.release();
                 let mut captured = checks::Tail::new(OUTPUT_MAX);
                 captured.push(&output.stdout);
                 captured.push(&output.stderr);
