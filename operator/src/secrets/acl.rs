@@ -23,13 +23,30 @@ const READ_POLICY: (&str, &str) = (
     "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n",
 );
 
+/// Reason why the agents have no valid token.
+#[derive(Debug, thiserror::Error)]
+pub enum AclError {
+    /// Someone has deleted the token, so its secret must not become valid again.
+    #[error(
+        "the token of the agents was deleted: store a new UUID in the cluster's Secret <name>-agent-acl-token"
+    )]
+    Revoked,
+    /// A request failed.
+    #[error(transparent)]
+    Request(#[from] Error),
+}
+
 /// Ensures the token of the agents, and the policies of the anonymous token according to the spec.
 ///
 /// # Errors
 /// Returns the servers' error, for example that there is no leader.
-pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Result<(), Error> {
+pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Result<(), AclError> {
     policy(client, READ_POLICY).await?;
-    token(client, AGENT_TOKEN, agent, "Agents of this cluster", AGENT_POLICY).await?;
+    anonymous_token(client, anonymous).await?;
+    token(client, AGENT_TOKEN, agent, "Agents of this cluster", AGENT_POLICY).await
+}
+
+async fn anonymous_token(client: &Client, anonymous: Anonymous) -> Result<(), Error> {
     let Some(mut token) = read(client, &["token", ANONYMOUS_TOKEN]).await? else { return Ok(()) };
     let policies: Vec<Json> = token["Policies"].as_array().cloned().unwrap_or_default();
     let (ours, mut others): (Vec<Json>, Vec<Json>) =
@@ -45,15 +62,18 @@ pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Res
     Ok(())
 }
 
-/// Ensures a token with a policy.
+/// Ensures a token with a policy. The description of the policy records the secret that was issued,
+/// which distinguishes a deleted token from one that a restored snapshot has never had.
 async fn token(
     client: &Client,
     accessor: &str,
     secret: &Token,
     description: &str,
     rules: (&str, &str),
-) -> Result<(), Error> {
-    policy(client, rules).await?;
+) -> Result<(), AclError> {
+    let policy = policy(client, rules).await?;
+    let issued = issued_note(secret);
+    let is_issued = policy["Description"] == issued;
     let token = json!({
         "AccessorID": accessor,
         "SecretID": secret.secret(),
@@ -61,14 +81,29 @@ async fn token(
         "Policies": [{"Name": rules.0}],
     });
     match read(client, &["token", accessor]).await? {
-        None => client.acl_put(&["token"], &token, "").await.map(drop),
-        Some(old) if old["SecretID"] != token["SecretID"] => {
-            // The Secret was recreated, so the token is replaced.
-            client.acl_delete(&["token", accessor], "").await?;
-            client.acl_put(&["token"], &token, "").await.map(drop)
+        Some(old) if old["SecretID"] == token["SecretID"] => {}
+        None if is_issued => return Err(AclError::Revoked),
+        old => {
+            if old.is_some() {
+                // The Secret was recreated, so the token is replaced.
+                client.acl_delete(&["token", accessor], "").await?;
+            }
+            client.acl_put(&["token"], &token, "").await?;
         }
-        Some(_) => Ok(()),
     }
+    if !is_issued {
+        let id = policy["ID"].as_str().unwrap_or_default();
+        let noted = json!({"ID": id, "Name": rules.0, "Rules": rules.1, "Description": issued});
+        client.acl_put(&["policy", id], &noted, "").await?;
+    }
+    Ok(())
+}
+
+fn issued_note(secret: &Token) -> String {
+    format!(
+        "Issued to the secret with the digest {:.16}",
+        model::hex(model::digest::sha256(secret.secret()))
+    )
 }
 
 /// Returns an error if the tokens of the primary datacenter are not replicated to this one yet.
@@ -94,19 +129,17 @@ pub async fn is_known(client: &Client) -> Option<bool> {
     }
 }
 
-async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<(), Error> {
+/// Ensures a policy and returns it.
+async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<Json, Error> {
     match read(client, &["policy", "name", name]).await? {
-        Some(old) if old["Rules"] == rules => Ok(()),
+        Some(old) if old["Rules"] == rules => Ok(old),
         Some(old) => {
             let id = old["ID"].as_str().unwrap_or_default();
-            client
-                .acl_put(&["policy", id], &json!({"ID": id, "Name": name, "Rules": rules}), "")
-                .await
-                .map(drop)
+            let new =
+                json!({"ID": id, "Name": name, "Rules": rules, "Description": old["Description"]});
+            client.acl_put(&["policy", id], &new, "").await
         }
-        None => {
-            client.acl_put(&["policy"], &json!({"Name": name, "Rules": rules}), "").await.map(drop)
-        }
+        None => client.acl_put(&["policy"], &json!({"Name": name, "Rules": rules}), "").await,
     }
 }
 
@@ -119,5 +152,45 @@ pub async fn read(client: &Client, below: &[&str]) -> Result<Option<Json>, Error
         Ok(response) => Ok(Some(response).filter(|response| !response.is_null())),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Returns a client of servers that have no tokens, and have issued the secret `old`.
+    async fn servers() -> Client {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(&listener.local_addr().unwrap().to_string()).unwrap();
+        let policy = json!({"ID": "p", "Description": issued_note(&Token::new("old"))}).to_string();
+        tokio::spawn(async move {
+            loop {
+                let (mut stream, mut line) =
+                    (BufReader::new(listener.accept().await.unwrap().0), String::new());
+                stream.read_line(&mut line).await.unwrap();
+                let body = if line.contains("/policy") { &policy } else { "null" };
+                let head = format!(
+                    "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+                    body.len()
+                );
+                stream.write_all((head + body).as_bytes()).await.unwrap();
+                tokio::spawn(
+                    async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await },
+                );
+            }
+        });
+        client
+    }
+
+    #[tokio::test]
+    async fn a_deleted_token_is_only_created_with_a_new_secret() {
+        let client = servers().await;
+        let again = ensure(&client, &Token::new("old"), Anonymous::None).await;
+        assert!(matches!(again, Err(AclError::Revoked)), "{again:?}");
+        ensure(&client, &Token::new("new"), Anonymous::None).await.unwrap();
     }
 }
