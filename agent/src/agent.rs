@@ -124,7 +124,7 @@ async fn request_auto_config(
     read_again: &ReadAgain,
 ) -> anyhow::Result<(Loaded, Option<AutoConfigResult>, Vec<Source>)> {
     let config = &loaded.config;
-    let (token, tls) = (start::tokens(config).agent(), start::load_tls(config)?);
+    let (token, tls) = (start::tokens(config)?.agent(), start::load_tls(config)?);
     let issued = Box::pin(auto_config::request_auto_config(config, &tls, token)).await?;
     let settings =
         issued.as_ref().map(|issued| &issued.settings).filter(|settings| settings.is_object());
@@ -190,6 +190,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
         StopMode::Leave => {
             tracing::info!(target: "agent::agent", "Gracefully shutting down agent...");
             if let Some(server) = &parts.server {
+                server.hand_over().await;
                 server.leave_raft().await;
             }
             if let Some(wan) = &parts.wan {
@@ -197,7 +198,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
             }
             parts.lan.leave(LEAVE_TIMEOUT).await;
             if parts.server.is_some() && parts.lan.member_count() > 1 {
-                // Requests that still arrive are forwarded in the meantime.
+                // HTTP and DNS requests that still arrive are forwarded in the meantime.
                 tokio::time::sleep(config.performance.leave_drain_time).await;
             }
         }

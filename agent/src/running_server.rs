@@ -102,7 +102,10 @@ impl RunningServer {
         );
         let local =
             Server::new(&config.datacenter, raft.clone(), connections.clone(), directory.clone())
-                .with_sessions(SessionClocks::new(config.session_ttl_min))
+                .with_sessions(
+                    SessionClocks::new(config.session_ttl_min)
+                        .with_early_expiry(config.session_early_expiry),
+                )
                 .with_acls(guard_of(config), reset)
                 .with_hold(hold)
                 .with_rates(rates.clone())
@@ -208,11 +211,13 @@ impl RunningServer {
         }
     }
 
-    /// Transfers leadership if this server is the leader.
+    /// Transfers leadership if this server is the leader, and sends other agents to other servers
+    /// once their writes have finished. These need Raft, which still runs.
     pub(crate) async fn hand_over(&self) {
         if self.raft.is_leader() {
             self.raft.handover().await;
         }
+        self.listener.drain().await;
     }
 
     /// Stops the RPC listener and then Raft.

@@ -141,7 +141,7 @@ pub(crate) async fn start(
 
     metrics::start(&config, &tasks, &tls);
     metrics::trace(&config, &tasks)?;
-    let tokens = Arc::new(tokens(&config));
+    let tokens = Arc::new(tokens(&config)?);
     let connections = connection_pool(&config, &tls);
     let directory = Directory::new(
         connections.clone(),
@@ -291,9 +291,9 @@ fn follow_authority(
 }
 
 /// Returns the tokens of this agent, including persisted ones.
-pub(crate) fn tokens(config: &Config) -> Tokens {
+pub(crate) fn tokens(config: &Config) -> Result<Tokens> {
     let token_dir = config.data_dir.as_deref().filter(|_| config.acl.token_persistence);
-    Tokens::open(config.acl.tokens.clone(), token_dir)
+    Tokens::open(config.acl.tokens.clone(), token_dir).context("cannot read acl-tokens.json in the data directory; repair it, or remove it and its copy to use the configured tokens")
 }
 
 /// Loads the certificates for HTTPS and RPC.

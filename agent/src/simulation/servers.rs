@@ -115,7 +115,7 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
         Err(error) => return give_up(server, &format!("cannot start: {error}")),
     };
     let local = Server::new("dc1", raft.clone(), pool, directory)
-        .with_sessions(SessionClocks::new(TTL_MIN));
+        .with_sessions(SessionClocks::new(TTL_MIN).with_early_expiry(true));
     let local = Arc::new(local);
     world::with(|world| world.listen(server, id_of(server), address, RpcHandler(local.clone())));
     let observer = local.clone();

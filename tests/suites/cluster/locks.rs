@@ -277,3 +277,46 @@ fn a_node_that_fails_loses_its_locks() {
     });
     assert_eq!(server.get_json("/v1/session/list"), serde_json::json!([]));
 }
+
+#[test]
+fn no_process_of_the_child_outlives_the_lock() {
+    let program = Program::ours();
+    let agent = Agent::server(&program, &["-node=n1"]);
+    agent.wait_until_registered("n1");
+    let dir = tempfile::tempdir().expect("a folder");
+    for (how, trap) in [("lost", "trap \"\" TERM;"), ("hangup", "")] {
+        // The first one is an orphan in another session.
+        let work = format!("echo $$ >> {how}; exec sleep 100");
+        let child = format!("(setsid sh -c '{trap} {work}' &); sh -c '{work}'; true");
+        let mut running =
+            lock(&program, &agent, &[how, &child]).current_dir(&dir).spawn().expect("it runs");
+        let pids: Vec<i32> = eventually("both processes", TIMEOUT, || {
+            let text = std::fs::read_to_string(dir.path().join(how)).unwrap_or_default();
+            let pids: Vec<i32> = text.lines().flat_map(str::parse).collect();
+            if pids.len() == 2 { Ok(pids) } else { Err(text) }
+        });
+        if how == "lost" {
+            agent.request("DELETE", "/v1/kv/lost/.lock", b"").expect("an answer");
+        } else {
+            kill(Pid::from_raw(running.id().cast_signed()), Signal::SIGHUP).expect("it runs");
+        }
+        running.wait().expect("it ends");
+        let left = pids.iter().filter(|pid| kill(Pid::from_raw(**pid), Signal::SIGKILL).is_ok());
+        assert_eq!(left.count(), 0, "{how}");
+    }
+}
+
+#[test]
+fn a_session_lasts_twice_its_ttl_as_in_consul() {
+    for program in Program::oracle().into_iter().chain([Program::ours()]) {
+        let agent = Agent::server(&program, &["-node=n1", "-hcl=session_ttl_min = \"1s\""]);
+        agent.wait_until_registered("n1");
+        let started = Instant::now();
+        agent.put("/v1/session/create", r#"{"TTL": "2s"}"#);
+        let lasted = eventually("the end of the session", TIMEOUT, || {
+            let sessions = agent.get_json("/v1/session/list");
+            sessions[0].is_null().then(|| started.elapsed()).ok_or_else(|| sessions.to_string())
+        });
+        assert!(lasted >= Duration::from_secs(4), "{}: {lasted:?}", program.path().display());
+    }
+}

@@ -193,6 +193,8 @@ pub struct Config {
     pub default_query_time: Duration,
     /// Maximum duration of blocking queries.
     pub max_query_time: Duration,
+    /// End sessions one second after their TTL, instead of after twice the TTL.
+    pub session_early_expiry: bool,
     /// Shortest TTL of a session.
     pub session_ttl_min: Duration,
     /// The service mesh.

@@ -199,6 +199,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         disable_coordinates: reader.flag("disable_coordinates"),
         default_query_time: reader.duration("default_query_time"),
         max_query_time: reader.duration("max_query_time"),
+        session_early_expiry: reader.flag("session_early_expiry"),
         session_ttl_min: reader.duration("session_ttl_min"),
         connect,
         http: Http {

@@ -43,7 +43,7 @@ pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 /// Maximum TTL of a session.
 pub const SESSION_TTL_MAX: Duration = Duration::from_secs(86_400);
 
-/// Time after its TTL at which a session expires, for renewals in transit.
+/// Minimum time after its TTL at which a session expires, for renewals in transit.
 pub const SESSION_GRACE: Duration = Duration::from_secs(1);
 
 /// Period within which lock-delays are combined. All of them start with the last one.

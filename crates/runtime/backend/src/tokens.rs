@@ -99,21 +99,14 @@ pub struct Tokens {
 impl Tokens {
     /// Loads the configured tokens and the tokens that were persisted in `dir`. Persisted tokens
     /// take precedence.
-    #[must_use]
-    pub fn open(configured: AclTokens, dir: Option<&Path>) -> Self {
+    ///
+    /// # Errors
+    /// Returns an error if the file can be neither read nor repaired. The configured tokens are no
+    /// substitute, because they may have been replaced to revoke them.
+    pub fn open(configured: AclTokens, dir: Option<&Path>) -> std::io::Result<Self> {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
-        let set = match file.as_deref().map(read::<StoredTokens>) {
-            Some(Ok(stored)) => stored.unwrap_or_default(),
-            Some(Err(error)) => {
-                tracing::warn!(
-                    target: "agent::acl", %error,
-                    "failed to read acl-tokens.json; using the configured tokens"
-                );
-                StoredTokens::default()
-            }
-            None => StoredTokens::default(),
-        };
-        Self { inner: RwLock::new(Inner { configured, set }), file: Mutex::new(file) }
+        let set = file.as_deref().map_or(Ok(None), read)?.unwrap_or_default();
+        Ok(Self { inner: RwLock::new(Inner { configured, set }), file: Mutex::new(file) })
     }
 
     fn get(&self, kind: Kind) -> Token {
@@ -227,11 +220,11 @@ mod tests {
     fn tokens_set_over_http_are_persisted_and_take_precedence() {
         let dir = tempfile::tempdir().expect("a folder");
         let configured = AclTokens { default: Token::new("d"), ..AclTokens::default() };
-        let tokens = Tokens::open(configured.clone(), Some(dir.path()));
+        let tokens = Tokens::open(configured.clone(), Some(dir.path())).expect("readable");
         assert_eq!((tokens.default_token(), tokens.agent()), (Token::new("d"), Token::new("d")));
         tokens.set(Kind::Agent, Token::new("a")).expect("kept");
         tokens.set(Kind::Recovery, Token::new("r")).expect("kept");
-        let again = Tokens::open(configured, Some(dir.path()));
+        let again = Tokens::open(configured, Some(dir.path())).expect("readable");
         assert_eq!((again.default_token(), again.agent()), (Token::new("d"), Token::new("a")));
         assert_eq!(again.dns(), Token::new("d"));
         again.set(Kind::Dns, Token::new("n")).expect("kept");
@@ -244,5 +237,12 @@ mod tests {
         });
         assert_eq!((again.default_token(), again.agent()), (Token::new("y"), Token::new("a")));
         assert!(!Tokens::default().is_recovery(&Token::default()));
+    }
+
+    #[test]
+    fn a_damaged_file_does_not_bring_the_configured_tokens_back() {
+        let dir = tempfile::tempdir().expect("a folder");
+        std::fs::write(dir.path().join("acl-tokens.json"), "{").expect("written");
+        assert!(Tokens::open(AclTokens::default(), Some(dir.path())).is_err());
     }
 }

@@ -13,16 +13,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use budget::limits::REQUEST_BYTES_MAX;
 use budget::{Charge, MemoryBudget};
 use bytes::{Buf as _, Bytes, BytesMut};
+use server::request::{ErrorKind, RequestError};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{ReadError, read_frame, write_frames};
+use super::connection::{ALL_CALLS, ReadError, read_frame, write_frames};
 use super::frame::{ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind};
 use super::wire::{Reader, Wire};
-use super::{decoded_size, limits};
+use super::{decoded_size, limits, message};
 
 /// Future response to a call.
 pub type ResponseFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
@@ -209,13 +210,19 @@ impl AsRef<[u8]> for ChargedResponse {
 }
 
 /// Returns the frame for a response. The memory of a large one is charged too; the caller repeats
-/// the call if that fails.
-fn reply(method: u8, call: u64, payload: Bytes, charge: Option<Charge>) -> Frame {
+/// a read if that fails.
+fn reply(request: &Frame, mut payload: Bytes, charge: Option<Charge>) -> Frame {
+    let (method, call) = (request.method, request.call);
     let Some(mut charge) = charge else {
         return Frame { kind: Kind::Reply, method, call, payload };
     };
     if payload.len() > limits::FREE_RESPONSE_BYTES && !charge.add(payload.len()) {
-        return refusal(method, call);
+        if !message::is_write(method, &request.payload) {
+            return refusal(method, call);
+        }
+        let text =
+            "the write was handled, but the server has no memory for its response: use a token";
+        payload = message::encode(&Err::<(), _>(RequestError::new(ErrorKind::Unknown, text)));
     }
     Frame {
         kind: Kind::Reply,
@@ -225,10 +232,22 @@ fn reply(method: u8, call: u64, payload: Bytes, charge: Option<Charge>) -> Frame
     }
 }
 
+/// Call with the task that handles it.
+struct RunningCall {
+    request: Frame,
+    task: AbortHandle,
+}
+
+impl RunningCall {
+    fn abort(&self) {
+        self.task.abort();
+    }
+}
+
 /// Calls in flight on one connection. Dropping it cancels them, because nobody can receive their
 /// responses. Blocking queries would otherwise run until they time out.
 struct Running {
-    tasks: Arc<Mutex<HashMap<u64, AbortHandle>>>,
+    tasks: Arc<Mutex<HashMap<u64, RunningCall>>>,
     permits: Arc<Semaphore>,
     replies: mpsc::Sender<Frame>,
 }
@@ -236,7 +255,7 @@ struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
-        tasks.values().for_each(AbortHandle::abort);
+        tasks.values().for_each(RunningCall::abort);
     }
 }
 
@@ -249,7 +268,22 @@ impl Running {
 
     fn cancel(&self, call: u64) {
         let task = self.tasks.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
-        task.inspect(AbortHandle::abort);
+        task.inspect(RunningCall::abort);
+    }
+
+    /// Cancels the reads, waits for the responses to the writes, and refuses all other calls. No
+    /// call may begin afterwards.
+    async fn drain(&self) {
+        for call in self.tasks.lock().unwrap_or_else(PoisonError::into_inner).values() {
+            if !message::is_write(call.request.method, &call.request.payload) {
+                call.abort();
+            }
+        }
+        // A task holds its permit until its response is in the queue.
+        let _all = self.permits.acquire_many(limits::CALLS_PER_CONNECTION_MAX as u32).await;
+        self.send(refusal(0, ALL_CALLS)).await;
+        // The client closes the connection. Closing it here could reset it and discard responses.
+        tokio::time::sleep(limits::CLOSE_TIMEOUT).await;
     }
 
     async fn begin<H: Handler>(
@@ -259,30 +293,31 @@ impl Running {
         frame: Frame,
         charge: Option<Charge>,
     ) {
-        let Frame { method, call, payload, .. } = frame;
+        let (method, call) = (frame.method, frame.call);
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             return self.send(refusal(method, call)).await;
         };
-        let mut response = handler.handle(kind, method, payload);
+        let mut response = handler.handle(kind, method, frame.payload.clone());
         if kind.is_of_raft()
             && let std::task::Poll::Ready(payload) = futures::poll!(&mut response)
         {
-            return self.send(reply(method, call, payload, charge)).await;
+            return self.send(reply(&frame, payload, charge)).await;
         }
+        let request = frame.clone();
         let (replies, on_list) = (self.replies.clone(), self.tasks.clone());
         // The lock is held until the task is in the list. Otherwise a short task could try to
         // remove itself before it is added.
         let mut list = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         let task = tokio::spawn(async move {
             let _permit = permit;
-            let frame = reply(method, call, response.await, charge);
+            let frame = reply(&frame, response.await, charge);
             on_list.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
             let _ = replies.send(frame).await;
         });
         // A call that reuses a number would hide the earlier one from the cancellation.
-        let replaced = list.insert(call, task.abort_handle());
+        let replaced = list.insert(call, RunningCall { request, task: task.abort_handle() });
         drop(list);
-        replaced.inspect(AbortHandle::abort);
+        replaced.inspect(RunningCall::abort);
     }
 }
 
@@ -293,28 +328,58 @@ pub async fn serve_calls<H: Handler>(
     handler: &H,
     closed: &CancellationToken,
 ) {
+    serve_until_drained(wire, client, handler, closed, &CancellationToken::new()).await;
+}
+
+/// Like [`serve_calls`]. Once `draining` is cancelled, it ends the connection without leaving the
+/// outcome of a write unknown.
+pub(crate) async fn serve_until_drained<H: Handler>(
+    wire: Wire,
+    client: &Client,
+    handler: &H,
+    closed: &CancellationToken,
+    draining: &CancellationToken,
+) {
     let Wire { reader, writer } = wire;
     let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
-    let (closed, peer) = (closed.child_token(), client.peer);
+    let (closed, draining) = (closed.child_token(), draining.child_token());
     let _close = closed.clone().drop_guard();
     tokio::spawn(write_frames(writer, queue, closed.clone()));
     let permits = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
     let running = Running { tasks: Arc::default(), permits, replies };
     let mut incoming = Incoming { reader, buffer: BytesMut::new(), client, handler };
+    let drained = async {
+        draining.cancelled().await;
+        running.drain().await;
+    };
+    tokio::select! {
+        biased;
+        () = closed.cancelled() => {}
+        () = drained => {}
+        () = receive_calls(&mut incoming, &running, &draining) => {}
+    }
+}
+
+/// Begins the calls that arrive, until the connection ends.
+async fn receive_calls<H: Handler>(
+    incoming: &mut Incoming<'_, H>,
+    running: &Running,
+    draining: &CancellationToken,
+) {
+    let (client, handler, peer) = (incoming.client, incoming.handler, incoming.client.peer);
     loop {
         // One read can bring thousands of frames.
         tokio::task::consume_budget().await;
-        let received = tokio::select! {
-            received = incoming.next() => received,
-            () = closed.cancelled() => return,
-        };
-        match received {
+        match incoming.next().await {
             Ok(Some(Received::Rejected(response))) => running.send(response).await,
             Ok(Some(Received::Admitted(frame, charge))) => match frame.kind {
                 Kind::Call if !client.may_serve && handler.is_for_servers(frame.method) => {
                     let method = frame.method;
                     tracing::warn!(%peer, method, "closed a server RPC connection: the method needs a server certificate");
                     return;
+                }
+                Kind::Call if draining.is_cancelled() => {
+                    running.send(refusal(frame.method, frame.call)).await;
                 }
                 Kind::Call => running.begin(handler, client.kind, frame, charge).await,
                 Kind::Cancel => running.cancel(frame.call),
@@ -328,6 +393,32 @@ pub async fn serve_calls<H: Handler>(
                 tracing::info!(%peer, %error, "closed a server RPC connection");
                 return;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use server::request::{Action, Query, ReadOptions, Request, Write};
+
+    use super::*;
+
+    #[test]
+    fn a_write_is_not_refused_after_it_was_handled() {
+        let read =
+            Action::Read(ReadOptions::default(), Query::KvSince { prefix: "".into(), since: 0 });
+        for (action, kind) in
+            [(read, Kind::Refused), (Action::Write(Write::Txn(Vec::new())), Kind::Reply)]
+        {
+            let request =
+                Request { datacenter: String::new(), token: model::Token::default(), action };
+            let (method, payload) = (message::Method::Request as u8, message::encode(&request));
+            let call = Frame { kind: Kind::Call, method, call: 1, payload };
+            let large = vec![0; limits::FREE_RESPONSE_BYTES + 1].into();
+            let memory = MemoryBudget::new(1, 1);
+            let mut other = memory.open(None);
+            assert!(other.add(1));
+            assert_eq!(reply(&call, large, Some(memory.open(None))).kind, kind);
         }
     }
 }

@@ -30,7 +30,7 @@ pub enum CallError {
     /// executed.
     #[error("{0}")]
     NotSent(String),
-    /// The server rejected the call because too many are in flight.
+    /// The server rejected the call because too many are in flight, or because it is stopping.
     #[error("too many requests in flight to this server")]
     Refused,
     /// The connection broke, or the response timed out. The call may or may not have been executed.
@@ -45,6 +45,10 @@ impl CallError {
         !matches!(self, Self::Lost(_))
     }
 }
+
+/// Number that no call has. A server that stops refuses it after the response to its last write: no
+/// call without a response has changed anything, and none will.
+pub(super) const ALL_CALLS: u64 = 0;
 
 type PendingCalls = HashMap<u64, oneshot::Sender<Result<Bytes, CallError>>>;
 
@@ -63,11 +67,15 @@ impl Shared {
     }
 
     fn close(&self, reason: &str) {
+        self.close_with(&CallError::Lost(reason.to_owned()));
+    }
+
+    fn close_with(&self, error: &CallError) {
         self.closed.cancel();
         if let Some(waiting) = self.with_waiting(Option::take) {
             for (_, sender) in waiting {
                 // The caller may have stopped waiting.
-                let _ = sender.send(Err(CallError::Lost(reason.to_owned())));
+                let _ = sender.send(Err(error.clone()));
             }
         }
     }
@@ -177,7 +185,7 @@ impl Connection {
         let (frames, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
         let shared = Arc::new(Shared {
             waiting: Mutex::new(Some(HashMap::new())),
-            next_call: AtomicU64::new(1),
+            next_call: AtomicU64::new(ALL_CALLS + 1),
             closed: CancellationToken::new(),
         });
         tokio::spawn(write_frames(writer, queue, shared.closed.clone()));
@@ -351,6 +359,9 @@ async fn read_replies(mut reader: Reader, shared: Arc<Shared>) {
         };
         let response = match frame.kind {
             Kind::Reply => Ok(frame.payload),
+            Kind::Refused if frame.call == ALL_CALLS => {
+                return shared.close_with(&CallError::NotSent("the server is stopping".to_owned()));
+            }
             Kind::Refused => Err(CallError::Refused),
             Kind::Call | Kind::Cancel => break "the server sent an unexpected frame".to_owned(),
         };

@@ -155,3 +155,6 @@ pub const COPY_WRITES_MAX: usize = 64;
 
 /// Timeout for resolving a token in the primary datacenter.
 pub const VISITOR_WAIT: Duration = Duration::from_secs(2);
+
+/// Time for the writes of other agents to finish when a server stops.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -19,9 +19,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use uuid::Uuid;
 
-use super::calls::{self, Client, Handler, serve_calls};
+use super::calls::{self, Client, Handler, serve_calls, serve_until_drained};
 use super::connection::tune;
 use super::frame::{
     ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE,
@@ -39,6 +41,14 @@ static RAFT: Counter = Counter::new("rpc.raft_handoff");
 pub struct Listener {
     address: SocketAddr,
     closed: CancellationToken,
+    drain: Drain,
+}
+
+/// Connections with requests, and the signal to end them.
+#[derive(Clone, Default)]
+struct Drain {
+    started: CancellationToken,
+    connections: TaskTracker,
 }
 
 impl Drop for Listener {
@@ -71,6 +81,7 @@ struct Shared<H> {
     admission: Admission,
     refusals: Arc<Semaphore>,
     closed: CancellationToken,
+    drain: Drain,
     clients: Capacity,
     servers: Capacity,
     server_handshakes: Arc<Newcomers>,
@@ -112,6 +123,8 @@ struct Accepted {
     wire: Wire,
     client: Client,
     permit: Permit,
+    /// Delays the end of a drain if the connection carries requests.
+    tracked: Option<TaskTrackerToken>,
 }
 
 impl Listener {
@@ -145,12 +158,13 @@ impl Listener {
         handler: impl Handler,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let closed = CancellationToken::new();
+        let (closed, drain) = (CancellationToken::new(), Drain::default());
         let shared = Arc::new(Shared {
             handler,
             server,
             refusals: Arc::new(Semaphore::new(limits::REFUSALS_MAX)),
             closed: closed.clone(),
+            drain: drain.clone(),
             clients: Capacity::new(admission.per_address_max, limits::CONNECTIONS_MAX),
             servers: Capacity::new(
                 limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX,
@@ -161,7 +175,17 @@ impl Listener {
             admission,
         });
         tokio::spawn(accept(listener, shared));
-        Ok(Self { address, closed })
+        Ok(Self { address, closed, drain })
+    }
+
+    /// Refuses further requests, and waits up to [`limits::DRAIN_TIMEOUT`] for the writes in
+    /// progress. The connections of Raft stay open.
+    pub async fn drain(&self) {
+        self.drain.started.cancel();
+        self.drain.connections.close();
+        if timeout(limits::DRAIN_TIMEOUT, self.drain.connections.wait()).await.is_err() {
+            tracing::warn!("timed out waiting for the writes of other agents to finish");
+        }
     }
 
     /// Returns the address of the listener.
@@ -214,7 +238,7 @@ async fn serve<H: Handler>(
         }
         () = shared.closed.cancelled() => return Ok(()),
     };
-    let Some(Accepted { wire, client, permit }) = met else { return Ok(()) };
+    let Some(Accepted { wire, client, permit, tracked }) = met else { return Ok(()) };
     ACCEPTED.count();
     if client.kind != ConnectionKind::Requests {
         RAFT.count();
@@ -228,13 +252,14 @@ async fn serve<H: Handler>(
         });
         return Ok(());
     }
-    let calls = serve_calls(wire, &client, &shared.handler, &shared.closed);
+    let calls =
+        serve_until_drained(wire, &client, &shared.handler, &shared.closed, &shared.drain.started);
     if client.kind == ConnectionKind::AutoConfig {
         timeout(limits::AUTO_CONFIG_TIME_MAX, calls).await?;
     } else {
         calls.await;
     }
-    drop(permit);
+    drop((permit, tracked));
     Ok(())
 }
 
@@ -318,11 +343,17 @@ async fn handshake<H: Handler>(
             }
         }
     };
+    let has_requests =
+        request.as_ref().is_some_and(|it| it.connection_kind == ConnectionKind::Requests);
+    let tracked = has_requests.then(|| shared.drain.connections.token());
+    if has_requests && shared.drain.started.is_cancelled() {
+        return Ok(None);
+    }
     let admitted = request.map(|request| admit(request, peer, may_serve.is_ok(), permit, shared));
     let response = if matches!(admitted, Some(None)) { HandshakeResponse::Full } else { response };
     wire.writer.write_all(&response.encode()).await?;
     wire.writer.flush().await?;
-    Ok(admitted.flatten().map(|(client, permit)| Accepted { wire, client, permit }))
+    Ok(admitted.flatten().map(|(client, permit)| Accepted { wire, client, permit, tracked }))
 }
 
 /// Assigns a connection to the limits of servers or of client agents. Returns `None` if they are

@@ -212,6 +212,16 @@ pub fn time_limit(request: &Request) -> Duration {
     }
 }
 
+/// Returns whether an encoded call must not be repeated once it has started.
+pub(crate) fn is_write(method: u8, payload: &[u8]) -> bool {
+    match Method::from_byte(method) {
+        Some(Method::Request | Method::Forwarded | Method::Across | Method::ToPrimary) => {
+            decode(payload).is_ok_and(|request| !is_read(&request))
+        }
+        method => matches!(method, Some(Method::Offer | Method::Push)),
+    }
+}
+
 /// Returns whether a request is a read, which can be retried if the response was lost.
 #[must_use]
 pub fn is_read(request: &Request) -> bool {

@@ -8,7 +8,7 @@ use model::{Session, SessionId, Token};
 use raft::node::{ProposeError, RaftNode};
 use server::endpoint::WriteContext;
 use server::leader::lock_delays::LockClock;
-use server::leader::session_timers::SessionTimers;
+use server::leader::session_timers::{SessionExpiry, SessionTimers};
 use server::limits::SESSION_TTL_MIN;
 use server::request::{Action, Consistency, Request, RequestError, Write};
 use state::{Reader, Source, Table};
@@ -44,8 +44,15 @@ impl SessionClocks {
     /// Creates empty timers. `ttl_min` is the minimum TTL of a session.
     #[must_use]
     pub fn new(ttl_min: Duration) -> Self {
-        let (timers, locks) = (SessionTimers::new(), LockClock::new());
+        let (timers, locks) = (SessionTimers::default(), LockClock::new());
         Self { timers, locks, started: Instant::now(), ttl_min, earlier: Notify::new() }
+    }
+
+    /// Sets whether sessions end shortly after their TTL, instead of after twice that time.
+    #[must_use]
+    pub fn with_early_expiry(self, is_early: bool) -> Self {
+        let expiry = if is_early { SessionExpiry::Early } else { SessionExpiry::Doubled };
+        Self { timers: SessionTimers::new(expiry), ..self }
     }
 
     fn now(&self) -> Duration {

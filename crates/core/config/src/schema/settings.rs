@@ -257,6 +257,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("migration.cert_file", Text, "\"\"", "Client certificate for its servers."),
     row("migration.key_file", Text, "\"\"", "Private key of that certificate."),
     row("migration.tls_server_name", Text, "\"\"", "Name in the certificates of its servers; defaults to the host of each address."),
+    row("session_early_expiry", Bool, "false", "End sessions one second after their TTL instead of after twice the TTL. Unsafe for clients that rely on the longer time, such as Patroni."),
     row("session_ttl_min", Duration, "\"10s\"", "Minimum TTL of sessions."),
     row("autopilot.cleanup_dead_servers", Bool, "true", "Remove failed servers from the Raft configuration."),
     row("autopilot.last_contact_threshold", Duration, "\"200ms\"", "Time without contact to the leader after which a server is unhealthy."),

@@ -1,9 +1,8 @@
-//! Expiration of sessions, one second after the TTL since the last renewal.
+//! Expiration of sessions, by default twice their TTL after the last renewal.
 //!
-//! Consul guarantees an expiration between one and two TTLs. An early expiration releases the locks
-//! of a failed client sooner. A new leader restarts the TTL of all sessions, because it does not
-//! know when they were renewed. A session whose expiration has started cannot be renewed, because
-//! its client would rely on a session that is about to be destroyed.
+//! A new leader restarts the TTL of all sessions, because it does not know when they were renewed.
+//! A session whose expiration has started cannot be renewed, because its client would rely on a
+//! session that is about to be destroyed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,6 +13,23 @@ use state::View;
 
 use crate::limits::SESSION_GRACE;
 
+/// Time at which a session without renewals ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SessionExpiry {
+    /// After twice its TTL, as in Consul. Some clients request half of the time that they rely on.
+    #[default]
+    Doubled,
+    /// Shortly after its TTL.
+    Early,
+}
+
+/// End of a session's TTL, and the later time at which the session expires.
+#[derive(Clone, Copy, Debug)]
+struct Deadline {
+    ttl_ends: Duration,
+    expires: Duration,
+}
+
 /// Expiration times of sessions on the leader. All times are monotonic.
 #[derive(Debug, Default)]
 pub struct SessionTimers(Mutex<Timers>);
@@ -22,7 +38,8 @@ pub struct SessionTimers(Mutex<Timers>);
 struct Timers {
     /// Term of the leadership that these timers belong to.
     term: u64,
-    deadlines: HashMap<SessionId, Duration>,
+    expiry: SessionExpiry,
+    deadlines: HashMap<SessionId, Deadline>,
     /// Deadlines ordered by time.
     order: BTreeSet<(Duration, SessionId)>,
     /// Expired sessions that have not been destroyed yet.
@@ -38,8 +55,8 @@ pub fn ttl(session: &Session) -> Option<Duration> {
 impl SessionTimers {
     /// Creates an empty set of timers.
     #[must_use]
-    pub fn new() -> Self {
-        Self::default()
+    pub fn new(expiry: SessionExpiry) -> Self {
+        Self(Mutex::new(Timers { expiry, ..Timers::default() }))
     }
 
     fn timers(&self) -> MutexGuard<'_, Timers> {
@@ -51,7 +68,7 @@ impl SessionTimers {
     pub fn begin(&self, term: u64, now: Duration, view: &View) {
         let mut timers = self.timers();
         if timers.term != term {
-            *timers = Timers { term, ..Timers::default() };
+            *timers = Timers { term, expiry: timers.expiry, ..Timers::default() };
             for session in view.sessions() {
                 timers.set(now, session);
             }
@@ -98,7 +115,7 @@ impl SessionTimers {
     pub fn remaining(&self, term: u64, now: Duration, id: &str) -> Option<Duration> {
         let timers = self.timers();
         let deadline = timers.deadlines.get(id).filter(|_| timers.term == term)?;
-        Some(deadline.saturating_sub(SESSION_GRACE).saturating_sub(now))
+        Some(deadline.ttl_ends.saturating_sub(now))
     }
 
     /// Returns the time at which the next session expires.
@@ -142,14 +159,18 @@ impl Timers {
     fn set(&mut self, now: Duration, session: &Session) {
         let Some(ttl) = ttl(session) else { return };
         self.forget(&session.id);
-        let deadline = now + ttl + SESSION_GRACE;
-        self.order.insert((deadline, session.id.clone()));
+        let grace = match self.expiry {
+            SessionExpiry::Doubled => ttl.max(SESSION_GRACE),
+            SessionExpiry::Early => SESSION_GRACE,
+        };
+        let deadline = Deadline { ttl_ends: now + ttl, expires: now + ttl + grace };
+        self.order.insert((deadline.expires, session.id.clone()));
         self.deadlines.insert(session.id.clone(), deadline);
     }
 
     fn forget(&mut self, id: &SessionId) {
         if let Some(deadline) = self.deadlines.remove(id) {
-            self.order.remove(&(deadline, id.clone()));
+            self.order.remove(&(deadline.expires, id.clone()));
         }
     }
 }

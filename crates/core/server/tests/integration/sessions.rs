@@ -1,12 +1,12 @@
 //! Tests of the leader's timers: lock-delays are never shorter than requested, and sessions expire
-//! shortly after their TTL.
+//! after their TTL.
 
 use std::time::Duration;
 
 use crate::common::Fixture;
 use model::{Key, Session, SessionId};
 use serde_json::json;
-use server::leader::session_timers::SessionTimers;
+use server::leader::session_timers::{SessionExpiry, SessionTimers};
 use server::request::{KvChange, KvVerb, Response, Write};
 use state::Command;
 
@@ -91,13 +91,13 @@ fn lock_delays_are_deleted_after_the_maximum_delay() {
 }
 
 #[test]
-fn sessions_expire_a_second_after_their_ttl_unless_they_are_renewed() {
+fn sessions_can_expire_a_second_after_their_ttl_unless_they_are_renewed() {
     let mut fixture = fixture();
     for (id, ttl) in [(A, "10s"), (B, "1m"), ("11111111-2222-3333-4444-55555555555c", "")] {
         fixture.write(&Write::SessionCreate(session(id, ttl))).expect("a session");
     }
     let view = fixture.reader.view();
-    let timers = SessionTimers::new();
+    let timers = SessionTimers::new(SessionExpiry::Early);
     timers.begin(1, seconds(100), &view);
     assert_eq!((timers.len(), timers.next()), (2, Some(seconds(111))));
     assert_eq!(timers.expired(1, seconds(110), &view), []);
@@ -133,11 +133,12 @@ fn sessions_expire_a_second_after_their_ttl_unless_they_are_renewed() {
 #[test]
 fn timers_follow_created_and_destroyed_sessions() {
     let mut fixture = fixture();
-    let timers = SessionTimers::new();
+    let timers = SessionTimers::default();
     timers.begin(1, seconds(0), &fixture.reader.view());
     fixture.write(&Write::SessionCreate(session(A, "10s"))).expect("a session");
     timers.compare(seconds(5), &fixture.reader.view());
-    assert_eq!(timers.next(), Some(seconds(16)));
+    assert_eq!(timers.next(), Some(seconds(25)), "twice the TTL");
+    assert_eq!(timers.remaining(1, seconds(6), A), Some(seconds(9)));
     fixture.write(&Write::SessionDestroy(SessionId::from(A))).expect("it ends");
     timers.compare(seconds(6), &fixture.reader.view());
     assert!(timers.is_empty());
