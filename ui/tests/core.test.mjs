@@ -82,3 +82,13 @@ it("lists each call between services once, with the best reason", async () => {
   assert.equal(decision(rules, "else", "db").Action, "deny");
   assert.equal(decision([], "a", "b"), undefined);
 });
+
+it("sends no request for a name that leads to another endpoint", async (t) => {
+  const { write, segment } = await load("api");
+  const sent = t.mock.method(globalThis, "fetch", async () => new Response("true"));
+  for (const id of ["../../kv/prod/config", "..", "a/.."]) {
+    await assert.rejects(write("PUT", `/v1/session/destroy/${segment(id)}`, { dc: "dc1" }), /Browsers cannot request/);
+  }
+  await write("PUT", `/v1/session/destroy/${segment("a..b/.c")}`, { dc: "../" });
+  assert.deepEqual(sent.mock.calls.map((call) => call.arguments[1].redirect), ["error"]);
+});

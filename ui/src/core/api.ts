@@ -46,9 +46,14 @@ interface RequestOptions {
 }
 
 async function send(method: string, url: string, { body, signal, secret = token() }: RequestOptions = {}): Promise<Response> {
+  // Names come from other users. The browser or a proxy would resolve their dots to another endpoint.
+  if (/(\/|%2f)\.\.?(\/|%2f|$)/i.test(url.split("?")[0] ?? "")) {
+    throw new ApiError(0, "Browsers cannot request a name that contains “.” or “..” between slashes. Use the command line or the HTTP API.");
+  }
   let response: Response;
   try {
     const init: RequestInit = { method, headers: secret ? { "X-Consul-Token": secret } : {}, cache: "no-store", credentials: "same-origin" };
+    if (method !== "GET") init.redirect = "error";
     if (body !== undefined) init.body = body;
     if (signal) init.signal = signal;
     response = await fetch(url, init);

@@ -29,7 +29,7 @@ pub fn resolve_path(raw: &str) -> Path<'_> {
     if !is_plain && String::from_utf8_lossy(&decoded).chars().any(char::is_control) {
         return Path::Unprintable;
     }
-    if is_clean(&decoded) {
+    if is_clean(&decoded) || is_escaped_name(raw, &decoded) {
         return Path::Clean(decoded);
     }
     Path::Redirect(shortest(&decoded))
@@ -49,7 +49,18 @@ pub fn is_literal(pattern: &str, rest: &[u8], raw: &str) -> bool {
     !rest.starts_with(b"/") || pattern.starts_with("/v1/agent/") || !raw.contains("//")
 }
 
-fn is_clean(path: &[u8]) -> bool {
+/// Returns whether all dots are part of a name whose slashes the client has escaped. A redirect would
+/// send the request, with its method and token, to an endpoint that the name has chosen.
+fn is_escaped_name(raw: &str, decoded: &[u8]) -> bool {
+    // The metrics proxy and the UI pass their paths on to another server or the file system.
+    let takes_names =
+        decoded.starts_with(b"/v1/") && !decoded.starts_with(b"/v1/internal/ui/metrics-proxy");
+    takes_names && is_clean(raw.to_ascii_lowercase().replace("%2e", ".").as_bytes())
+}
+
+/// Returns whether a decoded path is absolute and has neither `.` nor `..`.
+#[must_use]
+pub fn is_clean(path: &[u8]) -> bool {
     if path.first() != Some(&b'/') {
         return false;
     }

@@ -79,10 +79,12 @@ impl Target {
         Self { path: path.to_owned(), query: String::new() }
     }
 
-    /// Appends escaped bytes to the path. Slashes are not escaped, because keys may contain them.
+    /// Appends escaped bytes to the path. Slashes are only escaped next to `.` or `..`, which
+    /// would lead to another object.
     pub(crate) fn below(mut self, name: &[u8]) -> Self {
         self.path.push('/');
-        escape(&mut self.path, name, b"-_.~/");
+        let is_relative = name.split(|byte| *byte == b'/').any(|it| it == b"." || it == b"..");
+        escape(&mut self.path, name, if is_relative { b"-_.~" } else { b"-_.~/" });
         self
     }
 
@@ -142,5 +144,10 @@ mod tests {
         };
         let text = options.apply(Target::new("/v1/x")).text();
         assert_eq!(text, "/v1/x?stale&index=7&wait=1.5s&filter=a%20%3D%3D%20%22b%22");
+    }
+
+    #[test]
+    fn a_name_cannot_lead_to_another_endpoint() {
+        assert_eq!(Target::new("/v1/session").below(b"../kv/a").text(), "/v1/session/..%2Fkv%2Fa");
     }
 }

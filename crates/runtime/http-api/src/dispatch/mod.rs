@@ -100,7 +100,7 @@ pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
         RouteMatch::Route(route, suffix) if is_literal(route.pattern, suffix, head.uri.path()) => {
             (route, suffix)
         }
-        _ if path.windows(2).any(|pair| pair == b"//") => {
+        _ if path.windows(2).any(|pair| pair == b"//") && super::path::is_clean(&path) => {
             return redirect(&head.method, shortest(&path), raw_query);
         }
         RouteMatch::Route(route, suffix) => (route, suffix),
@@ -108,7 +108,10 @@ pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
             let target = format!("{}/", super::escape::encode_path(&path));
             return redirect(&head.method, target, raw_query);
         }
-        RouteMatch::Nothing if let Some(ui) = &state.ui => {
+        RouteMatch::Nothing
+            if let Some(ui) = &state.ui
+                && super::path::is_clean(&path) =>
+        {
             return Box::pin(page(ui, &head, &path)).await;
         }
         RouteMatch::Nothing if *path == *b"/" => {
