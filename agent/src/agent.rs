@@ -126,11 +126,11 @@ async fn request_auto_config(
     let config = &loaded.config;
     let (token, tls) = (start::tokens(config)?.agent(), start::load_tls(config)?);
     let issued = Box::pin(auto_config::request_auto_config(config, &tls, token)).await?;
-    let settings =
-        issued.as_ref().map(|issued| &issued.settings).filter(|settings| settings.is_object());
+    let settings = issued.as_ref().and_then(|issued| issued.settings.as_ref());
     let Some(settings) = settings else { return Ok((loaded, issued, Vec::new())) };
     let name = "what the servers said (auto_config)".to_owned();
-    let received = vec![Source { name, format: Format::Json, text: settings.to_string() }];
+    let received =
+        vec![Source { name, format: Format::Json, text: model::to_value(settings).to_string() }];
     let mut again = read_again(&received).map_err(anyhow::Error::msg)?;
     again.config.node_id.clone_from(&loaded.config.node_id);
     Ok((again, issued, received))

@@ -12,10 +12,10 @@ use backend::ca_client::{self, Signed, WAIT};
 use backend::tokens::{self, Tokens};
 use config::{AutoConfigMethod, AutoConfigSettings, Config};
 use connect_ca::{Identity, IssuedCertificate, new_request};
-use model::{Json, MemberStatus, Token};
+use model::{MemberStatus, Token};
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
-use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
+use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, SharedSettings, TrustInfo};
 use rpc::connection::Connection;
 use rpc::frame::{ConnectionKind, HandshakeRequest};
 use rpc::limits::CALL_TIMEOUT;
@@ -49,9 +49,8 @@ pub struct AutoConfigResult {
     #[serde(rename = "place")]
     trust: TrustInfo,
     certificate: IssuedCertificate,
-    /// Settings in the form of a configuration file; null if the agent used a token instead of a
-    /// JWT.
-    pub settings: Json,
+    /// Settings from the servers; `None` if the agent used a token instead of a JWT.
+    pub settings: Option<SharedSettings>,
 }
 
 impl AutoConfigResult {
@@ -170,7 +169,7 @@ impl AutoConfigClient<'_> {
                             }
                             return Ok(issued);
                         }
-                        Err(error) => failures.push(format!("{address}: {error}")),
+                        Err(error) => failures.push(format!("{address}: {error:#}")),
                     }
                 }
             }
@@ -238,10 +237,15 @@ impl AutoConfigClient<'_> {
             },
         };
         let (mut certificate, settings) =
-            match send_request(&connection, &auto_config_request).await? {
-                AutoConfigResponse::Certificate(certificate) => (certificate, Json::Null),
-                AutoConfigResponse::Configuration(certificate, settings) => (certificate, settings),
-                AutoConfigResponse::TrustInfo(_) => bail!("unexpected response"),
+            match (by, send_request(&connection, &auto_config_request).await?) {
+                (AutoConfigMethod::Token, AutoConfigResponse::Certificate(issued)) => {
+                    (issued, None)
+                }
+                (
+                    AutoConfigMethod::Jwt { .. },
+                    AutoConfigResponse::Configuration(issued, settings),
+                ) => (issued, Some(*settings)),
+                _ => bail!("unexpected response"),
             };
         certificate.private_key_pem = key;
         Ok(AutoConfigResult { trust, certificate, settings })

@@ -17,7 +17,7 @@ const VERIFY_ALL: &str =
 /// Creates a CA and a server certificate.
 fn authority() -> TestCa {
     let authority = TestCa::new("the operator's");
-    authority.issue("server", &["server.dc1.consul", "localhost"], 2090);
+    authority.issue("server", &["server.dc1.consul", "server.dc3.consul", "localhost"], 2090);
     authority
 }
 
@@ -184,7 +184,7 @@ fn a_client_is_configured_for_a_jwt_that_names_it() {
         );
         says(&refused, reason);
     }
-    let elsewhere = configured("c1", &authority, &server, &good, "datacenter = \"dc2\"");
+    let elsewhere = configured("c1", &authority, &server, &good, "datacenter = \"dc3\"");
     says(&elsewhere, "agent auto configuration cannot target a remote datacenter");
     let mut agent = configured("c1", &authority, &server, &good, "");
     let send_request = |path: &str| {
@@ -229,4 +229,42 @@ fn a_client_is_configured_for_a_jwt_that_names_it() {
         }
     });
     assert_eq!(tokens(), 1, "it was not introduced again");
+}
+
+fn authorization(signer: &Signer) -> String {
+    let keys = format!(
+        "jwt_validation_pub_keys = [{:?}] bound_audiences = [\"consul-cluster\"]",
+        signer.public_key
+    );
+    format!("auto_config {{ authorization {{ enabled = true static {{ {keys} }} }} }}")
+}
+
+#[test]
+fn the_holder_of_a_client_certificate_cannot_configure_agents() {
+    let (authority, signer) = (authority(), Signer::new());
+    authority.issue("client", &["client.dc1.consul"], 2090);
+    let config = format!("-hcl={} {}", authority.config("client"), authorization(&signer));
+    let impostor = Agent::server(&Program::ours(), &[&config]);
+    let agent = configured("c1", &authority, &impostor, &signer.sign(&claims("c1")), "");
+    says(&agent, "server.dc1.consul");
+    assert!(!agent.data_dir().join("auto-config.json").exists());
+}
+
+#[test]
+fn settings_that_servers_do_not_share_are_never_applied() {
+    let (authority, signer) = (authority(), Signer::new());
+    let server = server(&authority, &authorization(&signer));
+    let mut agent = configured("c1", &authority, &server, &signer.sign(&claims("c1")), "");
+    works(&agent, "one");
+    agent.kill();
+    // The file has the response as it was received.
+    let file = agent.data_dir().join("auto-config.json");
+    let mut stored: Value =
+        serde_json::from_slice(&std::fs::read(&file).expect("stored")).expect("JSON");
+    stored["settings"]["enable_script_checks"] = true.into();
+    std::fs::write(&file, stored.to_string()).expect("written");
+    std::fs::remove_dir_all(agent.data_dir().join("copies")).expect("removed");
+    agent.restart();
+    works(&agent, "two");
+    assert_eq!(agent.get_json("/v1/agent/self")["DebugConfig"]["EnableRemoteScriptChecks"], false);
 }

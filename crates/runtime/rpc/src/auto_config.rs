@@ -6,8 +6,10 @@
 //! (`auto_config`). This module defines the messages. The client is in `agent/src/auto_config.rs`,
 //! the server in `crates/runtime/server-runtime/src/auto_config_requests.rs`.
 
+use std::net::{AddrParseError, SocketAddr};
+
 use connect_ca::IssuedCertificate;
-use model::{Json, Token};
+use model::Token;
 use serde::{Deserialize, Serialize};
 
 /// Request of an agent without a certificate.
@@ -48,7 +50,7 @@ pub enum AutoConfigResponse {
     Certificate(IssuedCertificate),
     /// Response to [`AutoConfigRequest::Configuration`]: the certificate, and settings with their
     /// names in configuration files.
-    Configuration(IssuedCertificate, Json),
+    Configuration(IssuedCertificate, Box<SharedSettings>),
 }
 
 /// Trust domain and certificate authorities of a datacenter.
@@ -60,4 +62,60 @@ pub struct TrustInfo {
     pub root: String,
     /// Certificate authorities for server certificates, in DER format.
     pub authorities: Vec<Vec<u8>>,
+}
+
+/// The only settings that a server can give an agent, with their names in configuration files.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(missing_docs, reason = "the configuration describes the settings")]
+pub struct SharedSettings {
+    pub datacenter: String,
+    pub primary_datacenter: String,
+    pub verify_server_hostname: bool,
+    pub tls_min_version: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypt: Option<String>,
+    pub encrypt_verify_incoming: bool,
+    pub encrypt_verify_outgoing: bool,
+    pub acl: SharedAcl,
+    pub retry_join: Vec<JoinAddress>,
+}
+
+/// Block `acl` of [`SharedSettings`].
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(missing_docs, reason = "the configuration describes the settings")]
+pub struct SharedAcl {
+    pub enabled: bool,
+    pub default_policy: String,
+    pub token_ttl: String,
+    pub tokens: SharedTokens,
+}
+
+/// Block `acl.tokens` of [`SharedSettings`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SharedTokens {
+    /// Token for the node of the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<Token>,
+}
+
+/// Gossip address of a server. Other forms of `retry_join` would use the agent's cloud credentials.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct JoinAddress(pub SocketAddr);
+
+impl TryFrom<String> for JoinAddress {
+    type Error = AddrParseError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse().map(Self)
+    }
+}
+
+impl From<JoinAddress> for String {
+    fn from(address: JoinAddress) -> Self {
+        address.0.to_string()
+    }
 }

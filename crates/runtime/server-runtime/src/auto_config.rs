@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use backend::{Backend, ca_client};
 use config::Config;
-use model::{AclAuthMethod, Json, Token, format_duration};
+use model::{AclAuthMethod, Token, format_duration};
+use rpc::auto_config::{JoinAddress, SharedAcl, SharedSettings, SharedTokens};
 use rpc::tls::{AgentTls, RuntimeCertificates};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use serde_json::json;
+
 use serf::keyring_file;
 use server::acl::login::{Assertions, Method};
 
@@ -25,7 +26,7 @@ pub struct AutoConfigServer {
     /// Validation of JWTs.
     pub(super) authorizer: Option<(AclAuthMethod, Assertions)>,
     /// Settings for all agents.
-    pub(super) settings: Json,
+    pub(super) settings: SharedSettings,
     /// Gossip port, which agents use to join.
     pub(super) gossip_port: u16,
     /// File with the gossip keys, which may be newer than the one in the configuration.
@@ -69,41 +70,37 @@ impl AutoConfigServer {
     }
 
     /// Returns the settings for an agent, with its token and the addresses to join.
-    pub(super) fn settings_for(&self, token: &Token, servers: &[String]) -> Json {
-        let mut settings = self.settings.clone();
-        settings["retry_join"] = json!(servers);
-        if !token.secret().is_empty() {
-            settings["acl"]["tokens"]["agent"] = json!(token.secret());
-        }
+    pub(super) fn settings_for(&self, token: &Token, servers: Vec<JoinAddress>) -> SharedSettings {
+        let mut settings = SharedSettings { retry_join: servers, ..self.settings.clone() };
+        settings.acl.tokens.agent = Some(token.clone()).filter(|token| !token.secret().is_empty());
         let keys = self.keyring.as_deref().and_then(|path| keyring_file::read(path).ok().flatten());
         if let Some(key) = keys.as_ref().and_then(|keys| keys.first()) {
-            settings["encrypt"] = json!(model::encode_base64(key));
+            settings.encrypt = Some(model::encode_base64(key));
         }
         settings
     }
 }
 
 /// Returns the settings of this server that its agents must share.
-fn settings(config: &Config) -> Json {
+fn settings(config: &Config) -> SharedSettings {
     let (acl, gossip) = (&config.acl, &config.gossip_encryption);
-    let mut settings = json!({
-        "datacenter": config.datacenter,
-        "primary_datacenter": config.primary_datacenter,
-        "verify_server_hostname": config.tls.verify_server_hostname,
-        "tls_min_version": if config.tls.internal_rpc.only_tls13 { "tls13" } else { "tls12" },
-        "encrypt_verify_incoming": gossip.verify_incoming,
-        "encrypt_verify_outgoing": gossip.verify_outgoing,
-        "acl": {
-            "enabled": acl.enabled,
-            "default_policy": if acl.default_allow { "allow" } else { "deny" },
-            "token_ttl": format_duration(acl.token_ttl),
-            "tokens": {},
+    SharedSettings {
+        datacenter: config.datacenter.clone(),
+        primary_datacenter: config.primary_datacenter.clone(),
+        verify_server_hostname: config.tls.verify_server_hostname,
+        tls_min_version: if config.tls.internal_rpc.only_tls13 { "tls13" } else { "tls12" }
+            .to_owned(),
+        encrypt: gossip.key.as_ref().map(|key| model::encode_base64(key)),
+        encrypt_verify_incoming: gossip.verify_incoming,
+        encrypt_verify_outgoing: gossip.verify_outgoing,
+        acl: SharedAcl {
+            enabled: acl.enabled,
+            default_policy: if acl.default_allow { "allow" } else { "deny" }.to_owned(),
+            token_ttl: format_duration(acl.token_ttl),
+            tokens: SharedTokens::default(),
         },
-    });
-    if let Some(key) = &gossip.key {
-        settings["encrypt"] = json!(model::encode_base64(key));
+        retry_join: Vec::new(),
     }
-    settings
 }
 
 /// Keeps the CA roots up to date among the authorities that this server trusts. Never returns.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backend::tokens::now;
 use connect_ca::{CaError, Identity, IssuedCertificate, SigningRequest};
 use model::{AclToken, MemberStatus, NodeIdentity, Token};
-use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
+use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, JoinAddress, TrustInfo};
 use server::acl::login::AgentName;
 use server::acl::{AclWrite, Login};
 use server::request::{Action, Cluster, ErrorKind, Request, RequestError, Response, Write};
@@ -78,7 +78,9 @@ impl Server {
                 };
                 Ok(AutoConfigResponse::Configuration(
                     issued,
-                    auto_config.settings_for(&token, &self.addresses(auto_config.gossip_port)),
+                    auto_config
+                        .settings_for(&token, self.addresses(auto_config.gossip_port))
+                        .into(),
                 ))
             }
         }
@@ -142,13 +144,10 @@ impl Server {
     }
 
     /// Returns the gossip addresses of the servers.
-    fn addresses(&self, port: u16) -> Vec<String> {
+    fn addresses(&self, port: u16) -> Vec<JoinAddress> {
         let mut servers = self.directory().servers();
         servers.retain(|server| server.status == MemberStatus::Alive);
-        servers
-            .iter()
-            .map(|server| std::net::SocketAddr::new(server.address.ip(), port).to_string())
-            .collect()
+        servers.iter().map(|server| JoinAddress((server.address.ip(), port).into())).collect()
     }
 }
 

@@ -72,7 +72,8 @@ pub(super) fn without_identity(
         of_servers: given.of_servers.clone(),
         ..RuntimeCertificates::default()
     };
-    client_config(&rpc, names(settings), &authorities, &mut Vec::new())
+    // The response configures the agent, so the certificate of a client must never be enough.
+    client_config(&rpc, Names::OfHost, &authorities, &mut Vec::new())
 }
 
 fn refused(error: &dyn std::fmt::Display) -> TlsError {
