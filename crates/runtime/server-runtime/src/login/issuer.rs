@@ -135,6 +135,10 @@ async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
             "oidc: issuer did not match the issuer returned by provider, expected {issuer:?} got {says:?}"
         ));
     }
+    let names = ["jwks_uri", "authorization_endpoint", "token_endpoint"];
+    if let Some(name) = names.into_iter().find(|name| !is_endpoint(issuer, &text(name))) {
+        return Err(format!("oidc: the {name} of the provider must be an HTTPS URL"));
+    }
     Ok(IssuerMetadata {
         keys: key_set(&text("jwks_uri"), ca).await?,
         issuer: says,
@@ -143,7 +147,30 @@ async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
     })
 }
 
+/// Returns whether a URL of a discovery document is as well protected as the document.
+fn is_endpoint(issuer: &str, url: &str) -> bool {
+    let is_plain = |url: &str| url.starts_with("http://");
+    // Providers without a login in the browser, such as Kubernetes, give no URL or a URN.
+    let is_unused = url.is_empty() || url.starts_with("urn:");
+    let is_protected = url.starts_with("https://") || (is_plain(issuer) && is_plain(url));
+    (is_unused || is_protected) && !url.contains(char::is_control)
+}
+
 /// Parses a token before anything is fetched for it.
 pub(super) fn read(bearer: &str) -> Result<Unverified, String> {
     Unverified::parse(bearer).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_endpoint;
+
+    #[test]
+    fn a_provider_cannot_send_secrets_or_users_to_unprotected_urls() {
+        for url in ["http://169.254.169.254/", "javascript:a", "host/keys", "https://a/\x1b[2J"] {
+            assert!(!is_endpoint("https://issuer", url), "{url}");
+        }
+        assert!(is_endpoint("https://issuer", "https://other/keys"));
+        assert!(is_endpoint("http://issuer", "http://issuer/keys"));
+    }
 }

@@ -46,7 +46,8 @@ fn account(status: &Json) -> Result<(&str, &str, &str), String> {
     let user = &status["user"];
     let parts: Vec<&str> = user["username"].as_str().unwrap_or_default().split(':').collect();
     let fits = |part: &str| {
-        !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
+        part.starts_with(char::is_alphanumeric)
+            && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
     };
     match parts.as_slice() {
         ["system", "serviceaccount", namespace, name] if fits(namespace) && fits(name) => {
