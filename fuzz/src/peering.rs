@@ -16,8 +16,11 @@ pub(super) fn message(bytes: &[u8]) {
     let PeerMessage::Push(exports) = call.message else { return };
     let mut store = Store::new();
     store.apply(1, &peering::put(&store.reader().view(), peering.clone()).encode());
-    if let Some(command) = peering::import(&peering, exports) {
-        store.apply(2, &command.encode());
+    store.publish();
+    for (command, index) in
+        peering::import(&store.reader().view(), &peering, exports).commands.iter().zip(2..)
+    {
+        store.apply(index, &command.encode());
     }
     store.publish();
     let mut retained = Vec::new();

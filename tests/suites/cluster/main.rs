@@ -26,6 +26,7 @@ mod mesh_gateways;
 mod mistakes;
 mod new_addresses;
 mod node_proxy;
+mod other_parties;
 mod peering;
 mod permissions;
 mod protections;

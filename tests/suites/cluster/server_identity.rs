@@ -20,12 +20,12 @@ const SETTINGS: &str = "verify_incoming_rpc = true verify_outgoing = true verify
     primary_datacenter = \"dc1\" connect { enabled = true } auto_encrypt { allow_tls = true }";
 
 /// Certificates and key, in PEM format.
-struct Identity {
+pub struct Identity {
     chain: String,
     key: String,
 }
 
-fn issued(authority: &TestCa, name: &str) -> Identity {
+pub fn issued(authority: &TestCa, name: &str) -> Identity {
     let read = |ending: &str| {
         std::fs::read_to_string(authority.path(&format!("{name}.{ending}"))).expect("a file")
     };
@@ -33,7 +33,7 @@ fn issued(authority: &TestCa, name: &str) -> Identity {
 }
 
 /// Opens an RPC connection with TLS; `None` if the server refuses it.
-fn rpc(
+pub fn rpc(
     authority: &TestCa,
     server: &Agent,
     identity: &Identity,

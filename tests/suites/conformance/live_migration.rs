@@ -443,6 +443,10 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
     replace(&mut client, &Program::ours());
     // The servers of Consul have a default token, which callers without a token must not get.
     assert_eq!(new.servers[0].request("PUT", "/v1/kv/held", b"forged").unwrap().status, 403);
+    assert_eq!(
+        new.servers[0].request("PUT", "/v1/acl/token?token=%20", b"{}").unwrap().status,
+        403
+    );
     for path in ["/v1/kv/a?ttl=1h", "/v1/kv/a/?move-from=held", "/v1/snapshot"] {
         assert!(
             client
@@ -556,7 +560,10 @@ fn nothing_is_copied_with_a_wrong_token_to_open_servers_or_over_other_data() {
     expect(&open, "/v1/operator/migration", "acl.enabled = true");
     // Consul's server would use its own default token.
     assert_eq!(open.request("GET", "/v1/acl/tokens", b"").unwrap().status, 401);
-    assert_eq!(open.request("PUT", "/v1/kv/a", b"").unwrap().status, 403);
+    for token in ["", "%20", "%09", "%20%20", "%C2%A0"] {
+        let response = open.request("PUT", &format!("/v1/kv/a?token={token}"), b"").unwrap();
+        assert_eq!(response.status, 403, "{token}");
+    }
 
     let dir = tempfile::tempdir().unwrap();
     let mut used = Agent::server(

@@ -109,25 +109,49 @@ text_id! {
 /// Secret ID of an ACL token; empty means the anonymous token. Never printed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Token(String);
+pub struct Token {
+    secret: Box<str>,
+    /// Never encoded or decoded, so that no other party can set it.
+    #[serde(skip)]
+    is_of_server: bool,
+}
 
 impl Token {
     /// Creates a token from its secret ID.
     #[must_use]
     pub fn new(secret: impl Into<String>) -> Self {
-        Self(secret.into())
+        Self { secret: secret.into().into(), is_of_server: false }
+    }
+
+    /// Marks the token of an internal request of a server, which has full access.
+    #[must_use]
+    pub fn of_server(self) -> Self {
+        Self { is_of_server: true, ..self }
+    }
+
+    /// Returns whether this process has called [`Token::of_server`].
+    #[must_use]
+    pub fn is_of_server(&self) -> bool {
+        self.is_of_server
+    }
+
+    /// Returns whether the receiver of an HTTP header sees the same secret. It removes surrounding
+    /// white space, and uses its own default token if nothing remains.
+    #[must_use]
+    pub fn fits_header(&self) -> bool {
+        self.secret.trim() == self.secret() && !self.secret.contains(char::is_control)
     }
 
     /// Returns the secret ID, for comparing and forwarding. It must never be logged.
     #[must_use]
     pub fn secret(&self) -> &str {
-        &self.0
+        &self.secret
     }
 }
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_empty() { "Token(none)" } else { "Token(hidden)" })
+        f.write_str(if self.secret.is_empty() { "Token(none)" } else { "Token(hidden)" })
     }
 }
 

@@ -53,6 +53,7 @@ mod sockets;
 mod time;
 mod txn;
 mod url;
+pub mod valid;
 pub mod version;
 mod views;
 mod virtual_ip;

@@ -261,6 +261,12 @@ keywords! {
 }
 
 impl NodeService {
+    /// Returns the server name of a mesh endpoint that a peer exports.
+    #[must_use]
+    pub fn peer_server_name(&self) -> Option<&str> {
+        Some(self.connect.peer_meta.as_ref()?.server_names.first()?)
+    }
+
     /// Returns whether the service is a gateway.
     #[must_use]
     pub fn is_gateway(&self) -> bool {
@@ -454,6 +460,16 @@ impl PeerMeta {
     #[must_use]
     pub fn server_name(service: &str, peer: &str, trust_domain: &str) -> String {
         format!("{service}.default.default.{peer}.external.{trust_domain}").to_lowercase()
+    }
+
+    /// Returns the trust domain in a result of [`PeerMeta::server_name`] for this service.
+    #[must_use]
+    pub fn trust_domain<'a>(server_name: &'a str, service: &str) -> Option<&'a str> {
+        let rest =
+            server_name.strip_prefix(&service.to_lowercase())?.strip_prefix(".default.default.")?;
+        let domain = rest.split_once('.')?.1.strip_prefix("external.")?;
+        // Otherwise, the name could also be that of a service with dots in another domain.
+        (!domain.contains("external.")).then_some(domain)
     }
 }
 

@@ -99,6 +99,11 @@ impl NodeService {
         if self.weights == (Weights { passing: 0, warning: 0 }) {
             self.weights = Weights::default();
         }
+        self.clear_peer();
+    }
+
+    /// Removes what only peerings may set.
+    pub fn clear_peer(&mut self) {
         self.peer_name.clear();
         if self.connect.peer_meta.is_some() {
             self.connect.peer_meta = None;

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::valid::{Host, Port};
 use crate::{
     ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, Proximity, ProxySettings,
     ServiceAddress, ServicePort, TextMap, Weights, is_default,
@@ -42,9 +43,9 @@ impl CheckServiceNode {
     }
 
     /// Returns the host and port of the instance; from another datacenter, those for the WAN.
-    /// `None` without a port.
+    /// `None` unless both are valid.
     #[must_use]
-    pub fn address(&self, is_remote: bool) -> Option<(&str, i64)> {
+    pub fn address(&self, is_remote: bool) -> Option<(Host<'_>, Port)> {
         let (node, service) = (&*self.node, &*self.service);
         let wan = || node.tagged_addresses.as_ref()?.get("wan").map(String::as_str);
         let (host, port) = match service.tagged_addresses.get("wan").filter(|_| is_remote) {
@@ -53,7 +54,7 @@ impl CheckServiceNode {
             None if is_remote => (wan().unwrap_or(&node.address), service.port),
             None => (node.address.as_str(), service.port),
         };
-        (port > 0).then_some((host, port))
+        Host::parse(host).zip(Port::parse(port).ok()?)
     }
 }
 

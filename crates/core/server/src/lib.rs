@@ -21,5 +21,6 @@ pub mod peering;
 pub mod replication;
 pub mod request;
 mod result_cache;
+pub mod validity;
 
 pub use result_cache::Shared;

@@ -54,6 +54,9 @@ pub const LOCK_DELAY_RETENTION: Duration = Duration::from_secs(62);
 /// Maximum number of tokens whose permissions a server caches.
 pub const CALLERS_MAX: usize = 65_536;
 
+/// Age at which the leader replaces the secret of the servers.
+pub const SERVER_SECRET_AGE_MAX: Duration = Duration::from_secs(30 * 86_400);
+
 /// Minimum TTL of a token.
 pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 
@@ -118,6 +121,15 @@ pub const PEERING_ADDRESSES_MAX: usize = 64;
 
 /// Maximum length of a peering token, in bytes of base64.
 pub const PEERING_TOKEN_BYTES_MAX: usize = 256 * 1024;
+
+/// Maximum number of root certificates of a peer.
+pub const PEER_ROOTS_MAX: usize = 128;
+
+/// Maximum total size of these certificates, in bytes.
+pub const PEER_ROOTS_BYTES_MAX: usize = 256 * 1024;
+
+/// Maximum length of the secret that a peer chooses, in bytes.
+pub const PEER_SECRET_BYTES_MAX: usize = 256;
 
 /// Maximum number of services exported to a peer. The first ones by name are exported.
 pub const EXPORTED_SERVICES_MAX: usize = 4096;

@@ -48,7 +48,7 @@ pub enum AclCommand {
         /// Index of a previous bootstrap that an operator has reset; 0 if there is none.
         reset_index: u64,
     },
-    /// Set the secret that the servers share, unless it is already set.
+    /// Set the secret that the servers share. Below level 5, an existing one stays.
     ServerSecret(Token),
 }
 

@@ -106,6 +106,7 @@ impl Snapshot {
         tables.restored = Restored::default();
         tables.staged = None;
         tables.migration = None;
+        tables.acl.server_secret = None;
         Self { tables }
     }
 

@@ -32,6 +32,7 @@ pub use leaf::{
 };
 pub use root::{
     activate, check_pair, cross_sign, external_root, first_certificate, own_root, seconds_left,
+    trust_domain_of,
 };
 pub use settings::{CaChange, CaSettings, default_config, with_defaults};
 

@@ -183,6 +183,20 @@ pub fn first_certificate(text: &str) -> Option<String> {
     Some(pem::encode_config(&pem::Pem::new(block.label, block.contents), config))
 }
 
+/// Returns the trust domain that a root in PEM format names, if any.
+#[must_use]
+pub fn trust_domain_of(pem: &str) -> Option<String> {
+    let block = certificate_block(pem)?;
+    let certificate = block.parse_x509().ok()?;
+    let names = certificate.subject_alternative_name().ok()??;
+    names.value.general_names.iter().find_map(|name| match name {
+        x509_parser::extensions::GeneralName::URI(uri) => {
+            uri.strip_prefix("spiffe://").map(str::to_lowercase)
+        }
+        _ => None,
+    })
+}
+
 pub(super) fn certificate_block(pem: &str) -> Option<Pem> {
     Pem::iter_from_buffer(pem.as_bytes())
         .filter_map(Result::ok)

@@ -126,7 +126,8 @@ fn row(instance: &Instance) -> CheckServiceNode {
 /// callers fail over.
 fn in_front_of(service: &ServiceName, gateway: &Instance, is_up: bool) -> CheckServiceNode {
     let own = row(gateway);
-    let (address, port) = own.address(true).unwrap_or_default();
+    let (address, port) =
+        own.address(true).map_or(("", 0), |(host, port)| (host.as_str(), port.into()));
     let proxy = NodeService {
         kind: ServiceKind::ConnectProxy.into(),
         id: format!("{service}-sidecar-proxy-{}", gateway.service.id).into(),

@@ -314,7 +314,7 @@ fn read_rows(
     let instance = |row: CheckServiceNode| {
         let (host, port) = row.address(is_remote)?;
         let (service, server_name) = names_of(&row)?;
-        Some(Instance { address: join(host, port), service, server_name })
+        Some(Instance { address: join(host.as_str(), port.into()), service, server_name })
     };
     rows.filter_map(instance).collect()
 }

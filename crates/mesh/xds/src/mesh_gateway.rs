@@ -69,7 +69,10 @@ fn peer_routes(snapshot: &Snapshot<'_>) -> BTreeMap<String, String> {
 
 fn other_datacenters(snapshot: &Snapshot<'_>) -> Vec<String> {
     let mut all = snapshot.inputs.read::<Vec<String>>(&InputKey::Datacenters).unwrap_or_default();
-    all.retain(|datacenter| *datacenter != snapshot.proxy.datacenter);
+    // The names come from gossip. A wildcard or a second spelling would invalidate the listener.
+    let is_valid =
+        |name: &str| name.split('.').all(model::valid::is_label) && name == name.to_lowercase();
+    all.retain(|datacenter| *datacenter != snapshot.proxy.datacenter && is_valid(datacenter));
     all
 }
 

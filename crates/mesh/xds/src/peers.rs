@@ -31,10 +31,15 @@ pub(crate) fn input(role: Role) -> InputKey {
 pub(crate) fn read(inputs: &Inputs, role: Role) -> Vec<MeshPeer> {
     let mut peers = inputs.read::<Vec<MeshPeer>>(&input(role)).unwrap_or_default();
     for peer in &mut peers {
-        // Envoy takes it for a wildcard in a server name, or rejects the whole listener.
-        peer.exported.retain(|service| !service.contains('*'));
+        peer.exported.retain(|service| is_routable(service));
     }
     peers
+}
+
+/// Returns whether a service can be part of a server name. Envoy takes `*` for a wildcard, or rejects
+/// the whole listener.
+fn is_routable(service: &str) -> bool {
+    !service.contains('*') && model::valid::name("", service).is_ok()
 }
 
 /// A service that a peer exports to this cluster.
@@ -44,6 +49,8 @@ pub(crate) struct Imported {
     /// used.
     meta: Option<PeerMeta>,
     roots: String,
+    /// True if the whole cluster runs on one machine, so that a peer may be there too.
+    allows_local: bool,
 }
 
 impl Imported {
@@ -71,7 +78,8 @@ impl Imported {
         let meta = meta.filter(|meta| {
             is_usable(meta) && snapshot.peers.iter().any(|known| known.name == peer)
         });
-        Self { rows, meta, roots: Callers::Peer(peer).roots() }
+        let allows_local = snapshot.proxy.agent_address.is_some_and(|it| it.is_loopback());
+        Self { rows, meta, roots: Callers::Peer(peer).roots(), allows_local }
     }
 
     /// Returns its server name; `None` if it cannot be called.
@@ -81,7 +89,13 @@ impl Imported {
 
     /// Returns its healthy endpoints in the other cluster.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.meta.as_ref().map(|_| targets::healthy(&self.rows, true, false)).unwrap_or_default()
+        let usable = self.rows.iter().filter(|row| self.meta.is_some() && !self.is_forbidden(row));
+        usable.flat_map(|row| targets::healthy(std::slice::from_ref(row), true, false)).collect()
+    }
+
+    /// Returns whether an endpoint would lead to the machine of the proxy instead of the peer.
+    fn is_forbidden(&self, row: &CheckServiceNode) -> bool {
+        !self.allows_local && row.address(true).is_some_and(|(host, _)| host.is_local())
     }
 
     /// Returns the TLS settings for connections to it. They accept no server while it cannot be
@@ -140,17 +154,16 @@ pub(crate) fn unreachable(snapshot: &Snapshot<'_>) -> Vec<String> {
         .iter()
         .filter_map(|it| it.chain.as_ref())
         .flat_map(|chain| chain.targets.values());
-    let missing = targets.filter(|it| {
-        !it.peer.is_empty() && Imported::new(snapshot, &it.peer, &it.service).meta.is_none()
-    });
-    missing
-        .map(|it| {
-            format!(
-                "the upstream {} of the peer {}, which does not export it as a service of its mesh",
-                it.service, it.peer
-            )
-        })
-        .collect()
+    let problem = |ChainTarget { peer, service, .. }: &ChainTarget| {
+        let imported = Imported::new(snapshot, peer, service);
+        let upstream = format!("the upstream {service} of the peer {peer}");
+        if imported.meta.is_none() {
+            return Some(format!("{upstream}, which does not export it as a service of its mesh"));
+        }
+        let has_local = imported.rows.iter().any(|row| imported.is_forbidden(row));
+        has_local.then(|| format!("the loopback and link-local addresses of {upstream}"))
+    };
+    targets.filter(|it| !it.peer.is_empty()).filter_map(problem).collect()
 }
 
 #[cfg(test)]
@@ -163,8 +176,10 @@ mod tests {
     use super::*;
     use crate::{Kind, Proxy};
 
-    #[test]
-    fn a_peer_cannot_take_the_names_of_this_mesh() {
+    const NAME: &str = "db.default.default.west.external.other.consul";
+
+    /// Returns the configuration of a mesh gateway with one imported instance.
+    fn configuration(name: &str, instance: NodeService) -> String {
         let service = NodeService {
             kind: model::ServiceKind::MeshGateway.into(),
             port: 8443,
@@ -179,24 +194,59 @@ mod tests {
             exposed_checks: Vec::new(),
             agent_address: None,
         };
-        let routes = |name: &str| {
-            let connect = json!({"PeerMeta": {"SNI": [name], "SpiffeID": ["spiffe://x"]}});
-            let connect = serde_json::from_value(connect).unwrap();
-            let service = Arc::new(NodeService { connect, ..NodeService::default() });
-            let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new() };
-            let mut inputs = Inputs::default();
-            for (key, document) in [
-                (InputKey::Roots, json!({"TrustDomain": "own.consul"})),
-                (input(Role::MeshGateway), json!([{"Name": "east", "Imported": ["db"]}])),
-                (Imported::input("east", "db"), json!([row])),
-            ] {
-                inputs.set(key, Some(document.to_string().into()));
-            }
-            json!(Snapshot::new(&proxy, &inputs).documents(Kind::Listener))
-                .to_string()
-                .contains(name)
+
+        let connect = json!({"PeerMeta": {"SNI": [name], "SpiffeID": ["spiffe://x"]}});
+        let connect = serde_json::from_value(connect).unwrap();
+        let service = Arc::new(NodeService { connect, ..instance });
+        let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new() };
+        let mut inputs = Inputs::default();
+        for (key, document) in [
+            (InputKey::Datacenters, json!(["dc1", "dc2", "DC1", "*"])),
+            (InputKey::Roots, json!({"TrustDomain": "own.consul"})),
+            (input(Role::MeshGateway), json!([{"Name": "east", "Imported": ["db"]}])),
+            (Imported::input("east", "db"), json!([row])),
+        ] {
+            inputs.set(key, Some(document.to_string().into()));
+        }
+        let snapshot = Snapshot::new(&proxy, &inputs);
+        json!(Kind::ALL.map(|kind| snapshot.documents(kind))).to_string()
+    }
+
+    #[test]
+    fn a_gateway_gets_only_endpoints_that_are_valid_and_remote() {
+        let with = |address: &str, port| {
+            let weights = model::Weights { passing: i64::MAX, warning: 1 };
+            configuration(
+                NAME,
+                NodeService {
+                    address: address.to_owned(),
+                    port,
+                    weights,
+                    ..NodeService::default()
+                },
+            )
         };
-        assert!(routes("db.default.default.west.external.other.consul"));
+        for address in ["10.0.0.1", "[2001:db8::1]", "gateway.example."] {
+            assert!(with(address, 443).contains("\"load_balancing_weight\":65535"), "{address}");
+            assert!(!with(address, 70_000).contains("HEALTHY"), "{address}");
+        }
+        let local =
+            "127.0.0.1 ::1 ::ffff:127.0.0.1 0.0.0.0 169.254.169.254 LocalHost. 127.1 0x7f000001";
+        for address in local.split(' ').chain(["", "a b", "a:1", "/run/a.sock"]) {
+            assert!(!with(address, 443).contains("HEALTHY"), "{address}");
+        }
+    }
+
+    #[test]
+    fn a_forged_datacenter_adds_no_filter_chain() {
+        let configuration = configuration("", NodeService::default());
+        assert_eq!(configuration.matches("server_names").count(), 2, "{configuration}");
+    }
+
+    #[test]
+    fn a_peer_cannot_take_the_names_of_this_mesh() {
+        let routes = |name: &str| configuration(name, NodeService::default()).contains(name);
+        assert!(routes(NAME));
         for name in [
             "db.external.dc1.internal.own.consul",
             "db.external.OWN.consul",

@@ -129,12 +129,13 @@ impl Snapshot<'_> {
         self.upstream(id)?.chain.as_ref()
     }
 
-    /// Returns the names of the services in this datacenter.
+    /// Returns the valid names of the services in this datacenter.
     pub(crate) fn service_names(&self) -> Vec<String> {
         self.inputs
             .read::<BTreeMap<String, IgnoredAny>>(&InputKey::ServiceNames)
             .unwrap_or_default()
             .into_keys()
+            .filter(|name| model::valid::name("", name).is_ok())
             .collect()
     }
 

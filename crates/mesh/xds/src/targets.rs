@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::entry::LoadBalancer;
+use model::valid::Port;
 use model::{CheckServiceNode, Json, Locality, Proximity, Status};
 use serde_json::json;
 
@@ -29,7 +30,7 @@ pub(crate) struct TargetCluster {
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     host: String,
-    port: i64,
+    port: Port,
     weight: i64,
     /// Only endpoints at the same distance share traffic. The others are used if these fail.
     proximity: Proximity,
@@ -70,7 +71,9 @@ fn endpoint(
     };
     let (host, port) = row.address(is_remote)?;
     let proximity = origin.map_or(Proximity::Elsewhere, |origin| row.proximity(origin));
-    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1), proximity })
+    // Envoy rejects endpoints whose weights add up to more than 32 bits.
+    let weight = weight.clamp(1, u16::MAX.into());
+    Some(Endpoint { host: host.as_str().to_owned(), port, weight, proximity })
 }
 
 impl TargetCluster {
@@ -83,7 +86,7 @@ impl TargetCluster {
 
 pub(crate) fn load_assignment(cluster: &TargetCluster) -> Json {
     let endpoint = |endpoint: &Endpoint| {
-        let address = address(&endpoint.host, endpoint.port);
+        let address = address(&endpoint.host, endpoint.port.into());
         json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight})
     };
     let mut groups: BTreeMap<Proximity, Vec<Json>> = BTreeMap::new();

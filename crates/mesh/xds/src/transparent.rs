@@ -94,7 +94,10 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
                 .any(|it| it.dialed_directly)
         };
         let instances = claim(
-            rows.iter().filter(is_direct).filter_map(|row| Some(row.address(false)?.0)).collect(),
+            rows.iter()
+                .filter(is_direct)
+                .filter_map(|row| Some(row.address(false)?.0.as_str()))
+                .collect(),
         );
         if !virtual_addresses.is_empty() || !instances.is_empty() || !contested.is_empty() {
             all.push(Dialed { service, virtual_addresses, instances, contested });

@@ -51,6 +51,7 @@ pub fn build_service_as(spec: &ServiceSpec, rules: Rules) -> Result<NodeService,
         model::validate_meta(meta).map_err(|error| LocalError::InvalidMeta(error.to_string()))?;
     }
     let mut service = spec.record();
+    service.validate()?;
     let mut problems = service.mesh_problems(spec.sidecar().is_some());
     problems.extend(sidecar::problems(spec));
     if rules == Rules::OfSidecars {
@@ -91,6 +92,7 @@ pub fn build_service_checks(
         } else {
             check.name.clone()
         };
+        model::valid::name("check ID", &id)?;
         built.push(build_check(node, id, name, Some(service), check));
     }
     Ok(built)
@@ -119,6 +121,7 @@ pub fn build_standalone_check(
     } else {
         check.check_id.clone()
     };
+    model::valid::name("check ID", &id)?;
     Ok(build_check(node, id, check.name.clone(), service, check))
 }
 

@@ -16,6 +16,9 @@ pub enum LocalError {
     /// The service address is `0.0.0.0` or `::`, which cannot be reached.
     #[error("Invalid service address")]
     UnusableServiceAddress,
+    /// A name, a port or an address is invalid.
+    #[error(transparent)]
+    InvalidValue(#[from] model::valid::Invalid),
     /// The named ports are invalid.
     #[error("Invalid Ports: {0}")]
     InvalidPorts(#[from] model::InvalidPorts),
@@ -100,6 +103,7 @@ impl LocalError {
         match self {
             Self::MissingServiceName
             | Self::UnusableServiceAddress
+            | Self::InvalidValue(_)
             | Self::InvalidPorts(_)
             | Self::InvalidWeights(_)
             | Self::InvalidMeta(_)

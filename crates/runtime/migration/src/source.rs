@@ -266,6 +266,10 @@ impl Source {
             _ => return Err(ForwardError::Invalid),
         };
         let target = &target(request, wait).ok_or(ForwardError::Invalid)?;
+        if !token.fits_header() {
+            let body = server::acl::not_found().message.into();
+            return Ok(Reply { status: 403, headers: Default::default(), body });
+        }
         // Without a token, Consul would use the default token of its server.
         let token =
             &if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
@@ -302,7 +306,10 @@ fn target(request: &Forwarded, wait: Option<Duration>) -> Option<String> {
     if let Some(wait) = wait {
         pairs.push(format!("index={}&wait={}ms", request.min_index, wait.as_millis().max(1)));
     }
-    is_forwarded(&path)
+    // A proxy in front of Consul may resolve it to an endpoint that is not forwarded.
+    let decoded = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/");
+    let is_relative = decoded.split('/').any(|segment| segment == "..");
+    (is_forwarded(&path) && !is_relative)
         .then(|| if pairs.is_empty() { path } else { format!("{path}?{}", pairs.join("&")) })
 }
 
@@ -350,6 +357,8 @@ mod tests {
             waiting.as_deref(),
             Some("/v1/kv/a%3Ftoken=x%20y?filter=a%26b&index=7&wait=1000ms")
         );
-        assert_eq!(target(&request("/v1/agent/leave"), None), None);
+        for path in ["/v1/agent/leave", "/v1/kv/../agent/leave", "/v1/kv/%2E.%2fagent/leave"] {
+            assert_eq!(target(&request(path), None), None);
+        }
     }
 }

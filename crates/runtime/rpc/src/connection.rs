@@ -181,6 +181,12 @@ impl Connection {
     /// Runs calls over a connection whose handshake is complete.
     #[must_use]
     pub fn run(wire: Wire) -> Self {
+        Self::run_limited(wire, limits::FRAME_TO_CLIENT_MAX)
+    }
+
+    /// Like [`Self::run`], with a limit for the size of responses, in bytes.
+    #[must_use]
+    pub fn run_limited(wire: Wire, frame_max: usize) -> Self {
         let Wire { reader, writer } = wire;
         let (frames, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
         let shared = Arc::new(Shared {
@@ -189,7 +195,7 @@ impl Connection {
             closed: CancellationToken::new(),
         });
         tokio::spawn(write_frames(writer, queue, shared.closed.clone()));
-        tokio::spawn(read_replies(reader, shared.clone()));
+        tokio::spawn(read_replies(reader, shared.clone(), frame_max));
         Self { frames, shared }
     }
 
@@ -345,11 +351,11 @@ pub(super) enum ReadError {
     Cut,
 }
 
-async fn read_replies(mut reader: Reader, shared: Arc<Shared>) {
+async fn read_replies(mut reader: Reader, shared: Arc<Shared>, frame_max: usize) {
     let mut buffer = BytesMut::new();
     let reason = loop {
         let read = tokio::select! {
-            read = read_frame(&mut reader, &mut buffer, limits::FRAME_TO_CLIENT_MAX) => read,
+            read = read_frame(&mut reader, &mut buffer, frame_max) => read,
             () = shared.closed.cancelled() => break "the connection was closed".to_owned(),
         };
         let frame = match read {

@@ -7,6 +7,7 @@ use budget::Trust;
 use model::Token;
 use rpc::calls::Verdict;
 use rpc::message::{self, leading_field};
+use server::acl::server_secret;
 use server::request::{ErrorKind, RequestError, Response};
 
 use crate::server::Server;
@@ -24,6 +25,7 @@ impl Server {
     pub(super) fn is_call_authenticated(&self, head: &[u8]) -> bool {
         !self.guard.settings().enabled
             || leading_field(head, "token")
+                .map(|token| server_secret::accept_forwarded(&self.raft.reader().load(), token))
                 .is_some_and(|token| self.trust(&token) == Trust::Authenticated)
     }
 

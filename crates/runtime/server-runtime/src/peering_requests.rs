@@ -217,17 +217,25 @@ impl Server {
     /// Stores the services that a peer exports, and its CA roots if they have changed.
     ///
     /// # Errors
-    /// Returns an error if this server is no longer the leader or the write failed.
+    /// Returns an error if this server is no longer the leader, the write failed, or a part was
+    /// refused. The other parts are then stored.
     pub async fn take_exports(&self, id: &str, exports: Exports) -> Result<(), ProposeError> {
-        let commands = {
+        // Concurrent messages would each see room below the limits.
+        let _alone = self.imports.lock().await;
+        let import = {
             let view = self.raft.reader().load();
             let Some(peering) = view.peering_by_id(id) else { return Ok(()) };
-            [peering::trust(&view, peering, &exports.roots), peering::import(peering, exports)]
+            let import = peering::import(&view, peering, exports);
+            if let Some((service, cause)) = &import.incomplete {
+                let peer = &peering.name;
+                tracing::warn!(target: "agent::peering", peer, service, %cause, "ignored instances of an imported service");
+            }
+            import
         };
-        for command in commands.into_iter().flatten() {
+        for command in import.commands {
             self.raft.propose(command.encode().into()).await?;
         }
-        Ok(())
+        import.refused.map_or(Ok(()), |refusal| Err(ProposeError::failed(refusal.to_string())))
     }
 
     /// Marks a peering as deleted by the other cluster, and removes the services that were imported

@@ -55,7 +55,7 @@ impl Server {
             return false;
         }
         let (view, secret) = (self.raft.reader().load(), or_anonymous(token));
-        view.server_secret() != Some(&secret) && view.acl_token_by_secret(&secret).is_none()
+        !secret.is_of_server() && view.acl_token_by_secret(&secret).is_none()
     }
 
     /// Returns the options of a blocking read, with a shorter wait for a token of the primary

@@ -14,7 +14,7 @@ use rpc::message::{self, Method};
 use rpc::pool::Target;
 use rpc::router::to_request_error;
 use rpc::transfer::{PIECE_TIMEOUT, call_server, push_timeout};
-use server::acl::{self, Caller};
+use server::acl::{self, Caller, server_secret};
 use server::request::{Action, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{Kind, Span};
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ impl RequestHandler for Server {
 impl Server {
     /// Returns the secret that the servers share; empty until the first leader has created it.
     fn own_token(&self) -> Token {
-        self.raft.reader().load().server_secret().cloned().unwrap_or_default()
+        server_secret::own_token(&self.raft.reader().load())
     }
 
     /// Executes an internal request, authorized by the secret that the servers share.
@@ -128,6 +128,11 @@ impl Server {
     ) -> Result<Response, RequestError> {
         metrics::received(request);
         acl::check_enabled(self.guard.settings(), &request.action)?;
+        if self.guard.settings().enabled
+            && server_secret::is_misused(&self.raft.reader().load(), &request.token)
+        {
+            return Err(acl::not_found());
+        }
         if !self.is_for_us(request) {
             return Box::pin(
                 self.datacenters.call(&self.for_remote_datacenter(request.clone()), Method::Across),
@@ -173,7 +178,8 @@ impl Server {
     /// # Errors
     /// See [`Server::call`]. Returns [`ErrorKind::NoLeader`] immediately if this server is not the
     /// leader.
-    pub async fn call_forwarded(&self, request: Request) -> Result<Response, RequestError> {
+    pub async fn call_forwarded(&self, mut request: Request) -> Result<Response, RequestError> {
+        request.token = server_secret::accept_forwarded(&self.raft.reader().load(), request.token);
         metrics::received(&request);
         self.check_datacenter(&request)?;
         acl::check_enabled(self.guard.settings(), &request.action)?;

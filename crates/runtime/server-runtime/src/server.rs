@@ -55,6 +55,8 @@ pub struct Server {
     pub(super) authority: ConnectCa,
     host: Option<AutoConfigServer>,
     pub(super) peer_contacts: PeerContacts,
+    /// Held while the data of a peer is checked and stored.
+    pub(super) imports: tokio::sync::Mutex<()>,
     pub(super) migrator: Migrator,
 }
 
@@ -116,6 +118,7 @@ impl Server {
             authority,
             host: None,
             peer_contacts: PeerContacts::default(),
+            imports: tokio::sync::Mutex::default(),
             migrator: Migrator::new(None),
         }
     }

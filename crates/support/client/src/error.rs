@@ -16,8 +16,8 @@ pub enum AddressError {
         "the address {0:?} is not of the form host:port, http://host:port, https://host:port or unix:///path"
     )]
     Malformed(String),
-    /// The token contains characters that are not allowed in a header.
-    #[error("the token contains characters that are not allowed in a header")]
+    /// The token is blank or contains characters that are not allowed in a header.
+    #[error("the token is blank or contains characters that are not allowed in a header")]
     Token,
     /// A header's name or value contains invalid characters. The message does not contain the
     /// value.

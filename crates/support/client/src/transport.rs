@@ -238,6 +238,8 @@ impl Client {
     pub fn with_token(self, token: &Token) -> Result<Self, AddressError> {
         match token.secret() {
             "" => Ok(self),
+            // The agent would use its default token.
+            blank if blank.trim().is_empty() => Err(AddressError::Token),
             secret => self.with_header("x-consul-token", secret).map_err(|_| AddressError::Token),
         }
     }

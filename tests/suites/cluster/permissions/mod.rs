@@ -1,6 +1,7 @@
 //! Attacks on the ACL system of a real agent, through the HTTP API.
 
 mod random;
+mod reads;
 mod revocation;
 mod writes;
 

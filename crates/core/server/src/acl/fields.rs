@@ -1,18 +1,11 @@
 //! Fields that all ACL objects have: the syntax of IDs and names, and the hash.
 
 use model::Blob;
+use model::valid::is_uuid;
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
 
 use crate::request::RequestError;
-
-pub(super) fn is_uuid(text: &str) -> bool {
-    let is_group_end = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-    text.len() == 36
-        && text.bytes().enumerate().all(|(at, byte)| {
-            if is_group_end(at) { byte == b'-' } else { byte.is_ascii_hexdigit() }
-        })
-}
 
 /// Returns an error if an ID is not a UUID, with the text of Consul's state store.
 pub(super) fn check_id(kind: &str, id: &str) -> Result<(), RequestError> {

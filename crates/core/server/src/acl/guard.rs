@@ -297,7 +297,7 @@ impl Guard {
         secret: &Token,
         now: Timestamp,
     ) -> Result<Caller, RequestError> {
-        if !self.settings.enabled {
+        if !self.settings.enabled || secret.is_of_server() {
             return Ok(Caller::everything());
         }
         let index = view.index_of(Source::Tables(TABLES));
@@ -310,9 +310,6 @@ impl Guard {
         };
         let known = match cached {
             Some(known) => known,
-            None if view.server_secret().is_some_and(|server| server == secret) => {
-                return Ok(Caller::everything());
-            }
             None => self.find(view, secret, index, remote_updates)?,
         };
         if known.token.as_ref().is_some_and(|token| token.is_expired(now)) {

@@ -15,6 +15,7 @@ pub mod objects;
 pub mod query;
 mod remote_tokens;
 pub mod rows;
+pub mod server_secret;
 pub mod table;
 mod templates;
 pub(crate) mod visibility;

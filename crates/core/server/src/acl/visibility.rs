@@ -48,7 +48,14 @@ pub(crate) fn instances<'a>(
     caller: &'a Caller,
     query: &'a Query,
 ) -> impl Iterator<Item = &'a Arc<Instance>> {
-    candidates(view, query).filter(|instance| can_read_instance(caller, instance))
+    let can_read_destination = match query {
+        Query::MeshNodes { service, .. } | Query::MeshHealth { service, .. } => {
+            caller.allows(Service, &**service, Read)
+        }
+        _ => true,
+    };
+    candidates(view, query)
+        .filter(move |instance| can_read_destination && can_read_instance(caller, instance))
 }
 
 /// Returns the node from which to measure distances. A hidden node counts as none, because the
@@ -71,7 +78,7 @@ pub(crate) fn hides_rows(
     let is_hidden = |instance: &Arc<Instance>| !can_read_instance(caller, instance);
     let is_hidden_check = |check: &Arc<HealthCheck>| !can_read_check(caller, check);
     Some(match (query, response) {
-        (Query::KvKeys { prefix, .. }, _) => {
+        (Query::KvKeys { prefix, .. } | Query::KvAt { key: prefix, is_recurse: true, .. }, _) => {
             view.kv_under(prefix).any(|entry| !caller.allows(Key, &entry.key, Read))
         }
         (Query::Nodes { .. }, _) => {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use model::valid::is_uuid;
 use model::{
     ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, Json, MANAGEMENT_POLICY_ID,
     MANAGEMENT_POLICY_NAME, NodeIdentity, READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME,
@@ -9,7 +10,7 @@ use model::{
 };
 use state::{AclCommand, View};
 
-use super::fields::{check_id, fingerprint, is_identity, is_name, is_uuid};
+use super::fields::{check_id, fingerprint, is_identity, is_name};
 use super::guard::Caller;
 use super::query::{self, own_token};
 use super::{denied, links, login, not_found, nothing_to_delete, templates};
@@ -628,7 +629,8 @@ pub fn initialize(
     initial_management: &Token,
     context: &Context<'_>,
 ) -> Vec<AclCommand> {
-    let mut commands: Vec<AclCommand> = server_secret(view, context).into_iter().collect();
+    let mut commands: Vec<AclCommand> =
+        super::server_secret::renew(view, &context.new_id, context.now).into_iter().collect();
     for mut policy in builtin_policies() {
         let old = view.acl_policy(&policy.id);
         if old.is_some_and(|old| old.rules == policy.rules) {
@@ -671,13 +673,6 @@ pub fn initialize(
         commands.push(AclCommand::PutToken(Box::new(token)));
     }
     commands
-}
-
-/// Creates the secret that the servers share, unless it exists. A datacenter that replicates all
-/// other objects needs nothing else.
-#[must_use]
-pub fn server_secret(view: &View, context: &Context<'_>) -> Option<AclCommand> {
-    view.server_secret().is_none().then(|| AclCommand::ServerSecret(Token::new((context.new_id)())))
 }
 
 /// Deletes expired tokens. Returns `None` if there are none.

@@ -178,6 +178,7 @@ fn prepare_service(service: &mut NodeService) -> Result<(), RequestError> {
 
 /// Validates the fields that all service instances have in common.
 pub(super) fn prepare_instance(service: &mut NodeService) -> Result<(), RequestError> {
+    service.clear_peer();
     if service.id.is_empty() && !service.service.is_empty() {
         service.id = ServiceId::new(service.service.as_str());
     }
@@ -210,8 +211,9 @@ fn prepare_check(mut check: HealthCheck, node: &NodeName) -> HealthCheck {
     check
 }
 
-/// Sets the ID of a check to its name if it has none.
+/// Sets the ID of a check to its name if it has none, and removes what only peerings may set.
 pub(super) fn name_check(check: &mut HealthCheck) {
+    check.peer_name.clear();
     if check.check_id.is_empty() {
         check.check_id = CheckId::new(&check.name);
     }

@@ -1,9 +1,11 @@
 //! History of keys in `/v1/kv`: all versions of a key, and the state at an index.
 
+use acl::{Level, Resource};
 use model::{Key, KvVersion, TimedKvEntry, Timestamp};
 use serde::Serialize;
 use state::{HistoryError, View};
 
+use crate::acl::Caller;
 use crate::request::{ErrorKind, RequestError, Rows};
 
 /// Version in JSON format.
@@ -31,12 +33,13 @@ pub(super) fn versions(view: &View, key: &Key) -> Result<Rows, RequestError> {
 
 pub(super) fn at(
     view: &View,
+    caller: &Caller,
     key: &Key,
     index: u64,
     is_recurse: bool,
 ) -> Result<Rows, RequestError> {
     let found = match is_recurse {
-        true => view.kv_under_at(key, index),
+        true => view.kv_under_at(key, index, |key| caller.allows(Resource::Key, key, Level::Read)),
         false => view.kv_at(key, index).map(|entry| entry.into_iter().collect()),
     };
     found.map(Rows::Kv).map_err(refused)

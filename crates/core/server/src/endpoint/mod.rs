@@ -254,7 +254,7 @@ fn rows(
         Query::KvKeys { prefix, separator } => kv::keys(view, caller, prefix, separator),
         Query::KvHistory { key } => kv_history::versions(view, key)?,
         Query::KvAt { key, index, is_recurse, .. } => {
-            kv_history::at(view, key, *index, *is_recurse)?
+            kv_history::at(view, caller, key, *index, *is_recurse)?
         }
         Query::Nodes { meta, near } => catalog::nodes(view, caller, meta, origin(near), filter),
         Query::Services { meta } => catalog::services(view, caller, meta, filter),
@@ -320,7 +320,15 @@ fn rows(
             Rows::SourceChanges(replication::answer(view, caller, asked, datacenter)?)
         }
         Query::Peering(query) => Rows::Document(peering::evaluate(view, query)),
-        Query::Imported { peer, query } => imported::rows(view, peer, query, filter)?,
+        Query::Imported { peer, query } => {
+            // The steps of a filter would depend on the hidden rows.
+            imported::rows(
+                view,
+                peer,
+                query,
+                filter.filter(|_| acl::rows::can_read_imports(caller)),
+            )?
+        }
     })
 }
 
@@ -450,7 +458,10 @@ pub fn prepare_write(
             Command::SessionCreate(session::prepare_create(given, context.session_ttl_min)?)
         }
         Write::SessionDestroy(id) => {
-            check_session_id(id)?;
+            // A stored session can be destroyed whatever its ID is.
+            if view.session(id).is_none() {
+                check_session_id(id)?;
+            }
             Command::SessionDestroy { id: id.clone() }
         }
         Write::RegisterAll(registrations) => {
@@ -476,6 +487,7 @@ pub fn prepare_write(
         }
         Write::PreparedQuery(change) => prepared_query::prepare(view, change)?,
     };
+    crate::validity::check(view, &command)?;
     // A write that needs no permission changes nothing, and must not fill the log.
     let may_be_empty = matches!(command, Command::RegisterAll(_) | Command::SessionDestroy { .. });
     if may_be_empty && !caller.is_unrestricted() && view.write_set(&command).is_empty() {

@@ -108,6 +108,7 @@ fn prepare_operation(
                 return Err(RequestError::failed("Must provide node"));
             }
             catalog::check_uuid(&node.id)?;
+            node.peer_name.clear();
             if node.datacenter.is_empty() {
                 context.datacenter.clone_into(&mut node.datacenter);
             }

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use model::{
     AgentMember, CheckId, Deregistration, HealthCheck, MemberStatus, Node, NodeId, NodeName,
     NodeService, ObjectVerb, Registration, SERF_CHECK_ID, SERF_CHECK_NAME, ServiceId, ServiceName,
-    Status, TextMap, TxnOp,
+    Status, TextMap, TxnOp, valid,
 };
 pub use state::CONSUL_SERVICE;
 use state::View;
@@ -143,6 +143,12 @@ fn tagged_addresses(node: &Node, address: &str) -> Option<TextMap> {
 fn register_alive(view: &View, member: &AgentMember, datacenter: &str) -> Option<Write> {
     let id = NodeId::new(member.tags.get("id").map_or("", String::as_str));
     let node = view.node(&member.name);
+    // The catalog would refuse such a member at each attempt.
+    if !(id.is_empty() || valid::is_uuid(&id))
+        || (node.is_none() && valid::name("", &member.name).is_err())
+    {
+        return None;
+    }
     let service = consul_service(member);
     // The address is updated by a separate write.
     let is_node_right = node.is_some_and(|node| {
@@ -237,7 +243,7 @@ fn consul_service(member: &AgentMember) -> Option<NodeService> {
         id: ServiceId::new(CONSUL_SERVICE),
         service: ServiceName::new(CONSUL_SERVICE),
         meta: Some(meta),
-        port: tag("port").parse().unwrap_or_default(),
+        port: tag("port").parse::<u16>().unwrap_or_default().into(),
         ..NodeService::default()
     })
 }

@@ -71,6 +71,7 @@ pub(super) fn mesh_peers(
     service: &str,
     may_read: impl Fn(&str) -> bool,
 ) -> Vec<MeshPeer> {
+    let routes = if service.is_empty() { routes(view) } else { BTreeMap::new() };
     let peer = |peering: &Arc<Peering>| {
         let name = peering.name.clone();
         let mut peer = MeshPeer { name, ..MeshPeer::default() };
@@ -86,8 +87,12 @@ pub(super) fn mesh_peers(
                 .map(|it| it.service)
                 .filter(|name| view.instances_of(name).next().is_some());
             peer.exported.extend(exported.take(EXPORTED_SERVICES_MAX));
-            let imported =
-                view.imported_services(&peer.name).filter(|it| !it.mesh_instances.is_empty());
+            let has_route = |it: &&Arc<Imported>| {
+                it.server_name()
+                    .and_then(|name| routes.get(name))
+                    .is_some_and(|owner| Arc::ptr_eq(owner, it))
+            };
+            let imported = view.imported_services(&peer.name).filter(has_route);
             peer.imported.extend(imported.map(|it| it.service.service.to_string()));
         } else if is_exported(view, service, &peer.name) {
             peer.exported.push(service.to_owned());
@@ -100,6 +105,17 @@ pub(super) fn mesh_peers(
         .map(peer)
         .filter(|peer| !peer.roots.is_empty())
         .collect()
+}
+
+/// Returns the imported services by server name. The first one that has claimed a name keeps it.
+fn routes(view: &View) -> BTreeMap<&str, &Arc<Imported>> {
+    let mut all: Vec<_> = view.peerings().flat_map(|it| view.imported_services(&it.name)).collect();
+    all.sort_by_key(|it| it.service.create_index);
+    let mut routes = BTreeMap::new();
+    for (name, imported) in all.into_iter().filter_map(|it| Some((it.server_name()?, it))) {
+        routes.entry(name).or_insert(imported);
+    }
+    routes
 }
 
 /// Returns whether [`exported_services`] has a service for a peer, without listing all services.

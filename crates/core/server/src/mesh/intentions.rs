@@ -14,6 +14,7 @@ use state::View;
 use super::entry_rules::count_set;
 use super::graph::check_providers_exist;
 use crate::acl::Caller;
+use crate::acl::mesh::can_read_intention;
 use crate::filter_rows::IntentionRow;
 use crate::request::mesh::{IntentionCheck, IntentionVerdict};
 use crate::request::{RequestError, failure};
@@ -47,10 +48,11 @@ pub(super) fn document(intention: &Intention) -> Json {
     Json::Object(fields)
 }
 
-/// Returns all intentions, sorted by precedence.
-pub(super) fn sorted(view: &View, filter: Option<&Filter>) -> Vec<Intention> {
+/// Returns the intentions that the caller can read, sorted by precedence.
+pub(super) fn visible(view: &View, caller: &Caller, filter: Option<&Filter>) -> Vec<Intention> {
     let wanted = |intention: &Intention| {
-        filter.is_none_or(|filter| filter.matches(&IntentionRow(intention)))
+        can_read_intention(caller, intention)
+            && filter.is_none_or(|filter| filter.matches(&IntentionRow(intention)))
     };
     in_order(view.intentions().filter(wanted).collect())
 }
@@ -69,7 +71,7 @@ pub(super) fn matching(
 ) -> Vec<Intention> {
     let mut found = match side {
         IntentionSide::Destination => in_order(view.intentions_to(name)),
-        IntentionSide::Source => sorted(view, None),
+        IntentionSide::Source => in_order(view.intentions().collect()),
     };
     found.retain(|intention| intention.covers(side, namespace, name));
     found

@@ -82,11 +82,9 @@ pub(crate) fn evaluate(
         MeshQuery::ConfigEntries { kind: None } => {
             entries(view, view.config_entries(), caller, filter)
         }
-        MeshQuery::Intentions => {
-            let all = intentions::sorted(view, filter);
-            let seen = all.iter().filter(|it| permissions::can_read_intention(caller, it));
-            Ok(Some(seen.map(intentions::document).collect()))
-        }
+        MeshQuery::Intentions => Ok(Some(
+            intentions::visible(view, caller, filter).iter().map(intentions::document).collect(),
+        )),
         MeshQuery::Intention { id } => visible_intention(caller, view.intention(id)),
         MeshQuery::ExactIntention { source, destination } => {
             let is_it = |it: &Intention| {

@@ -2,12 +2,11 @@
 //! responds. Each request contains the secret of the peering, so that any server of the other
 //! cluster can forward it to its leader.
 
-use std::sync::Arc;
+use model::{Peering, PeeringState, Token};
+use state::View;
 
-use model::{CheckServiceNode, ImportedService, Peering, PeeringState, Token};
-use state::{Command, ImportServices, View};
-
-use crate::request::peering::{Exports, ImportedVersions, PeerCall};
+use crate::limits::PEER_SECRET_BYTES_MAX;
+use crate::request::peering::{ImportedVersions, PeerCall};
 
 /// Result of the authentication of a peer.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +28,7 @@ pub fn admit(peering: &Peering, call: &PeerCall) -> Admission {
     if !is_known && !matches(&peering.establishment_secret, &call.establishment_secret) {
         return Admission::Refused;
     }
-    if call.secret.secret().is_empty() || peering.is_dialer() {
+    if !(1..=PEER_SECRET_BYTES_MAX).contains(&call.secret.secret().len()) || peering.is_dialer() {
         return Admission::Refused;
     }
     if is_known && peering.state == PeeringState::Active {
@@ -58,43 +57,6 @@ fn matches(known: &Token, given: &Token) -> bool {
 pub fn imported_versions(view: &View, peering: &Peering) -> ImportedVersions {
     let imported = view.imported_services(&peering.name);
     imported.map(|imported| (imported.service.service.clone(), imported.service.version)).collect()
-}
-
-/// Returns the command that imports changes from a peer; `None` if no service has changed.
-#[must_use]
-pub fn import(peering: &Peering, exports: Exports) -> Option<Command> {
-    if exports.is_empty() {
-        return None;
-    }
-    let of_peer = |service: ImportedService| ImportedService {
-        instances: service
-            .instances
-            .into_iter()
-            .map(|row| with_peer_name(row, &peering.name))
-            .collect(),
-        mesh_instances: service
-            .mesh_instances
-            .into_iter()
-            .map(|row| with_peer_name(row, &peering.name))
-            .collect(),
-        ..service
-    };
-    Some(Command::ImportServices(ImportServices {
-        name: peering.name.clone(),
-        id: peering.id.clone(),
-        services: exports.services.into_iter().map(of_peer).collect(),
-        removed: exports.removed,
-    }))
-}
-
-/// Sets the name of the peering in all parts of a row.
-fn with_peer_name(mut row: CheckServiceNode, peer: &str) -> CheckServiceNode {
-    peer.clone_into(&mut Arc::make_mut(&mut row.node).peer_name);
-    peer.clone_into(&mut Arc::make_mut(&mut row.service).peer_name);
-    for check in &mut row.checks {
-        peer.clone_into(&mut Arc::make_mut(check).peer_name);
-    }
-    row
 }
 
 #[cfg(test)]

@@ -22,7 +22,9 @@ impl Exports {
     pub fn add_to(&self, known: &mut ImportedVersions) {
         known
             .extend(self.services.iter().map(|service| (service.service.clone(), service.version)));
-        known.retain(|name, _| !self.removed.contains(name));
+        for name in &self.removed {
+            known.remove(name);
+        }
     }
 }
 
@@ -38,7 +40,8 @@ pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
     };
     let names: BTreeSet<ServiceName> =
         exported.filter_map(|exported| named(&exported.service)).collect();
-    names.into_iter().take(EXPORTED_SERVICES_MAX).collect()
+    let valid = names.into_iter().filter(|name| model::valid::name("", name).is_ok());
+    valid.take(EXPORTED_SERVICES_MAX).collect()
 }
 
 /// Returns the changes for a peer that has `known`. Large changes are split.

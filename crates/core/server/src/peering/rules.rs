@@ -210,13 +210,6 @@ pub fn with_state(peering: &Peering, state: PeeringState) -> Peering {
     }
 }
 
-/// Returns the command that updates the trusted roots of a peer; `None` if they have not changed.
-#[must_use]
-pub fn trust(view: &View, peering: &Peering, roots: &[String]) -> Option<Command> {
-    let is_changed = !roots.is_empty() && roots != peering.peer_ca_pems;
-    is_changed.then(|| put(view, Peering { peer_ca_pems: roots.to_vec(), ..peering.clone() }))
-}
-
 /// Returns the peering that a request would change. A peering that the other cluster has deleted is
 /// ignored.
 fn existing<'a>(view: &'a View, name: &str) -> Result<Option<&'a Peering>, RequestError> {
@@ -252,7 +245,7 @@ fn check_meta(meta: &TextMap) -> Result<(), RequestError> {
 fn check_address(address: &str) -> Result<(), RequestError> {
     let port = address
         .rsplit_once(':')
-        .filter(|(host, _)| !host.is_empty())
+        .filter(|(host, _)| model::valid::Host::parse(host).is_some())
         .and_then(|(_, port)| port.parse().ok());
     match port {
         Some(1_u16..) => Ok(()),

@@ -3,7 +3,7 @@
 use model::{decode_base64, encode_base64};
 use serde::{Deserialize, Serialize};
 
-use crate::limits::PEERING_TOKEN_BYTES_MAX;
+use crate::limits::{PEERING_ADDRESSES_MAX, PEERING_TOKEN_BYTES_MAX};
 
 /// Content of a peering token, with Consul's field names. It is encoded as JSON in base64.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -58,12 +58,19 @@ impl PeeringToken {
         let json = decode_base64(text.trim()).map_err(|_| "it is not base64")?;
         let token: Self =
             serde_json::from_slice(&json).map_err(|_| "it does not hold the JSON of a token")?;
+        let names = [&token.server_name, &token.peer_id, &token.remote.datacenter];
         match &token {
             _ if token.addresses().is_empty() => Err("it has no server addresses"),
             _ if token.ca.is_empty() => Err("it has no CA certificate"),
             _ if token.server_name.is_empty() => Err("it has no server name"),
             _ if token.peer_id.is_empty() => Err("it has no peering ID"),
             _ if token.establishment_secret.is_empty() => Err("it has no establishment secret"),
+            _ if token.addresses().len() > PEERING_ADDRESSES_MAX => {
+                Err("it has too many server addresses")
+            }
+            _ if names.iter().any(|name| model::valid::name("", name).is_err()) => {
+                Err("it has an invalid name")
+            }
             _ => Ok(token),
         }
     }

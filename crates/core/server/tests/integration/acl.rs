@@ -295,9 +295,17 @@ fn tokens_cannot_exceed_their_permissions() {
         .send_request(&secret, Query::Acl(AclQuery::Token { accessor: root.accessor_id.clone() }))
         .expect("may read");
     assert!(rendered.1.contains("hidden") && !rendered.1.contains(ROOT));
-    // The secret that the servers share grants full access and must never be returned.
+    // The secret that the servers share is no token, and must never be returned.
     let server = world.fixture.reader.load().server_secret().expect("made").secret().to_owned();
-    assert_eq!(world.caller(&server, NOW).expect("known").scope(), 0);
+    assert!(world.caller(&server, NOW).is_err());
+    let view = world.fixture.reader.view();
+    assert!(
+        world
+            .guard
+            .caller(&view, &server::acl::server_secret::own_token(&view), NOW)
+            .expect("known")
+            .is_unrestricted()
+    );
     assert!(
         !world
             .send_request(ROOT, Query::Acl(AclQuery::LegacyList))
@@ -626,4 +634,29 @@ fn a_denial_names_the_object_only_if_the_resource_has_names() {
         let error = Caller::everything().lacks(resource, name, Level::Read);
         assert!(error.message.ends_with(":read'"), "{error}");
     }
+}
+
+#[test]
+fn the_secret_of_the_servers_is_replaced_after_an_upgrade_and_when_it_is_old() {
+    use server::acl::server_secret::{accept_forwarded, is_misused, renew};
+    let mut fixture = Fixture::new();
+    let secret_at = |fixture: &mut Fixture, now| {
+        if let Some(command) = renew(&fixture.reader.view(), &String::new, now) {
+            fixture.apply(&Command::Acl(command).encode());
+        }
+        fixture.reader.load().server_secret().cloned().expect("a secret")
+    };
+    let archived = Token::new(ROOT);
+    fixture.apply(&Command::Acl(state::AclCommand::ServerSecret(archived.clone())).encode());
+    assert_eq!(secret_at(&mut fixture, NOW), archived, "older servers would keep it");
+    assert!(is_misused(&fixture.reader.view(), &archived));
+    fixture.apply(&Command::Checkpoint(state::Level::LIMITS).encode());
+    let first = secret_at(&mut fixture, NOW);
+    let age = server::limits::SERVER_SECRET_AGE_MAX;
+    assert_eq!(secret_at(&mut fixture, NOW.plus(age / 2)), first);
+    let second = secret_at(&mut fixture, NOW.plus(age));
+    assert!(is_misused(&Fixture::new().reader.view(), &second), "on a server without state");
+    let accepted = [archived, first, second]
+        .map(|it| accept_forwarded(&fixture.reader.view(), it).is_of_server());
+    assert_eq!(accepted, [false, false, true]);
 }

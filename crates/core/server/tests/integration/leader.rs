@@ -225,3 +225,14 @@ fn tombstones_are_removed_in_batches_after_fifteen_minutes() {
         Some(state::Command::ReapTombstones { index: third })
     );
 }
+
+#[test]
+fn members_with_invalid_tags_or_names_do_not_hold_up_the_others() {
+    let mut members = [1, 2, 3].map(|number| member(number, "consul", MemberStatus::Alive));
+    members[0].tags.insert("id".to_owned(), "none".to_owned());
+    members[1].name = "../../kv/a".to_owned();
+    members[2].tags.insert("port".to_owned(), "70000".to_owned());
+    let mut fixture = Fixture::new();
+    assert_eq!(settle(&mut fixture, &members), 1);
+    assert_eq!(fixture.reader.load().instance("n3", "consul").map(|it| it.service.port), Some(0));
+}

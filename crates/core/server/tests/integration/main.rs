@@ -18,4 +18,5 @@ mod permitted_writes;
 mod reads;
 mod replication;
 mod sessions;
+mod validity;
 mod writes;

@@ -1,7 +1,7 @@
 //! Tests of services that one cluster exports and another one imports.
 
 use crate::common::{Fixture, health};
-use crate::permitted_requests::caller;
+use crate::permitted_requests::{caller, from};
 use acl::Default as Policy;
 use model::{Peering, PeeringState, ServiceName, TextMap};
 use serde_json::json;
@@ -62,7 +62,7 @@ fn sync(from: &Fixture, to: &mut Fixture) -> Vec<String> {
     };
     let exports = peering::changes(&from.reader.load(), "dc1", "east", &known);
     let names = exports.services.iter().map(|service| service.service.to_string()).collect();
-    if let Some(command) = peering::import(&peering, exports) {
+    for command in peering::import(&to.reader.view(), &peering, exports).commands {
         apply(to, &command);
     }
     names
@@ -132,7 +132,7 @@ fn imported_services_are_removed_with_the_peering() {
     let view = other.reader.view();
     let peering = view.peering("west").expect("a peering");
     let late = peering::changes(&one.reader.load(), "dc1", "east", &ImportedVersions::new());
-    let late = peering::import(peering, late).expect("a command");
+    let late = peering::import(&view, peering, late).commands.pop().expect("a command");
     apply(&mut other, &peering::put(&view, peering::with_state(peering, PeeringState::Terminated)));
     assert_eq!(count(&other.rows(&of_peer("west", health("web", false)))), 0);
     other.index += 1;
@@ -282,4 +282,30 @@ fn prepared_queries_find_imports() {
         0,
         "a right for one service is none for imports"
     );
+}
+
+#[test]
+fn the_first_claim_of_a_server_name_keeps_its_route() {
+    let mut fixture = peered("early");
+    let view = fixture.reader.view();
+    apply(
+        &mut fixture,
+        &peering::put(&view, Peering { name: "late".to_owned(), ..Peering::default() }),
+    );
+    let root = rcgen::generate_simple_self_signed([]).expect("a root").cert.pem();
+    for (peer, domain) in [("early", "a"), ("late", "b"), ("early", "b"), ("late", "b")] {
+        let meta = json!({"SNI": [model::PeerMeta::server_name("db", "us", domain)]});
+        let row = json!({"Node": {}, "Service": {"Connect": {"PeerMeta": meta}}, "Checks": []});
+        let exports =
+            from(json!({"roots": [root], "services": [{"Service": "db", "MeshInstances": [row]}]}));
+        let view = fixture.reader.view();
+        for command in
+            peering::import(&view, view.peering(peer).expect("a peering"), exports).commands
+        {
+            apply(&mut fixture, &command);
+        }
+    }
+    let query = Query::Mesh(server::request::MeshQuery::Peers { service: String::new() });
+    let Rows::Document(Some(peers)) = fixture.rows(&query) else { panic!("no peers") };
+    assert_eq!([&peers[0]["Imported"], &peers[1]["Imported"]], [&json!([]), &json!(["db"])]);
 }

@@ -1,21 +1,27 @@
 //! Property test of reads: the values of objects that a token may not read have no effect on its
-//! results.
+//! results, its errors or the work of its filters.
 //!
 //! Two states have the same objects and indexes. The values of readable objects are equal, and all
 //! others are random.
 
-use model::{ConfigEntry, Coordinate, EntryKind, NodeCoordinate, TextMap, TxnRead};
+use model::{
+    ConfigEntry, Coordinate, EntryKind, KvHistoryLimits, NodeCoordinate, Peering, TextMap, TxnRead,
+};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
-use server::acl::Caller;
+use server::acl::{AclQuery, Caller};
 use server::endpoint::{evaluate_page, parse_filter};
+use server::peering::{self, PeeringQuery};
+use server::request::replication::{Changes, ReplicatedKind};
 use server::request::{
     ExecuteQuery, MeshQuery, MeshWrite, Page, Query, QueryChange, QuerySource, UiQuery, Write,
 };
+use state::Command;
 
 use crate::common::{Fixture, get, keys, list};
+use crate::permitted_requests::from;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const SERVICES: [&str; 4] = ["web", "db", "web-proxy", "db-proxy"];
@@ -51,6 +57,7 @@ fn state(grants: &Grants, shared: u64, own: u64) -> Fixture {
         pick(if is_readable { &mut shared } else { &mut own }, &VALUES)
     };
     let mut fixture = Fixture::new();
+    fixture.apply(&Command::KvHistory(KvHistoryLimits { versions: 1, bytes: 1 << 20 }).encode());
     let mut write = |write: Write| assert!(fixture.write(&write).expect("valid"));
     for (number, node) in NODES.into_iter().enumerate() {
         let of_node = value(&[("node", node)]);
@@ -100,10 +107,65 @@ fn state(grants: &Grants, shared: u64, own: u64) -> Fixture {
             serde_json::from_value(json!({"ID": id, "Name": name, "Service": {"Service": name}}));
         write(Write::PreparedQuery(Box::new(QueryChange::Create(query.expect("valid")))));
     }
-    for key in KEYS {
+    // Only a new value makes a version, so the history of hidden keys differs.
+    for key in KEYS.repeat(4) {
         fixture.put(key, value(&[("key", key)]));
     }
+    import(&mut fixture, value(&[("imports", "")]));
     fixture
+}
+
+fn import(fixture: &mut Fixture, value: &str) {
+    let peering = Peering {
+        name: "east".to_owned(),
+        peer_datacenter: value.to_owned(),
+        ..Peering::default()
+    };
+    fixture.apply(&peering::put(&fixture.reader.view(), peering.clone()).encode());
+    let row = json!({
+        "Node": {"Node": "n1", "Address": value, "Meta": {"v": value}},
+        "Service": {"Service": "web", "Tags": [value], "Meta": {"v": value}},
+        "Checks": [{"Node": "n1", "Status": value, "Output": value}],
+    });
+    let exports = from(json!({"services": [{"Service": "web", "Instances": [row]}]}));
+    for command in peering::import(&fixture.reader.view(), &peering, exports).commands {
+        fixture.apply(&command.encode());
+    }
+}
+
+/// Returns a query for history, replication, peers or a single object. `last` is the last index.
+fn other_query(random: &mut SmallRng, last: u64) -> Query {
+    let (key, name) = (pick(random, &KEYS), pick(random, &SERVICES));
+    let (index, number) = (last - random.random_range(0..16), random.random_range(0..3));
+    let changes = |of| Query::Changes(Changes { of, after: Default::default(), bytes_max: 100 });
+    let all = [
+        Query::KvHistory { key: key.into() },
+        Query::KvAt { key: key.into(), index, is_recurse: false, times: true },
+        Query::KvAt { key: key[..1].into(), index, is_recurse: true, times: true },
+        Query::KvSince { prefix: key[..1].into(), since: index },
+        Query::Txn { operations: vec![TxnRead::KvIndex { key: key.into(), index }] },
+        Query::Txn {
+            operations: vec![
+                TxnRead::KvTree { prefix: "a".into() },
+                TxnRead::KvGetOrEmpty { key: key.into() },
+            ],
+        },
+        changes(ReplicatedKind::Keys("a".into())),
+        changes(ReplicatedKind::ConfigEntries),
+        Query::Imported { peer: "east".to_owned(), query: Box::new(query(random)) },
+        Query::Peering(PeeringQuery::Peerings),
+        Query::Session { id: format!("11111111-0000-4000-8000-00000000000{number}").into() },
+        Query::PreparedQueries,
+        Query::ExplainQuery { id_or_name: name.to_owned() },
+        Query::Acl(AclQuery::CallerPermissions),
+        Query::Mesh(MeshQuery::ImportedServices),
+        Query::Mesh(MeshQuery::Peers { service: name.to_owned() }),
+        Query::Mesh(MeshQuery::ExactIntention {
+            source: "x".to_owned(),
+            destination: name.to_owned(),
+        }),
+    ];
+    all.choose(random).expect("not empty").clone()
 }
 
 fn query(random: &mut SmallRng) -> Query {
@@ -188,20 +250,62 @@ fn hidden_values_have_no_effect_on_results() {
         let rules: Vec<String> = grants.iter().map(rule).collect();
         let caller = Caller::with_rules(&rules, "", acl::Default::Deny).expect("valid rules");
         let states = [1, 2].map(|own| state(&grants, seed, 1000 * own + seed));
-        for _ in 0..300 {
-            let query = query(&mut random);
+        for round in 0..600 {
+            let query = if round % 2 == 0 {
+                query(&mut random)
+            } else {
+                other_query(&mut random, states[0].index)
+            };
+            let (selector, value) = (pick(&mut random, &SELECTORS), pick(&mut random, &VALUES));
+            // The number of steps depends on the result of the first comparison.
             let text =
-                format!("{} == {}", pick(&mut random, &SELECTORS), pick(&mut random, &VALUES));
-            // Most selectors belong to other queries.
-            let filter = parse_filter(&query, &text).unwrap_or(None);
-            let limit = pick(&mut random, &[None, None, Some(1)]);
-            let page = Page { limit, merges_config: random.random_bool(0.3), ..Page::default() };
+                format!("{selector} == {value}{}", format!(" and {selector} != x").repeat(8));
+            let steps = 1 << random.random_range(2..16);
+            let page = Page {
+                limit: pick(&mut random, &[None, None, Some(1)]),
+                after: pick(&mut random, &["", "", "a/1", "n1"]).to_owned(),
+                depth: pick(&mut random, &[None, None, Some(1)]),
+                merges_config: random.random_bool(0.3),
+            };
             let [one, other] = states.each_ref().map(|state| {
-                evaluate_page(&state.reader.load(), &caller, &query, filter.as_ref(), &page, "dc1")
+                // Most selectors belong to other queries.
+                let filter =
+                    parse_filter(&query, &text).unwrap_or(None).map(|it| it.with_steps_max(steps));
+                let result = evaluate_page(
+                    &state.reader.load(),
+                    &caller,
+                    &query,
+                    filter.as_ref(),
+                    &page,
+                    "dc1",
+                );
+                (result, filter.map(|it| it.is_exhausted()))
             });
-            filtered += usize::from(filter.is_some());
+            filtered += usize::from(one.1 == Some(false));
             assert_eq!(one, other, "seed {seed}: {grants:?}, {query:?}, {text}, {page:?}");
         }
     }
     assert!(filtered > 1000, "only {filtered} queries had a filter");
+}
+
+#[test]
+fn a_filter_takes_no_step_on_hidden_rows() {
+    let view = state(&Vec::new(), 0, 0).reader.view();
+    let caller = crate::permitted_requests::caller(["node:read:n1", "service:read:web-proxy"]);
+    let (near, meta) = (model::NodeName::default, TextMap::new);
+    let nodes = Box::new(Query::Nodes { near: near(), meta: meta() });
+    let probed: Vec<_> = [
+        (Query::Mesh(MeshQuery::Intentions), "Description == a"),
+        (Query::Imported { peer: "east".to_owned(), query: nodes }, "Address == a"),
+        (Query::MeshNodes { service: "web".into(), near: near(), meta: meta() }, "Address == a"),
+    ]
+    .into_iter()
+    .filter(|(query, text)| {
+        let filter = parse_filter(query, text).expect("valid").expect("a filter").with_steps_max(1);
+        evaluate_page(&view, &caller, query, Some(&filter), &Page::default(), "dc1")
+            .expect("permitted");
+        filter.is_exhausted()
+    })
+    .collect();
+    assert_eq!(probed, []);
 }

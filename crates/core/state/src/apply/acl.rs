@@ -43,7 +43,9 @@ fn try_apply(draft: &mut Draft, index: u64, command: AclCommand) -> Result<(), O
             bootstrap(draft, index, *token, reset_index)?;
         }
         AclCommand::ServerSecret(secret) => {
-            if draft.tables.acl.server_secret.is_none() {
+            if draft.tables.acl.server_secret.is_none()
+                || draft.tables.level >= crate::level::Level::LIMITS
+            {
                 draft.tables.acl.server_secret = Some(secret);
             }
         }

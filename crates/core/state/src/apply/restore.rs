@@ -58,8 +58,7 @@ pub(crate) fn apply_restore(
             let known = known.filter(|_| draft.tables.level > Level::FIRST);
             tables.data_ids =
                 Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
-            // Keep the secret that the servers share, unless the snapshot contains it. Snapshots of
-            // Consul servers do not.
+            // Keep the secret that the servers share. Only the restores in old logs contain one.
             tables.acl.server_secret =
                 tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());
             // The limits of the key history are settings of this cluster.

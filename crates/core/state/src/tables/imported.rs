@@ -36,6 +36,12 @@ impl Imported {
         Self { service, instances, mesh_instances }
     }
 
+    /// Returns the server name of its mesh endpoints.
+    #[must_use]
+    pub fn server_name(&self) -> Option<&str> {
+        self.mesh_instances.first()?.service.peer_server_name()
+    }
+
     /// Returns the service with its instances, for a snapshot.
     pub(crate) fn record(&self) -> ImportedService {
         let rows =

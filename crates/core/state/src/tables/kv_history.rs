@@ -91,7 +91,12 @@ impl Tables {
 
     /// Returns the entries under a prefix as of an index, in key order. If they are unknown,
     /// returns the index from which on they are known.
-    pub(crate) fn keys_at(&self, prefix: &Key, index: u64) -> Result<Vec<Arc<KvEntry>>, u64> {
+    pub(crate) fn keys_at(
+        &self,
+        prefix: &Key,
+        index: u64,
+        is_wanted: impl Fn(&Key) -> bool,
+    ) -> Result<Vec<Arc<KvEntry>>, u64> {
         if index < self.history.floor {
             return Err(self.history.floor);
         }
@@ -108,6 +113,7 @@ impl Tables {
             let key = next.clone();
             let entry = now.next_if(|entry| entry.key == key);
             match self.past_of(entry, past.next_if(|history| history.key == key), index) {
+                _ if !is_wanted(&key) => {}
                 HistoricValue::Entry(entry) => found.push(Arc::clone(entry)),
                 HistoricValue::Absent => {}
                 HistoricValue::UnknownBefore(floor) => return Err(floor),

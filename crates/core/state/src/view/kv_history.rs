@@ -64,14 +64,19 @@ impl View {
         }
     }
 
-    /// Returns the entries under a prefix as of an index, in key order.
+    /// Returns the wanted entries under a prefix as of an index, in key order.
     ///
     /// # Errors
     /// Returns an error if some of them are not available.
-    pub fn kv_under_at(&self, prefix: &Key, index: u64) -> Result<Vec<Arc<KvEntry>>, HistoryError> {
+    pub fn kv_under_at(
+        &self,
+        prefix: &Key,
+        index: u64,
+        is_wanted: impl Fn(&Key) -> bool,
+    ) -> Result<Vec<Arc<KvEntry>>, HistoryError> {
         self.check_index(index)?;
         self.tables
-            .keys_at(prefix, index)
+            .keys_at(prefix, index, is_wanted)
             .map_err(|oldest| HistoryError::Forgotten { index, oldest })
     }
 

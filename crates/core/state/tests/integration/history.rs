@@ -81,7 +81,7 @@ fn a_disabled_history_stores_nothing_and_returns_an_error() {
     let view = story.store.reader().view();
     assert_eq!(view.kv_history(&Key::from("k")).err(), Some(HistoryError::Off));
     assert_eq!(view.kv_at(&Key::from("k"), 2).err(), Some(HistoryError::Off));
-    assert_eq!(view.kv_under_at(&Key::default(), 2).err(), Some(HistoryError::Off));
+    assert_eq!(view.kv_under_at(&Key::default(), 2, |_| true).err(), Some(HistoryError::Off));
     story.limit(5, 0);
     assert_eq!(story.at("k", 2), Err(HistoryError::Off));
 }
@@ -255,7 +255,7 @@ proptest! {
                     Err(error) => prop_assert!(false, "{}", error),
                 }
             }
-            if let Ok(entries) = view.kv_under_at(&Key::default(), *index) {
+            if let Ok(entries) = view.kv_under_at(&Key::default(), *index, |_| true) {
                 is_known = true;
                 let found: Vec<String> = entries.iter().map(|entry| entry.key.to_string()).collect();
                 prop_assert_eq!(found, state.keys().cloned().collect::<Vec<_>>());
@@ -263,6 +263,6 @@ proptest! {
                 prop_assert!(!is_known, "once known, everything after is known too");
             }
         }
-        prop_assert!(view.kv_under_at(&Key::default(), story.index).is_ok());
+        prop_assert!(view.kv_under_at(&Key::default(), story.index, |_| true).is_ok());
     }
 }

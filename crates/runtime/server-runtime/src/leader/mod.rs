@@ -24,6 +24,7 @@ use server::leader::failure_limiter::{FailureLimiter, Plan};
 use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
 use server::leader::tombstones::TombstoneReaper;
 use server::request::{Consistency, Write};
+use server::validity::{InvalidRow, invalid_rows};
 use state::{Command, Level};
 use telemetry::{Counter, Timer};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -46,6 +47,9 @@ const TOMBSTONE_INTERVAL: Duration = Duration::from_secs(10);
 const ACL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for writing coordinates.
 const COORDINATE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum number of invalid rows that a leader names in the log.
+const REPORTED_ROWS_MAX: usize = 100;
 
 /// Duration of a reconciliation.
 static RECONCILED: Timer = Timer::new("leader.reconcile");
@@ -108,6 +112,7 @@ async fn lead(context: &LeaderContext) {
     write_autopilot(context).await;
     mesh::maintain_ca(context).await;
     mesh::write_entries(context).await;
+    report_invalid_rows(context);
     let mut tombstones_due = interval(TOMBSTONE_INTERVAL);
     tombstones_due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut acl_due = interval(ACL_INTERVAL);
@@ -129,7 +134,10 @@ async fn lead(context: &LeaderContext) {
             }
             _ = changes.next() => next_pass = Instant::now(),
             // The restored state does not contain the current members.
-            () = context.raft.restored() => next_pass = Instant::now(),
+            () = context.raft.restored() => {
+                report_invalid_rows(context);
+                next_pass = Instant::now();
+            }
             _ = acl_due.tick() => ensure_acl(context).await,
             _ = mesh_due.tick() => mesh::maintain_ca(context).await,
             _ = coordinates_due.tick() => write_coordinates(context).await,
@@ -138,6 +146,14 @@ async fn lead(context: &LeaderContext) {
                 reap_tombstones(context, &mut reaper, started.elapsed()).await;
             }
         }
+    }
+}
+
+/// Logs the invalid rows that came from an older version, a snapshot or Consul.
+fn report_invalid_rows(context: &LeaderContext) {
+    let view = context.raft.reader().view();
+    for InvalidRow { kind, names, cause } in invalid_rows(&view).take(REPORTED_ROWS_MAX) {
+        tracing::warn!(target: "agent::leader", kind, ?names, %cause, "a stored row is invalid: correct or delete it");
     }
 }
 
@@ -205,15 +221,18 @@ impl Members {
                 ..Deregistration::default()
             })
         });
+        // A member that the catalog refuses must not hold up the others.
+        let mut is_complete = true;
         for write in plan.free.into_iter().chain(former).collect::<Vec<_>>() {
-            written(context, write).await?;
+            is_complete &= written(context, write).await.is_some();
         }
         for write in plan.turns {
-            let done = written(context, write).await;
+            is_complete &= written(context, write).await.is_some();
             self.limiter.turned(self.started.elapsed());
-            done?;
         }
-        Some(plan.again_at.into_iter().chain(grace_ends).min().map(|at| self.started + at))
+        is_complete.then_some(
+            plan.again_at.into_iter().chain(grace_ends).min().map(|at| self.started + at),
+        )
     }
 
     /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes
@@ -275,7 +294,7 @@ async fn ensure_acl(context: &LeaderContext) {
     let view = context.raft.reader().view();
     let commands = match context.local.replicator().is_from_primary() {
         // All other objects are replicated from the primary datacenter.
-        true => acl::write::server_secret(&view, &inputs).into_iter().collect(),
+        true => acl::server_secret::renew(&view, &new_id, inputs.now).into_iter().collect(),
         false => acl::write::initialize(&view, initial_management, &inputs),
     };
     for command in commands.into_iter().chain(acl::write::reap(&view, inputs.now)) {

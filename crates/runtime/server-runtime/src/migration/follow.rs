@@ -144,15 +144,7 @@ impl Server {
             self.take_step(MigrationStep::Begin).await?;
         }
         let new_id = || uuid::Uuid::new_v4().to_string();
-        let secret = {
-            let context = server::acl::Context {
-                now: now(),
-                new_id: &new_id,
-                reset_index: 0,
-                datacenter: "",
-            };
-            server::acl::write::server_secret(&self.raft.reader().load(), &context)
-        };
+        let secret = server::acl::server_secret::renew(&self.raft.reader().load(), &new_id, now());
         if let Some(command) = secret.filter(|_| self.guard.settings().enabled) {
             self.raft.propose(Command::Acl(command).encode().into()).await?;
         }

@@ -51,7 +51,8 @@ pub async fn connect(peering: &Peering) -> Result<PeerConnection, String> {
 async fn dial(address: &str, dial: Dial) -> Result<Connection, String> {
     let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
     tune(&stream).map_err(|error| error.to_string())?;
-    Ok(Connection::run(dial.wrap(stream).await?))
+    // A peer has the same limit whichever side dials.
+    Ok(Connection::run_limited(dial.wrap(stream).await?, rpc::limits::FRAME_TO_SERVER_MAX))
 }
 
 fn call_of(peering: &Peering) -> PeerCall {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use filter::{Filter, JsonRow};
+use model::valid::is_uuid;
 use model::{AclAuthMethod, AclBindingRule, format_duration, parse_nanos};
 use state::{AclCommand, View};
 
-use super::super::fields::{check_id, is_identity, is_name, is_uuid};
+use super::super::fields::{check_id, is_identity, is_name};
 use super::super::nothing_to_delete;
 use super::super::write::{Context, Prepared, Subject};
 use super::bind_name::interpolate;

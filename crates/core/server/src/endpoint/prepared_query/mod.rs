@@ -162,7 +162,10 @@ pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, Requ
             prepare_query(view, query)
         }
         QueryChange::Delete { id } => {
-            exists(id)?;
+            // A stored query can be deleted whatever its ID is.
+            if view.prepared_query(id).is_none() {
+                exists(id)?;
+            }
             Ok(Command::PreparedQueryDeletion { id: id.clone() })
         }
     }

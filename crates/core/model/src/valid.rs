@@ -1,0 +1,192 @@
+//! Valid forms of IDs, names, ports and hosts.
+//!
+//! The stored types accept any value, because logs, snapshots and migrated data must always load.
+//! New input must pass these checks, and proxies only connect to a [`Host`] and a [`Port`].
+
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+
+use crate::{HealthCheck, Node, NodeService};
+
+/// Maximum length of a host name, in bytes.
+const HOST_BYTES_MAX: usize = 253;
+/// Maximum number of characters of a value that an error repeats.
+const SHOWN_CHARS_MAX: usize = 80;
+
+/// Invalid value, with the name of its field.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Invalid {
+    /// An ID is not a UUID.
+    #[error("Invalid {0} {1:?}: it must be a UUID")]
+    Id(&'static str, String),
+    /// A name cannot be part of a URL.
+    #[error("Invalid {0} {1:?}: remove control characters and relative paths such as \"../\"")]
+    Name(&'static str, String),
+    /// A port is out of range.
+    #[error("Invalid port {0}: it must be between 0 and 65535")]
+    Port(i64),
+    /// An address is malformed.
+    #[error("Invalid address {0:?}: use an IP address or a host name")]
+    Address(String),
+}
+
+/// Returns the start of a value, for an error or a log message.
+#[must_use]
+pub fn shown(text: &str) -> String {
+    text.chars().take(SHOWN_CHARS_MAX).collect()
+}
+
+/// Returns whether a text is a UUID with hyphens.
+#[must_use]
+pub fn is_uuid(text: &str) -> bool {
+    let is_group_end = |at: usize| matches!(at, 8 | 13 | 18 | 23);
+    text.len() == 36
+        && text.bytes().enumerate().all(|(at, byte)| {
+            if is_group_end(at) { byte == b'-' } else { byte.is_ascii_hexdigit() }
+        })
+}
+
+/// Checks an ID that an agent has generated.
+///
+/// # Errors
+/// Returns an error if it is not a UUID.
+pub fn id(field: &'static str, text: &str) -> Result<(), Invalid> {
+    if is_uuid(text) { Ok(()) } else { Err(Invalid::Id(field, shown(text))) }
+}
+
+/// Checks a name that tools put into URLs and print.
+///
+/// # Errors
+/// Returns an error if it could lead to another endpoint or control a terminal.
+pub fn name(field: &'static str, text: &str) -> Result<(), Invalid> {
+    let is_relative = text == "." || text.split('/').any(|segment| segment == "..");
+    if is_relative || text.contains(char::is_control) {
+        return Err(Invalid::Name(field, shown(text)));
+    }
+    Ok(())
+}
+
+/// Checks an address in the catalog. As in Consul, it need not be a [`Host`]: some are URLs.
+///
+/// # Errors
+/// Returns an error if it contains a control character.
+pub fn address(text: &str) -> Result<(), Invalid> {
+    if text.contains(char::is_control) { Err(Invalid::Address(shown(text))) } else { Ok(()) }
+}
+
+/// Port to which a connection is possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Port(NonZeroU16);
+
+impl Port {
+    /// Parses the port of a registration. Clients of Consul use 0 and -1 for none.
+    ///
+    /// # Errors
+    /// Returns an error if it is out of range.
+    pub fn parse(number: i64) -> Result<Option<Self>, Invalid> {
+        match u16::try_from(number) {
+            Ok(port) => Ok(NonZeroU16::new(port).map(Self)),
+            Err(_) if number == -1 => Ok(None),
+            Err(_) => Err(Invalid::Port(number)),
+        }
+    }
+}
+
+impl From<Port> for i64 {
+    fn from(port: Port) -> Self {
+        port.0.get().into()
+    }
+}
+
+/// IP address or host name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Host<'a>(&'a str);
+
+impl<'a> Host<'a> {
+    /// Parses a host, and removes the brackets of an IPv6 address.
+    #[must_use]
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        let is_name = || {
+            text.len() <= HOST_BYTES_MAX
+                && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
+        };
+        (bare.parse::<IpAddr>().is_ok() || is_name()).then_some(Self(bare))
+    }
+
+    /// Returns the text.
+    #[must_use]
+    pub fn as_str(self) -> &'a str {
+        self.0
+    }
+
+    /// Returns whether the host may mean the machine that connects to it, or a neighbor on its link,
+    /// such as the metadata service of a cloud. Names are not resolved.
+    #[must_use]
+    pub fn is_local(self) -> bool {
+        match self.0.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+            Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0,
+            Ok(IpAddr::V6(ip)) => {
+                ip.is_loopback() || ip.is_unicast_link_local() || ip.is_unspecified()
+            }
+            Err(_) => {
+                let name = self.0.trim_end_matches('.').to_ascii_lowercase();
+                let last = name.rsplit('.').next().unwrap_or_default();
+                // Resolvers take `127.1` and `0x7f000001` for addresses.
+                let is_number =
+                    last.starts_with("0x") || last.bytes().all(|it| it.is_ascii_digit());
+                is_number || last == "ip6-loopback" || name.contains("localhost")
+            }
+        }
+    }
+}
+
+/// Returns whether a text can be a label of a host name.
+#[must_use]
+pub fn is_label(text: &str) -> bool {
+    !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+impl Node {
+    /// Checks the ID, the name and the addresses.
+    ///
+    /// # Errors
+    /// Returns the first invalid value.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        if !self.id.is_empty() {
+            id("node ID", &self.id)?;
+        }
+        name("node name", &self.node)?;
+        let tagged = self.tagged_addresses.iter().flat_map(|tagged| tagged.values());
+        tagged.chain([&self.address]).try_for_each(|text| address(text))
+    }
+}
+
+impl NodeService {
+    /// Checks the names, addresses and ports that others use to reach the instance.
+    ///
+    /// # Errors
+    /// Returns the first invalid value.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        name("service name", &self.service)?;
+        name("service ID", &self.id)?;
+        name("destination of a proxy", &self.proxy.destination_service_name)?;
+        let tagged = self.tagged_addresses.values().map(|it| (&it.address, it.port));
+        for (text, port) in tagged.chain([(&self.address, self.port)]) {
+            address(text)?;
+            Port::parse(port)?;
+        }
+        self.ports.iter().try_for_each(|named| Port::parse(named.port).map(drop))
+    }
+}
+
+impl HealthCheck {
+    /// Checks the ID.
+    ///
+    /// # Errors
+    /// Returns the invalid value.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        name("check ID", &self.check_id)
+    }
+}

@@ -1,0 +1,215 @@
+//! Data that a peer sends. Nothing of it is stored without these checks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::valid::{self, Invalid};
+use model::{CheckServiceNode, ImportedService, PeerMeta, Peering, same_name};
+use state::{Command, ImportServices, View};
+
+use super::rules::put;
+use crate::limits::{
+    EXPORTED_INSTANCES_MAX, EXPORTED_SERVICES_MAX, PEER_ROOTS_BYTES_MAX, PEER_ROOTS_MAX,
+};
+use crate::request::peering::Exports;
+
+/// Reason why a part of the data of a peer is not stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// A value is invalid.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// The peer has too many services.
+    #[error("a peer can export at most {EXPORTED_SERVICES_MAX} services: export fewer")]
+    Services,
+    /// A service has too many instances.
+    #[error("a service of a peer can have at most {EXPORTED_INSTANCES_MAX} instances")]
+    Instances,
+    /// An instance is listed under another service.
+    #[error("an instance belongs to the service {0:?}")]
+    OtherService(String),
+    /// A mesh endpoint claims the route of another service or cluster.
+    #[error("the server name {0:?} does not belong to this service of the peer")]
+    ServerName(String),
+    /// The roots are too many or too large.
+    #[error("a peer can have at most {PEER_ROOTS_MAX} roots with {PEER_ROOTS_BYTES_MAX} bytes")]
+    Roots,
+    /// New roots name the mesh of another peer.
+    #[error("the trust domain {0:?} belongs to another peer: delete one of the peerings")]
+    TrustDomain(String),
+}
+
+/// Result of a message of a peer.
+#[derive(Debug, Default)]
+pub struct Import {
+    /// Commands that store its valid parts, in order.
+    pub commands: Vec<Command>,
+    /// First service that is stored without some of its instances, with the reason.
+    pub incomplete: Option<(String, Refusal)>,
+    /// First reason for ignoring a service or the roots. The peer will send them again.
+    pub refused: Option<Refusal>,
+}
+
+/// Validates the changes that a peer has sent.
+#[must_use]
+pub fn import(view: &View, peering: &Peering, exports: Exports) -> Import {
+    let Exports { services, mut removed, roots, has_more: _ } = exports;
+    let (mut result, mut peering) = (Import::default(), peering.clone());
+    if !roots.is_empty() && roots != peering.peer_ca_pems {
+        let changed = Peering { peer_ca_pems: roots, ..peering.clone() };
+        result.refused = check_roots(view, &peering, &changed).err();
+        if result.refused.is_none() {
+            result.commands.push(put(view, changed.clone()));
+            peering = changed;
+        }
+    }
+    if services.is_empty() && removed.is_empty() {
+        return result;
+    }
+    let stored = view.imported_services(&peering.name);
+    let mut names: BTreeSet<String> = stored.map(|it| it.service.service.to_lowercase()).collect();
+    removed.retain(|name| names.remove(&name.to_lowercase()));
+    let (domains, mut seen, mut accepted) =
+        (Domains::of(view, &peering), BTreeSet::new(), Vec::new());
+    for mut service in services {
+        let name = service.service.to_lowercase();
+        let has_room = names.contains(&name) || names.len() < EXPORTED_SERVICES_MAX;
+        let refusal = valid::name("service name", &name).err().map(Refusal::from);
+        if let Some(refusal) = refusal.or((!has_room).then_some(Refusal::Services)) {
+            result.refused.get_or_insert(refusal);
+            continue;
+        }
+        if !seen.insert(name.clone()) {
+            continue;
+        }
+        if let Some(refusal) = retain_valid(&mut service, &peering.name, &domains) {
+            result.incomplete.get_or_insert((valid::shown(&name), refusal));
+        }
+        // The oldest claim of a server name gets its route, so a new name makes a new service.
+        let claim = service.mesh_instances.first().and_then(|row| row.service.peer_server_name());
+        if view
+            .imported_service(&peering.name, &name)
+            .is_some_and(|old| claim.is_some() && old.server_name() != claim)
+        {
+            removed.push(service.service.clone());
+        }
+        names.insert(name);
+        accepted.push(service);
+    }
+    if !accepted.is_empty() || !removed.is_empty() {
+        let Peering { name, id, .. } = peering;
+        result.commands.push(Command::ImportServices(ImportServices {
+            name,
+            id,
+            services: accepted,
+            removed,
+        }));
+    }
+    result
+}
+
+fn check_roots(view: &View, old: &Peering, new: &Peering) -> Result<(), Refusal> {
+    let roots = &new.peer_ca_pems;
+    if roots.len() > PEER_ROOTS_MAX
+        || roots.iter().map(String::len).sum::<usize>() > PEER_ROOTS_BYTES_MAX
+    {
+        return Err(Refusal::Roots);
+    }
+    // The datacenters of one mesh have the same roots from the start.
+    let changed = trust_domain(new)
+        .filter(|it| !old.peer_ca_pems.is_empty() && trust_domain(old).as_ref() != Some(it));
+    match changed.filter(|domain| other_domains(view, old).contains(domain)) {
+        Some(domain) => Err(Refusal::TrustDomain(valid::shown(&domain))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the trust domain of a peer: that in its token, or else in its roots.
+fn trust_domain(peering: &Peering) -> Option<String> {
+    let of_token =
+        peering.peer_server_name.rsplit_once(".peering.").map(|(_, it)| it.to_lowercase());
+    of_token.or_else(|| {
+        peering.peer_ca_pems.iter().rev().find_map(|pem| connect_ca::trust_domain_of(pem))
+    })
+}
+
+fn other_domains(view: &View, peering: &Peering) -> BTreeSet<String> {
+    let others = view.peerings().filter(|it| it.name != peering.name && !it.state.is_over());
+    others.filter_map(|it| trust_domain(it)).collect()
+}
+
+/// Trust domains that a peer can use in server names.
+struct Domains<'a> {
+    view: &'a View,
+    peering: &'a Peering,
+    own: Option<String>,
+    others: std::cell::OnceCell<BTreeSet<String>>,
+}
+
+impl<'a> Domains<'a> {
+    fn of(view: &'a View, peering: &'a Peering) -> Self {
+        Self { view, peering, own: trust_domain(peering), others: std::cell::OnceCell::new() }
+    }
+
+    /// Returns whether the domain is that of the peer, or of nobody: a root that users provide need
+    /// not name the domain of its mesh.
+    fn allows(&self, domain: &str) -> bool {
+        self.own.as_deref() == Some(domain)
+            || !self.others.get_or_init(|| other_domains(self.view, self.peering)).contains(domain)
+    }
+}
+
+/// Removes invalid instances, and marks the others as those of the peer. Returns the first reason.
+fn retain_valid(
+    service: &mut ImportedService,
+    peer: &str,
+    domains: &Domains<'_>,
+) -> Option<Refusal> {
+    let ImportedService { service: name, instances, mesh_instances, .. } = service;
+    let mut first = None;
+    let mut retain =
+        |rows: &mut Vec<CheckServiceNode>,
+         belongs: &dyn Fn(&CheckServiceNode) -> Result<(), Refusal>| {
+            if rows.len() > EXPORTED_INSTANCES_MAX {
+                rows.truncate(EXPORTED_INSTANCES_MAX);
+                first.get_or_insert(Refusal::Instances);
+            }
+            rows.retain(|row| {
+                let Err(refusal) = validate(row).and_then(|()| belongs(row)) else { return true };
+                first.get_or_insert(refusal);
+                false
+            });
+            for row in rows {
+                set_peer_name(row, peer);
+            }
+        };
+    retain(instances, &|row| match &row.service.service {
+        own if same_name(own, name) => Ok(()),
+        other => Err(Refusal::OtherService(valid::shown(other))),
+    });
+    let claim =
+        mesh_instances.first().and_then(|row| row.service.peer_server_name()).map(str::to_owned);
+    let is_own = claim.as_ref().is_none_or(|claim| {
+        PeerMeta::trust_domain(claim, name).is_some_and(|it| domains.allows(it))
+    });
+    retain(mesh_instances, &|row| match row.service.peer_server_name() {
+        given if is_own && given == claim.as_deref() => Ok(()),
+        other => Err(Refusal::ServerName(valid::shown(other.unwrap_or_default()))),
+    });
+    peer.clone_into(&mut service.peer);
+    first
+}
+
+fn validate(row: &CheckServiceNode) -> Result<(), Refusal> {
+    row.node.validate()?;
+    row.service.validate()?;
+    Ok(row.checks.iter().try_for_each(|check| check.validate())?)
+}
+
+fn set_peer_name(row: &mut CheckServiceNode, peer: &str) {
+    peer.clone_into(&mut Arc::make_mut(&mut row.node).peer_name);
+    peer.clone_into(&mut Arc::make_mut(&mut row.service).peer_name);
+    for check in &mut row.checks {
+        peer.clone_into(&mut Arc::make_mut(check).peer_name);
+    }
+}
