@@ -6,6 +6,7 @@ mod agent_info;
 pub mod auto_config;
 pub mod command;
 pub mod data_dir;
+mod memory;
 mod metrics;
 pub mod running_server;
 mod serf_pools;

@@ -100,6 +100,7 @@ impl RunningServer {
             tls.clone(),
             hold,
         );
+        let quota = crate::memory::quota(config.limits.state_max_bytes);
         let local =
             Server::new(&config.datacenter, raft.clone(), connections.clone(), directory.clone())
                 .with_sessions(
@@ -108,6 +109,7 @@ impl RunningServer {
                 )
                 .with_acls(guard_of(config), reset)
                 .with_hold(hold)
+                .with_quota(quota)
                 .with_rates(rates.clone())
                 .with_mesh(&config.connect)
                 .with_auto_config(AutoConfigServer::new(config, tls)?)
@@ -121,6 +123,8 @@ impl RunningServer {
                 let labels = vec![("name", copy.name), ("source", copy.source_datacenter)];
                 gauges.push(Gauge { labels, ..Gauge::new("replication.lag", copy.lag_ms as f64) });
             }
+            gauges.push(Gauge::new("state.bytes", counted.raft().reader().load().size() as f64));
+            gauges.push(Gauge::new("state.quota_bytes", quota.0 as f64));
             gauges.push(Gauge::new("session_ttl.active", counted.sessions().with_ttl() as f64));
         });
         let bind = SocketAddr::new(config.bind_addr, config.ports.server);

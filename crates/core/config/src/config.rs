@@ -384,7 +384,13 @@ pub struct Limits {
     pub kv_history_versions: u32,
     /// Most bytes of all past versions of keys.
     pub kv_history_max_bytes: u64,
+    /// Quota for the state in bytes; 0 derives it from the available memory.
+    pub state_max_bytes: u64,
 }
+
+/// Memory of a server for each byte of its default quota. A restore holds the old state, the snapshot
+/// and the new state, and requests need the rest.
+pub const MEMORY_PER_STATE_BYTE: u64 = 4;
 
 /// Configured limits of HTTP requests. Where one is `None`, the built-in one applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -600,6 +600,7 @@ fn limits(reader: &mut Reader<'_>) -> Limits {
         txn_max_ops: reader.size("limits.txn_max_ops", 1),
         kv_history_versions,
         kv_history_max_bytes: reader.count("limits.kv_history_max_bytes", 0),
+        state_max_bytes: reader.count("limits.state_max_bytes", 0),
     }
 }
 

@@ -7,6 +7,7 @@ use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Number, Value};
 
 use crate::Error;
+use crate::limits::{BYTES_PER_CONTAINER, CONTAINERS_MAX, ITEMS_PER_CONTAINER};
 
 /// JSON value that borrows from its text. It needs less than half the memory of a [`Value`], and
 /// keeps repeated names.
@@ -36,6 +37,7 @@ impl<'a> Node<'a> {
         if text.trim_ascii_start().is_empty() {
             return Err(Error::Syntax("the text is empty".to_owned()));
         }
+        check_items(text)?;
         let repaired = |error| {
             let repaired = without_lone_surrogates(&String::from_utf8_lossy(text));
             if repaired.as_bytes() == text {
@@ -91,6 +93,30 @@ impl<'a> From<&'a Value> for Node<'a> {
             }
         }
     }
+}
+
+/// Refuses a text that would need far more memory than its length, before any is allocated.
+fn check_items(text: &[u8]) -> Result<(), Error> {
+    if text.len() <= CONTAINERS_MAX {
+        return Ok(());
+    }
+    let (mut bytes, mut is_quoted, mut items) = (text.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match (byte, is_quoted) {
+            (b'"', _) => is_quoted = !is_quoted,
+            (b'\\', true) => drop(bytes.next()),
+            (b']' | b'}', false) => items += ITEMS_PER_CONTAINER,
+            (b',', false) => items += 1,
+            _ => {}
+        }
+    }
+    let max = CONTAINERS_MAX + text.len() / BYTES_PER_CONTAINER;
+    if items / ITEMS_PER_CONTAINER <= max {
+        return Ok(());
+    }
+    Err(Error::Syntax(format!(
+        "the text exceeds the limit of {max} objects and lists: divide it into smaller requests"
+    )))
 }
 
 fn first(text: &[u8]) -> serde_json::Result<Node<'_>> {

@@ -11,6 +11,7 @@
 
 pub mod acl;
 pub mod blocking;
+pub mod cost;
 pub mod endpoint;
 pub mod filter_rows;
 pub mod leader;

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+pub use state::limits::{CHECKS, COPIED, ENCODED, Limit};
+use state::limits::{NAME, OBJECT};
+
 /// Period to which the limit on mass failures applies.
 pub const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 
@@ -163,3 +166,69 @@ pub const TEMPLATE_REGEXES_MAX: usize = 64;
 
 /// Maximum length of a text in a route, in bytes. Envoy accepts no longer header values.
 pub const ROUTE_TEXT_BYTES_MAX: usize = 16 * 1024;
+
+/// Tags, ignored checks or failover targets of a query.
+pub const SELECTORS: Limit = Limit { max: 256, unit: "elements", fix: "use fewer" };
+
+/// Names in one request for matching intentions.
+pub const MATCHED_NAMES: Limit = Limit { max: 1000, ..SELECTORS };
+
+/// Size of a config entry, except intentions and exports. An empty route needs many times its size
+/// while it is validated.
+pub const ENTRY: Limit = Limit { max: 2 << 20, ..OBJECT };
+
+/// Overrides for upstreams in the defaults of a service.
+pub const OVERRIDES: Limit = Limit { max: 2048, ..SELECTORS };
+
+/// Size of one of them, without raw configuration of Envoy.
+pub const UPSTREAM: Limit = Limit { max: 4096, ..OBJECT };
+
+/// Wildcards of an ingress gateway, each of which stands for all services.
+pub const WILDCARDS: Limit = Limit { max: 64, unit: "wildcards", ..SELECTORS };
+
+/// Length of the separator in a list of keys.
+pub const SEPARATOR: Limit = Limit { max: 256, ..NAME };
+
+/// Size of the service lookup in a query template, which is rendered for each execution.
+pub const TEMPLATE: Limit = Limit { max: 32 << 10, ..OBJECT };
+
+/// Length of the regular expression of a template. Much longer ones would not be cached.
+pub const TEMPLATE_REGEX: Limit = Limit { max: 2048, ..NAME };
+
+/// Size of the nodes, node checks, defaults or intentions that the rows of a result repeat.
+pub const REPEATED: Limit = Limit {
+    max: 32 << 20,
+    unit: "bytes",
+    fix: "select fewer rows, or make the nodes, node checks and config entries smaller",
+};
+
+/// Bytes that each row can repeat without counting toward [`REPEATED`].
+pub const FREE_REPEATED_BYTES: u64 = 4096;
+
+/// Size of an intention in a result, without its texts and lists, in bytes.
+pub const INTENTION_ROW_BYTES: u64 = 2048;
+
+/// Size of all that is copied to compile a discovery chain.
+pub const CHAIN: Limit = Limit {
+    max: 8 << 20,
+    fix: "use fewer or smaller routes, splits and failover targets",
+    ..OBJECT
+};
+
+/// The same size for all chains that lead to a changed config entry.
+pub const AFFECTED_CHAINS: Limit = Limit { max: 16 * CHAIN.max, ..CHAIN };
+
+/// Size of a node or target of a discovery chain, without its texts, in bytes.
+pub const CHAIN_NODE_BYTES: u64 = 256;
+
+/// Maximum number of steps for the selector of a binding rule in one login.
+pub const SELECTOR_STEPS_MAX: u64 = 10_000_000;
+
+/// Maximum length of a name that is computed for a login, in bytes.
+pub const BOUND_NAME_BYTES_MAX: usize = 4096;
+
+/// Maximum total length of the policies whose permissions a server caches, in bytes.
+pub const CALLER_RULES_BYTES_MAX: usize = 32 << 20;
+
+/// Divisor of the quota that gives the size from which tombstones are removed early.
+pub const TOMBSTONES_PART: u64 = 4;

@@ -7,17 +7,16 @@
 use model::{AclLink, AclToken};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, decode};
+use crate::command::{Command, decode, with_field};
 use crate::key::key;
+use crate::quota::Quota;
 use crate::tables::Tables;
 use crate::watch::Watches;
 use crate::write_set::WriteSet;
 
-/// First key in the map of an authorized command, as a MessagePack string. Like any unknown field,
-/// it is ignored by the decoder of the command.
+/// Key in the map of an authorized command, as a MessagePack string. Only the quota precedes it.
+/// Like any unknown field, it is ignored by the decoder of the command.
 const FIELD: &[u8] = b"\xa5$auth";
-/// Length of the version and the type of a command.
-const HEADER: usize = 2;
 
 /// Version of a token with its roles and policies. It changes whenever one of them is changed or
 /// deleted.
@@ -42,17 +41,8 @@ impl Authorization {
     /// Panics if the command is not encoded as a map, which all commands are.
     #[must_use]
     pub fn encode(&self, command: &Command) -> Vec<u8> {
-        const INFALLIBLE: &str = "commands are maps, and writing into memory does not fail";
-        let plain = command.encode();
-        let (header, mut fields) = plain.split_at(HEADER);
-        let count = rmp::decode::read_map_len(&mut fields).expect(INFALLIBLE);
-        let mut bytes = Vec::with_capacity(plain.len() + 128);
-        bytes.extend_from_slice(header);
-        rmp::encode::write_map_len(&mut bytes, count + 1).expect(INFALLIBLE);
-        bytes.extend_from_slice(FIELD);
-        rmp_serde::encode::write_named(&mut bytes, self).expect(INFALLIBLE);
-        bytes.extend_from_slice(fields);
-        bytes
+        let value = rmp_serde::to_vec_named(self).expect("writing into memory does not fail");
+        with_field(&command.encode(), FIELD, &value)
     }
 
     /// Returns an encoded command without its authorization; `None` if it has none.
@@ -64,9 +54,7 @@ impl Authorization {
 
     /// Decodes the authorization of an encoded command, if it has one.
     pub(crate) fn decode(command: &[u8]) -> Option<Result<Self, rmp_serde::decode::Error>> {
-        let mut fields = command.get(HEADER..)?;
-        rmp::decode::read_map_len(&mut fields).ok()?;
-        fields.strip_prefix(FIELD).map(decode)
+        Quota::split(command).1.strip_prefix(FIELD).map(decode)
     }
 
     /// Returns whether the token is unchanged, and the command affects no further objects in this

@@ -21,6 +21,8 @@ use crate::restore::{RestoreChange, RestoreStep};
 /// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated
 /// allocations.
 const ENCODED_USUAL: usize = 256;
+/// Length of the level and the type of a command.
+pub(crate) const HEADER: usize = 2;
 /// Bit that marks types which may be skipped.
 const IGNORABLE: u8 = 0x80;
 
@@ -541,6 +543,21 @@ pub(crate) fn encode(kind: u8, body: &impl Serialize) -> Vec<u8> {
     bytes.extend([Level::FIRST.0, kind]);
     rmp_serde::encode::write_named(&mut bytes, body)
         .expect("the model serializes into memory without failing");
+    bytes
+}
+
+/// Returns an encoded command with another first field, whose name and value are already encoded.
+pub(crate) fn with_field(command: &[u8], name: &[u8], value: &[u8]) -> Vec<u8> {
+    const INFALLIBLE: &str = "commands are maps, and writing into memory does not fail";
+    let (header, mut fields) = command.split_at(HEADER);
+    let count = rmp::decode::read_map_len(&mut fields).expect(INFALLIBLE);
+    // The length of the map can grow by two bytes.
+    let mut bytes = Vec::with_capacity(command.len() + name.len() + value.len() + 2);
+    bytes.extend_from_slice(header);
+    rmp::encode::write_map_len(&mut bytes, count + 1).expect(INFALLIBLE);
+    for part in [name, value, fields] {
+        bytes.extend_from_slice(part);
+    }
     bytes
 }
 

@@ -4,12 +4,13 @@
 //! instances only iterates over them. Each instance also caches its JSON after the first use, so
 //! after a change only the changed instance is encoded again.
 
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use model::{CheckServiceNode, HealthCheck, Node, NodeService};
 
 use crate::radix::Stamp;
+use crate::size::{self, ROW, Row};
 
 /// Service instance.
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub struct Instance {
     pub service: Arc<NodeService>,
     /// Checks of the node, followed by those of the instance, each sorted by ID.
     pub checks: Arc<[Arc<HealthCheck>]>,
-    json: OnceLock<Bytes>,
+    json: OnceLock<Box<[u8]>>,
 }
 
 impl Instance {
@@ -48,15 +49,30 @@ impl Instance {
         }
     }
 
-    /// Returns the row for a health query as minified JSON. It is encoded on the first call and
-    /// then cached.
+    /// Returns the row for a health query as minified JSON. It is cached unless it is larger than the
+    /// instance and its own checks, because all instances of a node repeat the data of that node.
     #[must_use]
-    pub fn json(&self) -> &Bytes {
-        self.json.get_or_init(|| {
-            let json = model::to_json(&self.row())
-                .expect("the model serializes into memory without failing");
-            Bytes::from(json)
-        })
+    pub fn json(&self) -> Cow<'_, [u8]> {
+        if let Some(json) = self.json.get() {
+            return Cow::Borrowed(json);
+        }
+        let json =
+            model::to_json(&self.row()).expect("the model serializes into memory without failing");
+        let own = self.checks.iter().filter(|check| !check.service_id.is_empty());
+        if json.len() as u64 > ROW + self.size() + own.map(|check| check.size()).sum::<u64>() {
+            return Cow::Owned(json);
+        }
+        Cow::Borrowed(self.json.get_or_init(|| json.into()))
+    }
+}
+
+impl Row for Instance {
+    fn size(&self) -> u64 {
+        size::of_service(&self.node.node, &self.service)
+    }
+
+    fn has_size_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.service, &other.service) && self.node.node.len() == other.node.node.len()
     }
 }
 

@@ -10,7 +10,7 @@
 //! | 2 | [`crate::Command::Checkpoint`], [`crate::Command::PutDataId`]; all servers check the [`crate::Authorization`] of a command |
 //! | 3 | [`model::MeshCa::vault_cert`] |
 //! | 4 | [`crate::Command::Migration`] |
-//! | 5 | a tombstone for the deletion of all keys; records of revoked management tokens; a new secret of the servers |
+//! | 5 | a tombstone for the deletion of all keys; records of revoked management tokens; a new secret of the servers; all servers check the [`crate::Cost`] of a command that has a [`crate::Quota`] |
 
 use std::fmt;
 

@@ -18,6 +18,7 @@ mod apply;
 mod authorization;
 mod command;
 mod consul;
+mod cost;
 mod gateways;
 mod instance;
 mod inventory;
@@ -27,17 +28,20 @@ pub mod limits;
 mod migration;
 mod migration_step;
 mod outcome;
+mod quota;
 mod radix;
 mod repetition;
 mod restore;
 #[cfg(test)]
 mod round_trip;
+mod size;
 mod snapshot;
 mod source;
 mod store;
 mod tables;
 mod view;
 mod watch;
+mod weight;
 mod write_set;
 
 pub use acl_command::AclCommand;
@@ -48,12 +52,15 @@ pub use command::{
 };
 pub use consul::EntryReader;
 pub use consul::export::ConsulVersion;
+pub use cost::{Cost, Excess, QuotaExceeded, check_check_limits, check_service_limits};
 pub use instance::Instance;
 pub use inventory::{Inventory, InventoryRow, SnapshotError};
 pub use level::{Level, UnsupportedLevel};
 pub use migration::Records;
 pub use migration_step::{Migration, MigrationStep};
 pub use outcome::Outcome;
+pub use quota::Quota;
+pub use repetition::repeats_too_much;
 pub use restore::{RestoreChange, RestoreStep};
 pub use snapshot::Snapshot;
 pub use source::{Source, Table};
@@ -62,6 +69,8 @@ pub use tables::INITIAL_TOKEN_DESCRIPTION;
 pub use tables::Imported;
 pub use view::{HistoryError, View};
 pub use watch::{Watch, Watches};
+pub use weight::weight;
 pub use write_set::{
     CONSUL_SERVICE, NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet,
+    chain_targets,
 };

@@ -36,3 +36,85 @@ pub const SWITCH_INDEX_MARGIN: u64 = 1_000_000;
 
 /// Number of recorded revocations above which only those of initial management tokens are added.
 pub(crate) const REVOCATIONS_MAX: usize = 4096;
+
+/// Limit on the cost of a request, with the words for its error.
+///
+/// The following limits decide whether a command is applied, so a change needs a new
+/// [`crate::Level`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limit {
+    /// Highest allowed amount.
+    pub max: u64,
+    /// Unit of the amount.
+    pub unit: &'static str,
+    /// Advice for a client that exceeds it.
+    pub fix: &'static str,
+}
+
+/// Length of a name, an ID or an address.
+pub const NAME: Limit = Limit { max: 1024, unit: "bytes", fix: "use a shorter one" };
+
+/// Length of a check ID, which can contain a service ID.
+pub const CHECK_ID: Limit = Limit { max: 2 * NAME.max, ..NAME };
+
+/// Length of a key.
+pub const KEY: Limit = Limit { max: 16 << 10, ..NAME };
+
+/// Length of the name of a network segment.
+pub const SEGMENT: Limit = Limit { max: 64, ..NAME };
+
+/// Tags of a service instance.
+pub const TAGS: Limit = Limit { max: 4096, unit: "tags", fix: "use fewer" };
+
+/// Checks of a service instance.
+pub const CHECKS: Limit = Limit { max: 2048, unit: "checks", ..TAGS };
+
+/// Checks on a node that follow a session. Each can end another session, which is recursive.
+pub const SESSION_CHECKS: Limit = Limit { max: 64, unit: "checks of the type session", ..TAGS };
+
+/// Product of the instances on a node and of the checks of the node itself.
+pub const JOINED_CHECKS: Limit = Limit {
+    max: 1 << 18,
+    unit: "pairs of a service instance and a node check",
+    fix: "attach the checks to services, or use more nodes",
+};
+
+/// Number of node checks up to which [`JOINED_CHECKS`] does not apply.
+pub const FREE_NODE_CHECKS: u64 = 16;
+
+/// Size of a node, an instance, a check, a session or a prepared query.
+pub const OBJECT: Limit = Limit { max: 1 << 20, unit: "bytes in memory", fix: "make it smaller" };
+
+/// Size of a config entry or an ACL object.
+pub const DOCUMENT: Limit = Limit { max: 8 << 20, ..OBJECT };
+
+/// Size of the rows that one command writes.
+pub const WRITTEN: Limit =
+    Limit { max: 64 << 20, unit: "bytes in memory", fix: "divide it into smaller writes" };
+
+/// Size of the names and tags that one command copies into checks.
+pub const COPIED: Limit = Limit { max: 4 << 20, fix: "use fewer tags or checks", ..OBJECT };
+
+/// Size of an encoded command of a client.
+pub const ENCODED: Limit = Limit { max: 16 << 20, unit: "bytes in the Raft log", ..WRITTEN };
+
+/// Work of a command besides its longest operation. A step is the visit of one row.
+pub const STEPS: Limit = Limit { max: 4 << 20, unit: "steps", ..WRITTEN };
+
+/// Steps for updating an instance, without its checks.
+pub const JOIN_STEPS: u64 = 64;
+
+/// Steps for a result of a transaction.
+pub const RESULT_STEPS: u64 = 4;
+
+/// Divisor of the quota that gives the size of the reserve.
+pub const RESERVE_PART: u64 = 16;
+
+/// Minimum size of the reserve, in bytes.
+pub const RESERVE_BYTES_MIN: u64 = 256 << 10;
+
+/// Maximum that one command can take from the reserve, in bytes.
+pub const RESERVED_WRITE_BYTES_MAX: u64 = 16 << 10;
+
+/// Length of output for which each check has room, even in a full state, in bytes.
+pub const RESERVED_OUTPUT_BYTES: usize = 256;

@@ -124,6 +124,7 @@ impl Records {
             record::read_record(&mut draft, kind, number, &body)?;
         }
         draft.sort_tombstones();
+        draft.join_all();
         Ok(draft)
     }
 }

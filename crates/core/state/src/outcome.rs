@@ -22,8 +22,8 @@ pub enum Outcome {
     Txn(TxnResponse),
     /// The command has an unknown type that may be skipped.
     Skipped,
-    /// The [`crate::Authorization`] of the command no longer holds, and nothing was changed. The
-    /// leader authorizes the write again.
+    /// The [`crate::Authorization`] of the command no longer holds, or its [`crate::Cost`] is too
+    /// high by now. Nothing was changed. The leader checks the write again.
     Outdated,
 }
 

@@ -49,6 +49,20 @@ impl View {
     }
 }
 
+/// Returns whether the results of an applied transaction repeat too much, because a concurrent write
+/// has made them larger.
+#[must_use]
+pub fn repeats_too_much(results: &[TxnResult]) -> bool {
+    let mut sizes = HashMap::new();
+    let sized =
+        results.iter().map(|result| *sizes.entry(address(result)).or_insert_with(|| size(result)));
+    let total: usize = sized.sum();
+    total
+        > 2 * sizes.values().sum::<usize>()
+            + TXN_RESULT_BYTES * sizes.len()
+            + TXN_REPEATED_BYTES_MAX
+}
+
 fn error(op_index: usize) -> TxnError {
     TxnError {
         op_index,

@@ -95,6 +95,8 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         attached_checks,
         service_checks,
         status_checks,
+        session_followers,
+        tombstones_size,
         kv,
         expiries,
         tombstones,
@@ -132,8 +134,9 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         ("checks", tree(checks)),
         ("attached_checks", tree(attached_checks)),
         ("service_checks", tree(service_checks)),
-        ("status_checks", tree(status_checks)),
+        ("status_checks", tree(status_checks) + &tree(session_followers)),
         ("kv", tree(kv)),
+        ("sizes", format!("{:?}", (tables.size(), tombstones_size, kv.essential_size()))),
         ("expiries", tree(expiries)),
         ("tombstones", tree(tombstones)),
         ("sessions", tree(sessions)),
@@ -547,6 +550,18 @@ fn the_test_commands_fill_every_table() {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn no_command_adds_more_than_its_cost(steps in proptest::collection::vec(any::<Step>(), 0..150)) {
+        let mut store = Store::new();
+        for step in steps {
+            let (before, command) = (store.reader().view(), command(&store, step));
+            let cost = before.cost(&command).expect("a small command");
+            apply_all(&mut store, &[step]);
+            let grown = store.reader().view().size().saturating_sub(before.size());
+            prop_assert!(grown <= cost.growth(), "{grown} bytes, {cost:?}, {command:?}");
+        }
+    }
 
     #[test]
     fn every_table_is_restored_and_behaves_in_the_same_way(

@@ -425,6 +425,7 @@ fn read_counting(input: impl Read, inventory: &mut Inventory) -> Result<Draft, S
         return Err(SnapshotError::Checksum);
     }
     draft.sort_tombstones();
+    draft.join_all();
     draft.add_missing_virtual_addresses();
     Ok(draft)
 }
@@ -485,7 +486,7 @@ pub(crate) fn read_record(
             draft.insert_service(&node, Arc::new(service));
         }
         CHECK => {
-            draft.insert_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?));
+            draft.insert_check(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?));
         }
         KV => draft.insert_entry(decode::<KvEntry>(body).map_err(malformed)?),
         TOMBSTONE => {

@@ -181,7 +181,9 @@ impl WriteSet {
             Command::RegisterAll(registrations) => set.register_all(tables, registrations),
             Command::Deregister(deregistration) => set.deregister(tables, deregistration),
             Command::Txn(operations) => {
-                set.0.extend(Self::of_txn(tables, operations).into_iter().flat_map(|it| it.0));
+                set.0.extend(
+                    Self::of_txn(tables, operations, |_| true).into_iter().flat_map(|it| it.0),
+                );
             }
             Command::SessionCreate(session) => {
                 set.insert(Object::Session(session.node.clone()));
@@ -233,8 +235,12 @@ impl WriteSet {
     }
 
     /// Returns the write set of each operation of a transaction, on the state that the previous
-    /// operations leave.
-    pub(crate) fn of_txn(tables: &Tables, operations: &[TxnOp]) -> Vec<Self> {
+    /// operations leave. An operation is only tried if `may_try` accepts its write set.
+    pub(crate) fn of_txn(
+        tables: &Tables,
+        operations: &[TxnOp],
+        may_try: impl Fn(&Self) -> bool,
+    ) -> Vec<Self> {
         let mut draft = Draft::trial(tables);
         let of_operation = |operation: &TxnOp| {
             let mut set = Self::default();
@@ -273,7 +279,9 @@ impl WriteSet {
             }
             // A failed operation changes nothing.
             let index = tables.index + 1;
-            drop(apply_operation(&mut draft, index, operation.clone()));
+            if may_try(&set) {
+                drop(apply_operation(&mut draft, index, operation.clone()));
+            }
             set
         };
         operations.iter().map(of_operation).collect()
@@ -369,7 +377,8 @@ impl WriteSet {
             entry.kind(),
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver
         ) {
-            self.0.extend(targets(entry).map(|target| Object::RevealedService(target.into())));
+            self.0
+                .extend(chain_targets(entry).map(|target| Object::RevealedService(target.into())));
         }
     }
 
@@ -454,7 +463,7 @@ impl NodeContents for CatalogNode<'_> {
 }
 
 /// Returns the services to which a router, splitter or resolver sends traffic.
-fn targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
+pub fn chain_targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
     let all: Vec<&String> = match &entry.body {
         EntryBody::ServiceRouter(router) => router
             .routes

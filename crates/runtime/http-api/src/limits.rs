@@ -74,6 +74,9 @@ pub const QUERY_PAIRS_MAX: usize = 1000;
 pub const STREAM_ROWS_MAX: usize = 100_000;
 /// Maximum number of queued events per stream.
 pub const STREAM_FRAMES_MAX: usize = 64;
+
+/// Size from which an event waits until the queue is empty, in bytes.
+pub const STREAM_QUEUED_FRAME_BYTES_MAX: usize = 4096;
 /// Time after which a stream is closed if its client reads nothing while events are waiting.
 pub const STREAM_STALL_MAX: Duration = Duration::from_secs(30);
 /// Maximum silence of a stream, after which it sends a keep-alive comment.

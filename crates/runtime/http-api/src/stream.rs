@@ -23,7 +23,10 @@ use server::request::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::extract::{Call, parse_u64, unexpected};
-use super::limits::{STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_ROWS_MAX, STREAM_STALL_MAX};
+use super::limits::{
+    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_ROWS_MAX,
+    STREAM_STALL_MAX,
+};
 use super::reply::{Failure, HttpResult, Reply};
 
 /// Streams the changes of the keys with a prefix.
@@ -57,9 +60,14 @@ where
 {
     let (sender, receiver) = mpsc::channel(STREAM_FRAMES_MAX);
     let (reason_sender, cause) = oneshot::channel();
-    let watch = watch(Frames { sender });
+    let watch = watch(Frames { sender: sender.clone() });
     tokio::spawn(async move {
-        if let Err(End::Because(reason)) = watch.await {
+        // A waiting query must not outlive its connection, which the limits count.
+        let ended = tokio::select! {
+            ended = watch => ended,
+            () = sender.closed() => Err(End::Gone),
+        };
+        if let Err(End::Because(reason)) = ended {
             // The client may have disconnected.
             drop(reason_sender.send(reason));
         }
@@ -94,7 +102,13 @@ struct Frames {
 
 impl Frames {
     async fn send(&self, frame: Bytes) -> Result<(), End> {
-        match tokio::time::timeout(STREAM_STALL_MAX, self.sender.send(frame)).await {
+        let send = async {
+            if frame.len() > STREAM_QUEUED_FRAME_BYTES_MAX {
+                drop(self.sender.reserve_many(STREAM_FRAMES_MAX).await);
+            }
+            self.sender.send(frame).await
+        };
+        match tokio::time::timeout(STREAM_STALL_MAX, send).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(End::Gone),
             Err(_) => {
@@ -264,6 +278,14 @@ async fn send_all(
     Ok(index)
 }
 
+/// Data of an event. It shares its memory with the state until it is sent.
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "PascalCase")]
+enum KeyEvent {
+    Put(std::sync::Arc<model::KvEntry>),
+    Delete { key: Key, modify_index: u64 },
+}
+
 /// Sends the changes ordered by index. The last event of each index has an ID.
 async fn send_changes(
     frames: &Frames,
@@ -272,7 +294,7 @@ async fn send_changes(
     left: &BTreeSet<Key>,
 ) -> Result<(), End> {
     let written: BTreeSet<Key> = changes.entries.iter().map(|entry| entry.key.clone()).collect();
-    let mut events: Vec<(u64, &'static str, serde_json::Value)> = Vec::new();
+    let mut events: Vec<(u64, &'static str, KeyEvent)> = Vec::new();
     for (prefix, at) in &changes.deleted {
         let under: Vec<Key> = known
             .range(prefix.clone()..)
@@ -282,13 +304,13 @@ async fn send_changes(
         for key in under {
             if !written.contains(&key) && (key == *prefix || !left.contains(&key)) {
                 known.remove(&key);
-                events.push((*at, "delete", json!({"Key": key, "ModifyIndex": at})));
+                events.push((*at, "delete", KeyEvent::Delete { key, modify_index: *at }));
             }
         }
     }
     for entry in changes.entries {
         known.insert(entry.key.clone());
-        events.push((entry.modify_index, "put", json!(entry)));
+        events.push((entry.modify_index, "put", KeyEvent::Put(entry)));
     }
     within_limit(known.len())?;
     events.sort_by_key(|(at, ..)| *at);

@@ -4,9 +4,11 @@
 use std::net::IpAddr;
 
 use model::{CheckId, HealthCheck, NodeName, NodeService, ServiceAddress, Status};
+use server::cost::{Excess, check_check_limits, check_service_limits, weight};
+use server::limits::{CHECKS, COPIED};
 
 use super::error::LocalError;
-use super::limits::WEIGHT_MAX;
+use super::limits::{NODE_NAME_BYTES, WEIGHT_MAX};
 use super::sidecar;
 use super::spec::{CheckSpec, ServiceSpec, StandaloneCheckSpec};
 
@@ -61,6 +63,7 @@ pub fn build_service_as(spec: &ServiceSpec, rules: Rules) -> Result<NodeService,
         return Err(LocalError::InvalidProxy(problems));
     }
     add_address_tags(&mut service);
+    check_service_limits(&service)?;
     Ok(service)
 }
 
@@ -76,6 +79,7 @@ pub fn build_service_checks(
 ) -> Result<Vec<BuiltCheck>, LocalError> {
     let given: Vec<&CheckSpec> =
         spec.check.iter().chain(&spec.checks).filter(|check| !check.is_empty()).collect();
+    check_copies(service, given.len())?;
     let mut built = Vec::with_capacity(given.len());
     for (at, check) in given.iter().enumerate() {
         check.probe()?;
@@ -93,7 +97,7 @@ pub fn build_service_checks(
             check.name.clone()
         };
         model::valid::name("check ID", &id)?;
-        built.push(build_check(node, id, name, Some(service), check));
+        built.push(build_check(node, id, name, Some(service), check)?);
     }
     Ok(built)
 }
@@ -122,7 +126,7 @@ pub fn build_standalone_check(
         check.check_id.clone()
     };
     model::valid::name("check ID", &id)?;
-    Ok(build_check(node, id, check.name.clone(), service, check))
+    build_check(node, id, check.name.clone(), service, check)
 }
 
 fn build_check(
@@ -131,7 +135,7 @@ fn build_check(
     name: String,
     service: Option<&NodeService>,
     spec: &CheckSpec,
-) -> BuiltCheck {
+) -> Result<BuiltCheck, LocalError> {
     let status =
         if spec.status.is_empty() { Status::Critical.into() } else { spec.status.as_str().into() };
     let check = HealthCheck {
@@ -146,7 +150,20 @@ fn build_check(
         kind: spec.kind().to_owned(),
         ..HealthCheck::default()
     };
-    BuiltCheck { check, spec: spec.clone() }
+    check_check_limits(&check)?;
+    Ok(BuiltCheck { check, spec: spec.clone() })
+}
+
+/// Checks that a service can have this many checks, each of which copies its names and tags.
+pub(crate) fn check_copies(service: &NodeService, checks: usize) -> Result<(), Excess> {
+    CHECKS.check("the service", checks)?;
+    let copied = copied_bytes(service) * checks as u64;
+    COPIED.check("the size of the names and tags that these checks repeat", copied)
+}
+
+/// Returns the size of what each check copies from a service, with room for the name of the node.
+fn copied_bytes(service: &NodeService) -> u64 {
+    2 * weight(&service.service) + weight(&service.tags) + NODE_NAME_BYTES
 }
 
 fn validate_address(spec: &ServiceSpec) -> Result<(), LocalError> {

@@ -87,6 +87,9 @@ pub enum LocalError {
     /// The maximum number of registrations is reached.
     #[error("this agent has {0} already, which is the most it takes; deregister some first")]
     Full(&'static str),
+    /// A name, a list or the whole registration is too large.
+    #[error(transparent)]
+    TooLarge(#[from] server::cost::Excess),
     /// The caller may not change one of the affected objects.
     #[error(transparent)]
     Unauthorized(RequestError),
@@ -112,6 +115,7 @@ impl LocalError {
             | Self::InvalidServiceCheckStatus
             | Self::InvalidCheckStatus
             | Self::MissingCheckName
+            | Self::TooLarge(_)
             | Self::InvalidUpdateStatus(_) => 400,
             Self::Unauthorized(error) if error.kind == ErrorKind::Denied => 403,
             Self::UnknownService(_) | Self::UnknownServiceOfCheck(_) => 404,

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use server::limits::Limit;
+
 /// Minimum interval of a check; shorter ones are increased to it.
 pub const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Default timeout of HTTP and TCP checks.
@@ -36,6 +38,13 @@ pub const ALIAS_RETRY: Duration = Duration::from_secs(60);
 pub const SERVICES_MAX: usize = 16_384;
 /// Maximum number of checks per agent.
 pub const CHECKS_MAX: usize = 65_536;
+
+/// Size of the texts and lists in all services and checks of an agent.
+pub const REGISTERED: Limit =
+    Limit { max: 64 << 20, unit: "bytes in memory", fix: "deregister some first" };
+
+/// Length of the node name that is assumed for the size of a check, in bytes.
+pub const NODE_NAME_BYTES: u64 = 256;
 /// Maximum size of a stored registration in bytes; larger files were not written by the agent.
 pub const STORED_FILE_BYTES_MAX: u64 = 4 << 20;
 

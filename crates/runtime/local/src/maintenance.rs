@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Token};
 
+use super::build::BuiltCheck;
 use super::error::LocalError;
 use super::spec::Source;
 use super::store::StoredCheck;
@@ -94,6 +95,8 @@ impl LocalAgent {
     ) -> Result<(), LocalError> {
         let _alone = self.alone().await;
         self.authorize(&author.caller, &[], |written, node| written.put_check(node, &check))?;
+        let built = BuiltCheck { check: check.clone(), spec: Default::default() };
+        self.with_registry(|registry| registry.check_room(None, &[built], &[]))?;
         if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }

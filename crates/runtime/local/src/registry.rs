@@ -9,14 +9,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Status, Token};
+use server::cost::{Excess, weight};
 
 use super::build::BuiltCheck;
+use super::build::check_copies;
 use super::expose::Exposed;
+use super::limits::REGISTERED;
 use super::spec::{CheckSpec, Source};
 
 /// Registered service.
 #[derive(Clone, Debug)]
 pub struct ServiceEntry {
+    /// Size of the definition in bytes.
+    pub size: u64,
     /// Catalog record.
     pub service: Arc<NodeService>,
     /// Token for writing it to the catalog.
@@ -34,6 +39,8 @@ pub struct ServiceEntry {
 /// Registered check.
 #[derive(Clone, Debug)]
 pub struct CheckEntry {
+    /// Size of the definition in bytes.
+    pub size: u64,
     /// Catalog record.
     pub check: Arc<HealthCheck>,
     /// Configuration of the check; `None` for maintenance checks.
@@ -101,6 +108,35 @@ impl Registry {
         of_service.map(|entry| entry.check.check_id.clone()).collect()
     }
 
+    /// Checks that the agent has room for new or replaced checks and for the service that they belong
+    /// to. The checks in `dropped` are removed at the same time.
+    pub(crate) fn check_room(
+        &self,
+        service: Option<&NodeService>,
+        checks: &[BuiltCheck],
+        dropped: &[CheckId],
+    ) -> Result<(), Excess> {
+        let replaced: std::collections::BTreeSet<_> =
+            checks.iter().map(|it| &it.check.check_id).chain(dropped).collect();
+        let mut new: u64 = checks.iter().map(|it| weight(&(&it.check, &it.spec))).sum();
+        let mut old: u64 = replaced.iter().filter_map(|id| Some(self.checks.get(*id)?.size)).sum();
+        if let Some(service) = service {
+            let kept =
+                self.checks_of(&service.id).iter().filter(|id| !replaced.contains(id)).count();
+            check_copies(service, kept + checks.len())?;
+            let size = |it: &NodeService| weight(it) + kept as u64 * weight(&it.tags);
+            new += size(service);
+            old += self.services.get(&service.id).map_or(0, |it| size(&it.service));
+        }
+        if new <= old {
+            return Ok(());
+        }
+        let sizes =
+            self.services.values().map(|it| it.size).chain(self.checks.values().map(|it| it.size));
+        REGISTERED
+            .check("the size of this agent's services and checks", sizes.sum::<u64>() + new - old)
+    }
+
     /// Adds or replaces a service. Its name and tags are copied to its checks.
     pub fn put_service(&mut self, service: NodeService, token: Token, source: Source) {
         let revision = self.next_revision();
@@ -110,11 +146,19 @@ impl Registry {
         for entry in self.checks.values_mut().filter(|entry| entry.check.service_id == id) {
             let check = Arc::make_mut(&mut entry.check);
             check.service_name = service.service.clone();
+            entry.size = entry.size + weight(&service.tags) - weight(&check.service_tags);
             check.service_tags.clone_from(&service.tags);
         }
         let service = Arc::new(service);
-        let entry =
-            ServiceEntry { service, token, source, is_sidecar: false, in_sync: false, revision };
+        let entry = ServiceEntry {
+            size: weight(&service),
+            service,
+            token,
+            source,
+            is_sidecar: false,
+            in_sync: false,
+            revision,
+        };
         self.services.insert(id, entry);
     }
 
@@ -155,6 +199,7 @@ impl Registry {
             before.unwrap_or(now)
         });
         let entry = CheckEntry {
+            size: weight(&(&check, &spec)),
             check: Arc::new(check),
             spec,
             token,

@@ -12,8 +12,10 @@ use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use futures::{Stream, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{LogIdOptionExt, OptionalSend};
+use state::limits::{ENCODED, Limit};
 use tokio::sync::{mpsc, oneshot};
 
 use super::blocking::{self, wait_for_simulated_disk};
@@ -35,6 +37,11 @@ const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size of the entries in one append request, in bytes. A request always contains at least
 /// one entry.
 const READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// Size of a command. It fits into a frame even behind a full batch with its headers.
+pub(crate) const ENTRY: Limit =
+    Limit { max: (rpc::limits::FRAME_TO_SERVER_MAX - 2 * READ_BYTES_MAX) as u64, ..ENCODED };
+const _: () = assert!(ENCODED.max < ENTRY.max);
 
 /// Maximum number of queued jobs for the writer thread. openraft waits while the queue is full.
 const QUEUE_JOBS: usize = 256;
@@ -345,6 +352,20 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         self.read(bounds(&range).0..bounds(&range).1, usize::MAX).await
+    }
+
+    /// Reads in batches, because the entries that a server has yet to apply can exceed its memory.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let ((start, end), log) = (bounds(&range), &*self);
+        let batches = stream::try_unfold(start, move |start| async move {
+            let batch = log.read(start..end, READ_BYTES_MAX).await?;
+            let next = batch.last().map(|entry| entry.log_id.index + 1);
+            io::Result::Ok(next.map(|next| (stream::iter(batch.into_iter().map(Ok)), next)))
+        });
+        Box::pin(batches.try_flatten())
     }
 
     async fn limited_get_log_entries(

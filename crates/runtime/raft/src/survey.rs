@@ -19,6 +19,7 @@ use server::request::{ErrorKind, RequestError};
 use state::{Authorization, Command, Level};
 use tokio::time::{Instant, sleep};
 
+use crate::log_store::ENTRY;
 use crate::node::{ProposeError, RaftNode};
 use crate::survey_state::{Comparison, Digest, Status, lock};
 use crate::types::{Peer, PeerId};
@@ -74,6 +75,8 @@ impl RaftNode {
 
     /// Returns the form of a command that all servers apply in the same way.
     pub(crate) async fn for_all_servers(&self, command: Bytes) -> Result<Bytes, ProposeError> {
+        // No follower could receive it, and no later entry could be committed.
+        ENTRY.check("this write", command.len()).map_err(|it| ProposeError::Failed(it.into()))?;
         if Level::of(&command) > Level::FIRST {
             Box::pin(self.require_level(Level::of(&command))).await?;
         }

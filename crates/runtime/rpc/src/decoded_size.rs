@@ -4,34 +4,63 @@ use std::fmt;
 
 use budget::limits::REQUEST_ITEMS_MAX;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use server::limits::{ENCODED, Limit};
 
-use crate::limits::{CALL_BYTES, CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES, NESTING_MAX};
+use crate::limits::{
+    CALL_BYTES, CONTENT_COPIES, DECODED_BYTES_MAX, DECODED_BYTES_PER_BYTE, DECODED_ITEM_BYTES,
+    ELEMENT_BYTES, FIELD_BYTES, NESTING_MAX,
+};
 
 /// Returns the bytes to charge for a call; `None` if it has too many items for an unauthenticated
 /// caller.
 pub(crate) fn of_call(payload: &[u8]) -> Option<usize> {
-    let mut items = Items::default();
+    let mut items = Items::up_to(REQUEST_ITEMS_MAX);
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(payload);
     deserializer.set_max_depth(NESTING_MAX);
     if (&mut items).deserialize(&mut deserializer).is_err() {
         // The decoder may get further, and each byte can be an item.
-        items = Items { count: payload.len(), bytes: payload.len() * ELEMENT_BYTES };
+        items = Items { count: payload.len(), bytes: payload.len() * ELEMENT_BYTES, ..items };
     }
     (items.count <= REQUEST_ITEMS_MAX)
         .then_some(CALL_BYTES + payload.len() * CONTENT_COPIES + items.bytes)
 }
 
-#[derive(Default)]
+/// Checks that the decoded form of a request is in proportion to its size, whatever its credentials.
+pub(crate) fn check(payload: &[u8]) -> Result<(), rmp_serde::decode::Error> {
+    if payload.len() * ELEMENT_BYTES <= DECODED_BYTES_MAX {
+        return Ok(());
+    }
+    ENCODED.check("the request", payload.len()).map_err(rmp_serde::decode::Error::custom)?;
+    let mut items = Items::up_to(usize::MAX);
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(payload);
+    deserializer.set_max_depth(NESTING_MAX);
+    (&mut items).deserialize(&mut deserializer)?;
+    let max = (DECODED_BYTES_MAX + DECODED_BYTES_PER_BYTE * payload.len()) as u64;
+    let decoded = items.structs * ELEMENT_BYTES + items.count * DECODED_ITEM_BYTES;
+    Limit { max, unit: "bytes in memory", ..ENCODED }
+        .check("the request", decoded)
+        .map_err(Error::custom)
+}
+
 struct Items {
     count: usize,
+    count_max: usize,
     bytes: usize,
+    /// Number of lists and maps.
+    containers: usize,
+    /// Number of list elements that are lists or maps themselves.
+    structs: usize,
 }
 
 impl Items {
+    fn up_to(count_max: usize) -> Self {
+        Self { count: 0, count_max, bytes: 0, containers: 0, structs: 0 }
+    }
+
     fn add<E: Error>(&mut self, bytes: usize) -> Result<(), E> {
         self.count += 1;
         self.bytes += bytes;
-        if self.count > REQUEST_ITEMS_MAX { Err(E::custom("too many items")) } else { Ok(()) }
+        if self.count > self.count_max { Err(E::custom("too many items")) } else { Ok(()) }
     }
 }
 
@@ -67,13 +96,18 @@ impl<'de> Visitor<'de> for &mut Items {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
+        self.containers += 1;
+        let mut before = self.containers;
         while elements.next_element_seed(&mut *self)?.is_some() {
+            self.structs +=
+                usize::from(std::mem::replace(&mut before, self.containers) < self.containers);
             self.add(ELEMENT_BYTES)?;
         }
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        self.containers += 1;
         while fields.next_key_seed(&mut *self)?.is_some() {
             fields.next_value_seed(&mut *self)?;
             self.add(FIELD_BYTES)?;

@@ -58,6 +58,15 @@ pub const ELEMENT_BYTES: usize = 1024;
 /// Memory that is charged for a decoded field, in bytes.
 pub const FIELD_BYTES: usize = 64;
 
+/// Memory that any decoded request can need, in bytes.
+pub const DECODED_BYTES_MAX: usize = 24 << 20;
+
+/// Further memory that it can need for each of its bytes.
+pub const DECODED_BYTES_PER_BYTE: usize = 4;
+
+/// Memory of an element or field for this limit, in bytes. A struct in a list adds [`ELEMENT_BYTES`].
+pub const DECODED_ITEM_BYTES: usize = 32;
+
 /// Number of copies of a call's content that are charged: the frame, the request, and copies for
 /// retries and caches.
 pub const CONTENT_COPIES: usize = 6;

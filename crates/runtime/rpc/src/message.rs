@@ -124,6 +124,15 @@ pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decod
     T::deserialize(&mut deserializer)
 }
 
+/// Like [`decode`], for a payload of a client or a peer.
+///
+/// # Errors
+/// Also returns an error if the decoded value would be far larger than the payload.
+pub fn decode_bounded<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+    crate::decoded_size::check(payload)?;
+    decode(payload)
+}
+
 /// Decodes one field from the start of a payload, which may be incomplete. Returns `None` if the
 /// field is not within [`limits::HEAD_BYTES`].
 #[must_use]
@@ -172,7 +181,7 @@ pub fn decode_request(
         let (_, trace) = rest.split_last_chunk()?;
         Some(TraceContext { trace: u128::from_le_bytes(*trace), span: u64::from_le_bytes(*span) })
     };
-    Ok((decode(payload)?, trace()))
+    Ok((decode_bounded(payload)?, trace()))
 }
 
 /// Decodes the response to [`Method::Request`]. Errors get the prefix of an RPC hop.

@@ -3,10 +3,10 @@
 
 use backend::tokens::now;
 use model::{Json, Token};
-use server::acl::{self, AclWrite, Caller, Login, Subject, objects, table};
+use server::acl::{self, AclWrite, Caller, Login, Subject, table};
 use server::endpoint;
 use server::request::{Consistency, ErrorKind, RequestError, Response};
-use state::{AclCommand, Command, Outcome, View};
+use state::{AclCommand, Command, Outcome, Quota, View};
 use uuid::Uuid;
 
 use crate::login::LoginResult;
@@ -26,9 +26,10 @@ impl Ready {
         caller: &Caller,
         command: Option<AclCommand>,
         subject: Subject,
+        quota: Quota,
     ) -> Result<Self, RequestError> {
         let Some(command) = command else { return Ok(Self::Propose(None, subject)) };
-        let encoded = objects::encode_authorized(view, caller, &Command::Acl(command.clone()))?;
+        let encoded = server::cost::admit(view, caller, &Command::Acl(command.clone()), quota)?;
         Ok(Self::Propose(Some((command, encoded)), subject))
     }
 }
@@ -86,7 +87,7 @@ impl Server {
             let caller = self.guard.caller(view, token, context.now)?;
             table::check_acl_write(&caller, write)?;
             let (command, subject) = acl::write::prepare(view, &caller, write, context)?;
-            Ready::new(view, &caller, command, subject)
+            Ready::new(view, &caller, command, subject, self.quota)
         };
         let ready = prepare(&self.raft.reader().load())?;
         if let Ready::Propose(Some((AclCommand::PutAuthMethod(method), _)), _) = &ready {
@@ -149,7 +150,7 @@ impl Server {
                 let (command, subject) =
                     acl::login::token(&view, &method, &identity, &meta, context)?;
                 // The auth method has authorized the login.
-                Ready::new(&view, &Caller::everything(), command, subject)
+                Ready::new(&view, &Caller::everything(), command, subject, self.quota)
             }
         }
     }

@@ -89,7 +89,7 @@ impl Server {
         for _ in 0..TRIES {
             let (command, created) =
                 prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
-            match self.raft.propose(command.encode().into()).await? {
+            match self.propose_limited(&command).await? {
                 Outcome::Bool(false) => {}
                 Outcome::Error(text) => return Err(ProposeError::failed(text)),
                 _ => return Ok(created),
@@ -232,9 +232,22 @@ impl Server {
             }
             import
         };
+        let mut result = Ok(());
         for command in import.commands {
-            self.raft.propose(command.encode().into()).await?;
+            let parts =
+                server::cost::divide_import(&self.raft.reader().load(), command, self.quota);
+            for part in parts {
+                match self.propose_limited(&part).await {
+                    Err(ProposeError::Failed(error))
+                        if error.kind != server::request::ErrorKind::Unknown =>
+                    {
+                        result = Err(ProposeError::Failed(error));
+                    }
+                    other => drop(other?),
+                }
+            }
         }
+        result?;
         import.refused.map_or(Ok(()), |refusal| Err(ProposeError::failed(refusal.to_string())))
     }
 

@@ -99,6 +99,7 @@ impl Server {
         if blocking::is_expensive(options) {
             return Box::pin(budget::run_expensive(
                 self.trust(token),
+                token,
                 self.read_here(token, options, query, done),
             ))
             .await;

@@ -18,7 +18,7 @@ use server::Shared;
 use server::acl::{AclSettings, Caller, Guard};
 use server::leader::coordinates::CoordinateBatch;
 use server::request::{RequestError, Response};
-use state::View;
+use state::{Quota, View};
 
 use super::connect_ca::ConnectCa;
 use super::datacenters::Datacenters;
@@ -50,6 +50,7 @@ pub struct Server {
     /// File with the reset index of the ACL bootstrap, written by an operator.
     pub(super) bootstrap_reset: Option<PathBuf>,
     pub(super) hold: Duration,
+    pub(super) quota: Quota,
     pub(super) coordinates: Mutex<CoordinateBatch>,
     pub(super) rates: Arc<Rates>,
     pub(super) authority: ConnectCa,
@@ -113,6 +114,7 @@ impl Server {
             logins: Logins::default(),
             bootstrap_reset,
             hold: limits::HOLD_TIMEOUT,
+            quota: Quota::UNLIMITED,
             coordinates,
             rates: Arc::default(),
             authority,
@@ -134,6 +136,12 @@ impl Server {
     #[must_use]
     pub fn with_hold(self, hold: Duration) -> Self {
         Self { hold, ..self }
+    }
+
+    /// Sets the quota for the state, which applies while this server is the leader.
+    #[must_use]
+    pub fn with_quota(self, quota: Quota) -> Self {
+        Self { quota, ..self }
     }
 
     /// Sets the rate limits for requests to this server.

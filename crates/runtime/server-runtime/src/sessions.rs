@@ -61,13 +61,18 @@ impl SessionClocks {
 
     /// Returns the leader's context for validating writes in this datacenter.
     #[must_use]
-    pub fn write_context<'a>(&'a self, datacenter: &'a str) -> WriteContext<'a> {
+    pub fn write_context<'a>(
+        &'a self,
+        datacenter: &'a str,
+        quota: state::Quota,
+    ) -> WriteContext<'a> {
         let context = WriteContext {
             datacenter,
             session_ttl_min: self.ttl_min,
             locks: &self.locks,
             now: self.now(),
             time: now(),
+            quota,
         };
         if fault_injection::has(fault_injection::InjectedBug::NoLockDelay) {
             return WriteContext { now: self.now() + Duration::from_secs(3600), ..context };

@@ -3,9 +3,10 @@
 use std::sync::PoisonError;
 
 use model::Token;
-use server::acl::rows;
+use raft::node::ProposeError;
+use server::acl::{Caller, rows};
 use server::endpoint::{self, Prepared};
-use server::request::{Consistency, Response, Write};
+use server::request::{Consistency, RequestError, Response, Write};
 use state::{Outcome, View};
 
 use crate::metrics;
@@ -18,6 +19,25 @@ impl Server {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take(&self.raft.reader().load())
+    }
+
+    /// Checks the cost of a command that is already authorized, and proposes it.
+    pub(crate) async fn propose_limited(
+        &self,
+        command: &state::Command,
+    ) -> Result<Outcome, ProposeError> {
+        let admitted = server::cost::admit(
+            &self.raft.reader().load(),
+            &Caller::everything(),
+            command,
+            self.quota,
+        );
+        match self.raft.propose(admitted.map_err(ProposeError::Failed)?.into()).await? {
+            Outcome::Outdated => {
+                Err(ProposeError::failed("a concurrent write has prevented this one; try again"))
+            }
+            outcome => Ok(outcome),
+        }
     }
 
     pub(super) async fn try_write(&self, token: &Token, write: &Write) -> Attempt {
@@ -40,7 +60,7 @@ impl Server {
         {
             return error.into();
         }
-        let context = self.sessions.write_context(&self.datacenter);
+        let context = self.sessions.write_context(&self.datacenter, self.quota);
         let prepare = |view: &View| {
             let caller = self.resolve(view, token)?;
             endpoint::prepare_write(view, &caller, write, &context)
@@ -69,6 +89,11 @@ impl Server {
                 let mut finished = endpoint::finish_write(outcome);
                 if let Ok(Response::Txn(reply)) = &mut finished {
                     rows::retain_visible_results(&caller, reply);
+                    if state::repeats_too_much(&reply.results) {
+                        finished = Err(RequestError::failed(
+                            "the transaction was applied, but its results repeat too much data; read each key or tree once",
+                        ));
+                    }
                 }
                 if let (Ok(_), Write::SessionCreate(session), Some(term)) =
                     (&finished, write, self.leading_term())

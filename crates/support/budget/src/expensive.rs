@@ -2,15 +2,16 @@
 //! serve other requests, and only few at a time.
 
 use std::future::poll_fn;
+use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::task::Poll;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{EXPENSIVE_AT_ONCE_MAX, EXPENSIVE_BURST, EXPENSIVE_CORE_PART};
+use crate::limits::{EXPENSIVE_AT_ONCE_MAX, EXPENSIVE_BURST, EXPENSIVE_CORE_PART, EXPENSIVE_LANES};
 
 /// Standing of a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,10 @@ pub enum Trust {
 }
 
 static AUTHENTICATED: Semaphore = Semaphore::const_new(EXPENSIVE_AT_ONCE_MAX);
+/// Places in the queue of the authenticated callers, by their hashes.
+static LANES: [Semaphore; EXPENSIVE_LANES] =
+    [const { Semaphore::const_new(EXPENSIVE_AT_ONCE_MAX) }; EXPENSIVE_LANES];
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 static UNAUTHENTICATED: Semaphore = Semaphore::const_new(1);
 /// Time at which the unauthenticated callers are within their share of the CPU again.
 static PAID_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
@@ -33,7 +38,9 @@ tokio::task_local! {
 
 /// Runs a future whose steps can take long. Each step waits for its turn; between steps, the future
 /// holds no turn, so it can wait for minutes. A nested call is part of the outer step.
-pub async fn run_expensive<F: Future>(trust: Trust, work: F) -> F::Output {
+///
+/// A `caller` has only few steps in the queue, so that its flood does not starve the others.
+pub async fn run_expensive<F: Future>(trust: Trust, caller: impl Hash, work: F) -> F::Output {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
         || HAS_TURN.try_with(|()| ()).is_ok()
     {
@@ -41,9 +48,11 @@ pub async fn run_expensive<F: Future>(trust: Trust, work: F) -> F::Output {
         return work.await;
     }
     let is_limited = trust == Trust::Unauthenticated;
+    let lane = &LANES[HASHER.hash_one(caller) as usize % EXPENSIVE_LANES];
     let mut work = pin!(HAS_TURN.scope((), work));
     loop {
         // The semaphores are never closed.
+        let place = if is_limited { None } else { Some(lane.acquire().await) };
         let turn = if is_limited { &UNAUTHENTICATED } else { &AUTHENTICATED }.acquire().await;
         if is_limited && let Some(next) = next_start() {
             sleep_until(next).await;
@@ -58,7 +67,7 @@ pub async fn run_expensive<F: Future>(trust: Trust, work: F) -> F::Output {
                     + started.elapsed() * EXPENSIVE_CORE_PART,
             );
         }
-        drop(turn);
+        drop((turn, place));
         if let Poll::Ready(output) = step {
             return output;
         }
@@ -87,14 +96,18 @@ mod tests {
     async fn a_long_step_delays_neither_other_tasks_nor_authenticated_callers() {
         let (entered, is_running) = oneshot::channel();
         let (release, blocked) = std::sync::mpsc::channel();
-        let long = tokio::spawn(run_expensive(Trust::Unauthenticated, async move {
+        let long = tokio::spawn(run_expensive(Trust::Unauthenticated, (), async move {
             entered.send(()).unwrap();
             blocked.recv().unwrap()
         }));
         is_running.await.unwrap();
-        tokio::spawn(run_expensive(Trust::Authenticated, async move { release.send(7).unwrap() }))
-            .await
-            .unwrap();
+        tokio::spawn(run_expensive(
+            Trust::Authenticated,
+            (),
+            async move { release.send(7).unwrap() },
+        ))
+        .await
+        .unwrap();
         assert_eq!(long.await.unwrap(), 7);
     }
 
@@ -102,14 +115,15 @@ mod tests {
     async fn a_waiting_request_holds_no_turn() {
         let (entered, is_running) = oneshot::channel();
         let (wake, woken) = oneshot::channel();
-        let waiting = tokio::spawn(run_expensive(Trust::Unauthenticated, async move {
+        let waiting = tokio::spawn(run_expensive(Trust::Unauthenticated, (), async move {
             entered.send(()).unwrap();
             woken.await.unwrap()
         }));
         is_running.await.unwrap();
         tokio::spawn(run_expensive(
             Trust::Unauthenticated,
-            run_expensive(Trust::Unauthenticated, async move { wake.send(7).unwrap() }),
+            (),
+            run_expensive(Trust::Unauthenticated, (), async move { wake.send(7).unwrap() }),
         ))
         .await
         .unwrap();

@@ -18,6 +18,9 @@ pub const GRPC_NEWCOMERS: NewcomerLimits =
 /// Number of expensive requests of authenticated callers that run at the same time.
 pub const EXPENSIVE_AT_ONCE_MAX: usize = 2;
 
+/// Number of groups into which these callers are divided, each with an equal place in the queue.
+pub const EXPENSIVE_LANES: usize = 256;
+
 /// Divisor of one core's time that the expensive requests of all unauthenticated callers share.
 pub const EXPENSIVE_CORE_PART: u32 = 4;
 

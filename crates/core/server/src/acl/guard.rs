@@ -17,7 +17,7 @@ use state::{Source, Table, View};
 
 use super::remote_tokens::RemoteTokenCache;
 use super::{not_bootstrapped, not_found, templates};
-use crate::limits::CALLERS_MAX;
+use crate::limits::{CALLER_RULES_BYTES_MAX, CALLERS_MAX};
 use crate::request::{ErrorKind, RequestError};
 
 /// Tables that determine the permissions of a token.
@@ -259,6 +259,8 @@ struct Cache {
     remote_updates: u64,
     by_secret: HashMap<Token, ResolvedToken>,
     by_policies: HashMap<String, Arc<Scope>>,
+    /// Total length of the keys of `by_policies`.
+    rules_bytes: usize,
 }
 
 /// Token resolver of a server.
@@ -370,14 +372,21 @@ impl Guard {
         }
         let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter);
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
-        if cache.index < index || cache.by_secret.len() >= CALLERS_MAX {
+        if cache.index < index
+            || cache.by_secret.len() >= CALLERS_MAX
+            || cache.rules_bytes > CALLER_RULES_BYTES_MAX
+        {
+            cache.rules_bytes = 0;
             cache.index = cache.index.max(index);
             cache.by_secret.clear();
             cache.by_policies.clear();
         }
         let scope = match cache.by_policies.get(&policies.key) {
             Some(scope) => Arc::clone(scope),
-            None => Arc::new(self.scope(&policies)?),
+            None => {
+                cache.rules_bytes += policies.key.len();
+                Arc::new(self.scope(&policies)?)
+            }
         };
         cache.by_policies.insert(policies.key, Arc::clone(&scope));
         let known = ResolvedToken { scope, token };

@@ -216,20 +216,10 @@ fn check_identities(
             )));
         }
     }
-    let mut seen = Vec::new();
-    services.retain(|service| {
-        !seen.contains(service) && {
-            seen.push(service.clone());
-            true
-        }
-    });
-    let mut seen = Vec::new();
-    nodes.retain(|node| {
-        !seen.contains(node) && {
-            seen.push(node.clone());
-            true
-        }
-    });
+    let mut seen = std::collections::BTreeSet::new();
+    services.retain(|service| seen.insert(service.clone()));
+    let mut seen = std::collections::BTreeSet::new();
+    nodes.retain(|node| seen.insert(node.clone()));
     Ok(())
 }
 

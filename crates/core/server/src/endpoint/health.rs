@@ -1,5 +1,6 @@
 //! `/v1/health`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use super::matching::{has_meta, has_tags};
 use crate::acl::Caller;
 use crate::acl::rows::can_read_check;
 use crate::acl::visibility::can_read_instance;
+use crate::cost::{Excess, Repetition};
 use crate::filter_rows::{CheckRow, HealthRow};
 use crate::near::Near;
 use crate::request::Rows;
@@ -47,17 +49,23 @@ pub(super) fn render<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     caller: &Caller,
     wanted: &InstanceSelection<'_>,
-) -> (Bytes, bool) {
+) -> Result<(Bytes, bool), Excess> {
     let mut is_filtered = false;
     let is_seen = |instance: &&Arc<Instance>| {
         let is_seen = can_read_instance(caller, instance);
         is_filtered |= !is_seen;
         is_seen
     };
-    let json = join_json(
-        instances.filter(is_seen).filter(|it| wanted.wants(it)).map(|instance| instance.json()),
-    );
-    (json, is_filtered)
+    let (mut rows, mut repetition) = (Vec::new(), Repetition::default());
+    for instance in instances.filter(is_seen).filter(|it| wanted.wants(it)) {
+        let json = instance.json();
+        // A cached row is not much larger than its instance.
+        if matches!(json, Cow::Owned(_)) {
+            repetition.add_node(&instance.node, &instance.checks)?;
+        }
+        rows.push(json);
+    }
+    Ok((join_json(&rows), is_filtered))
 }
 
 /// Selection and order of the checks.
@@ -100,8 +108,7 @@ pub(super) fn checks_in_state(view: &View, state: &str, selection: &CheckSelecti
 }
 
 /// Joins encoded rows into a JSON array.
-fn join_json<'a>(rows: impl Iterator<Item = &'a Bytes>) -> Bytes {
-    let rows: Vec<&Bytes> = rows.collect();
+fn join_json(rows: &[Cow<'_, [u8]>]) -> Bytes {
     let length = rows.iter().map(|row| row.len() + 1).sum::<usize>();
     let mut json = Vec::with_capacity(length + 2);
     json.push(b'[');

@@ -23,6 +23,7 @@ use state::{Command, Outcome, Source, Table, View};
 pub use session::check_id as check_session_id;
 
 use crate::acl::{self, Caller, visibility};
+use crate::cost::{self, Repetition};
 use crate::near::sorted;
 use crate::request::{
     ErrorKind, MeshQuery, Page, Query, RequestError, Response, Rows, UiQuery, Write,
@@ -150,6 +151,7 @@ pub(crate) fn own_token<'a>(view: &'a View, query: &Query) -> Option<&'a Token> 
 /// # Errors
 /// Returns an error if the query is invalid.
 pub fn check_query(query: &Query) -> Result<(), RequestError> {
+    cost::check_query(query)?;
     match query {
         Query::Imported { query, .. } => imported::check(query),
         Query::Session { id } => check_session_id(id),
@@ -345,10 +347,14 @@ pub fn evaluate_page(
     datacenter: &str,
 ) -> Result<(Rows, bool), RequestError> {
     let (mut response, is_filtered) = evaluate_visible(view, caller, query, filter, datacenter)?;
-    if page.merges_config {
-        mesh::merge(view, caller, &mut response);
+    if !page.is_whole() {
+        response = page::cut(response, query, page);
     }
-    Ok((if page.is_whole() { response } else { page::cut(response, query, page) }, is_filtered))
+    Repetition::check(&response)?;
+    if page.merges_config {
+        mesh::merge(view, caller, &mut response)?;
+    }
+    Ok((response, is_filtered))
 }
 
 /// Returns the result of a query as JSON.
@@ -367,7 +373,7 @@ pub(crate) fn render(
         let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter };
         let instances =
             sorted(view, visibility::origin(view, caller, near), view.instances_of(service));
-        let (json, is_filtered) = health::render(instances, caller, &wanted);
+        let (json, is_filtered) = health::render(instances, caller, &wanted)?;
         return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
     }
     let (response, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
@@ -489,11 +495,15 @@ pub fn prepare_write(
     };
     crate::validity::check(view, &command)?;
     // A write that needs no permission changes nothing, and must not fill the log.
-    let may_be_empty = matches!(command, Command::RegisterAll(_) | Command::SessionDestroy { .. });
-    if may_be_empty && !caller.is_unrestricted() && view.write_set(&command).is_empty() {
+    let is_empty = match &command {
+        Command::RegisterAll(all) => all.is_empty(),
+        Command::SessionDestroy { id } => view.session(id).is_none(),
+        _ => false,
+    };
+    if is_empty && !caller.is_unrestricted() {
         return Ok(Prepared::Respond(Response::Written(true)));
     }
-    acl::objects::encode_authorized(view, caller, &command).map(Prepared::Propose)
+    cost::admit(view, caller, &command, context.quota).map(Prepared::Propose)
 }
 
 /// Returns the response to a write from the outcome of its command.

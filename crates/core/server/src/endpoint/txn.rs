@@ -55,12 +55,19 @@ pub(super) fn prepare(
             Err(error) => refused.errors.push(TxnError { op_index, what: error.message }),
         }
     }
+    let excess = view.txn_cost(&prepared).err();
     if !caller.is_unrestricted() {
-        for (op_index, written) in positions.into_iter().zip(view.txn_write_sets(&prepared)) {
+        let may_try = |written: &_| excess.is_none() && objects::authorize(caller, written).is_ok();
+        for (op_index, written) in
+            positions.into_iter().zip(view.txn_write_sets(&prepared, may_try))
+        {
             let denied = objects::authorize(caller, &written).err();
             refused.errors.extend(denied.map(|error| TxnError { op_index, what: error.message }));
         }
         refused.errors.sort_by_key(|error| error.op_index);
+    }
+    if refused.errors.is_empty() {
+        refused.errors.extend(excess.map(|it| TxnError { op_index: 0, what: it.to_string() }));
     }
     if refused.errors.is_empty()
         && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1

@@ -19,4 +19,6 @@ pub struct WriteContext<'a> {
     pub now: Duration,
     /// Current wall clock time, for timestamps.
     pub time: Timestamp,
+    /// Quota for the size of the state.
+    pub quota: state::Quota,
 }

@@ -1,14 +1,14 @@
 //! Removal of tombstones 15 minutes after the deletion, in batches of 30 seconds.
 //!
 //! The leader records when it first saw the index of a tombstone. A new leader starts from zero, so
-//! tombstones may be kept longer but never shorter.
+//! tombstones may be kept longer but, unless the state needs the room, never shorter.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use state::{Command, View};
+use state::{Command, Quota, View};
 
-use crate::limits::{TOMBSTONE_GRANULARITY, TOMBSTONE_TTL};
+use crate::limits::{TOMBSTONE_GRANULARITY, TOMBSTONE_TTL, TOMBSTONES_PART};
 
 /// Leader's record of the age of tombstones. Each leadership needs a new one.
 #[derive(Debug, Default)]
@@ -54,6 +54,15 @@ impl TombstoneReaper {
         }
         Some(Command::ReapTombstones { index })
     }
+}
+
+/// Returns the command that removes all tombstones if they take too much of the quota, or more than
+/// the room that is left in it.
+#[must_use]
+pub fn reap_early(view: &View, quota: Quota) -> Option<Command> {
+    let allowed = quota.0.saturating_sub(view.size()).min(quota.0 / TOMBSTONES_PART);
+    (view.tombstones_size() > allowed)
+        .then(|| Command::ReapTombstones { index: view.tombstones_index() })
 }
 
 fn round_up(time: Duration) -> Duration {

@@ -1,6 +1,7 @@
 //! Compiler for discovery chains: from the router of a service through splitters to resolvers and
 //! their targets. It is a pure function from config entries to a graph or an error.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
@@ -11,7 +12,10 @@ use model::entry::{
 use model::{DEFAULT_NAMESPACE, ServiceName, TextMap, WILDCARD};
 
 use super::graph::Entries;
-use crate::limits::{CHAIN_DEPTH_MAX, CHAIN_REDIRECTS_MAX, CHAIN_SPLITS_MAX};
+use crate::cost::weight as size;
+use crate::limits::{
+    CHAIN, CHAIN_DEPTH_MAX, CHAIN_NODE_BYTES, CHAIN_REDIRECTS_MAX, CHAIN_SPLITS_MAX,
+};
 use crate::request::mesh::Overrides;
 use crate::request::{RequestError, failure};
 
@@ -34,6 +38,8 @@ pub(super) struct Chain {
     pub(super) targets: BTreeMap<String, Target>,
     /// Overrides that had an effect.
     pub(super) customized: Overrides,
+    /// Bytes that were copied to compile the chain.
+    pub(super) cost: u64,
 }
 
 /// Node of the graph.
@@ -105,6 +111,7 @@ pub(super) fn compile(
         overrides,
         protocol: String::new(),
         is_advanced: false,
+        cost: Cell::new(0),
         spellings: BTreeMap::new(),
         nodes: BTreeMap::new(),
         targets: BTreeMap::new(),
@@ -140,6 +147,7 @@ pub(super) fn compile(
         nodes: compiler.nodes,
         targets: compiler.targets,
         customized: compiler.customized,
+        cost: compiler.cost.get(),
     })
 }
 
@@ -164,6 +172,7 @@ struct Compiler<'a> {
     overrides: &'a Overrides,
     protocol: String,
     is_advanced: bool,
+    cost: Cell<u64>,
     /// Spelling of service names in this chain, by their lower-case form.
     spellings: BTreeMap<String, String>,
     nodes: BTreeMap<String, Node>,
@@ -172,6 +181,12 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
+    /// Counts a node or target with this many bytes of texts and lists.
+    fn spend(&self, bytes: u64) -> Result<(), RequestError> {
+        self.cost.set(self.cost.get() + CHAIN_NODE_BYTES + bytes);
+        Ok(CHAIN.check("the discovery chain", self.cost.get())?)
+    }
+
     /// Returns whether routing and splitting are possible. An override with a protocol other than
     /// HTTP disables them.
     fn may_route(&self) -> bool {
@@ -247,6 +262,7 @@ impl Compiler<'_> {
         self.record_protocol(&own)?;
         let mut routes = Vec::new();
         for route in &router.routes {
+            self.spend(size(route) + size(&own))?;
             let (service, subset) = route
                 .destination
                 .as_ref()
@@ -302,6 +318,7 @@ impl Compiler<'_> {
         self.nodes.insert(key.clone(), Node::Splitter(Vec::new()));
         let mut splits = Vec::new();
         for split in &entry.splits {
+            self.spend(size(split))?;
             let Split {
                 weight,
                 service: other,
@@ -361,6 +378,7 @@ impl Compiler<'_> {
         let mut history: Vec<String> = Vec::new();
         loop {
             let key = format!("resolver:{}", target.id());
+            self.spend(size(&key))?;
             if !target.peer.is_empty() {
                 // Local config entries do not apply to services of another cluster.
 
@@ -433,6 +451,9 @@ impl Compiler<'_> {
         target.locality =
             entry.prioritize_by_locality.iter().chain(global).find(|it| it.mode.is_some()).cloned();
         let key = format!("resolver:{}", target.id());
+        let copied = size(&(&target.subset_definition, &target.external_sni, &target.mesh_gateway));
+        // The response repeats the names in IDs and in server names.
+        self.spend(copied + size(&(&entry.meta, &entry.load_balancer)) + 4 * size(&key))?;
         let is_plain =
             *entry == ServiceResolver { meta: entry.meta.clone(), ..ServiceResolver::default() };
         let mut resolver = Resolver {
@@ -496,7 +517,10 @@ impl Compiler<'_> {
 
     fn failover(&mut self, target: &Target, rule: &Failover) -> Result<Vec<String>, RequestError> {
         let mut found = Vec::new();
+        let repeated = size(&(&rule.service, &rule.service_subset, &rule.namespace));
+        self.spend(size(rule) + repeated * rule.datacenters.len() as u64)?;
         for rule in self.failover_targets(rule) {
+            self.spend(size(&target.id()))?;
             let other = self.rewritten(target, &rule);
             if other.id() == target.id() {
                 continue;
@@ -574,10 +598,16 @@ impl Compiler<'_> {
                 for (weight, next, headers) in splits {
                     if let Some(Node::Splitter(inner)) = self.nodes.get(next) {
                         is_nested = true;
-                        flat.extend(inner.iter().map(|(part, next, own)| {
-                            (share(*weight, *part), next.clone(), headers.clone().then(own))
-                        }));
+                        for (part, next, own) in inner {
+                            self.spend(size(&(next, headers, own)))?;
+                            flat.push((
+                                share(*weight, *part),
+                                next.clone(),
+                                headers.clone().then(own),
+                            ));
+                        }
                     } else {
+                        self.spend(size(&(next, headers)))?;
                         flat.push((*weight, next.clone(), headers.clone()));
                     }
                     if flat.len() > CHAIN_SPLITS_MAX {

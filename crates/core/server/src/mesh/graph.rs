@@ -1,7 +1,7 @@
 //! Validation of config entries in combination: all affected discovery chains must compile, and
 //! gateways must support the protocols of the services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
     EntryBody, EntryFields, IngressGateway, JwtRequirement, Mesh, MutualTlsMode, is_http,
@@ -10,6 +10,7 @@ use model::{ConfigEntry, EntryKind, ServiceName, WILDCARD};
 use state::View;
 
 use super::chain::compile;
+use crate::limits::AFFECTED_CHAINS;
 use crate::request::mesh::Overrides;
 use crate::request::{RequestError, failure};
 
@@ -115,14 +116,38 @@ fn check(
     if kind != EntryKind::ProxyDefaults {
         names.push(name.to_owned());
     }
-    let kinds = [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
-    let others: BTreeSet<&str> =
-        kinds.iter().flat_map(|kind| entries.all(*kind)).map(|entry| entry.name.as_str()).collect();
+    let is_global = kind == EntryKind::ProxyDefaults;
+    let others = affected_chains(&entries, (!is_global).then_some(name));
     names.extend(others.into_iter().filter(|other| *other != name).map(str::to_owned));
+    let mut cost = 0;
     for name in names {
-        compile(&entries, &ServiceName::from(name), "dc1", "dc1", &Overrides::default())?;
+        cost +=
+            compile(&entries, &ServiceName::from(name), "dc1", "dc1", &Overrides::default())?.cost;
+        // The owners of services must not be able to prevent a change of the whole mesh.
+        if !is_global {
+            AFFECTED_CHAINS.check("the size of the discovery chains that use this entry", cost)?;
+        }
     }
     check_ingress(&entries)
+}
+
+/// Returns the services whose routers, splitters or resolvers lead to a service; all for `None`.
+fn affected_chains<'a>(entries: &'a Entries<'_>, changed: Option<&'a str>) -> BTreeSet<&'a str> {
+    let kinds = [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
+    let all = kinds.into_iter().flat_map(|kind| entries.all(kind));
+    let Some(changed) = changed else { return all.map(|entry| entry.name.as_str()).collect() };
+    let mut sources: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for entry in all {
+        for target in state::chain_targets(entry).chain([entry.name.as_str()]) {
+            sources.entry(target.to_lowercase()).or_default().push(&entry.name);
+        }
+    }
+    let (mut found, mut pending) = (BTreeSet::new(), vec![changed]);
+    while let Some(name) = pending.pop() {
+        let sources = sources.remove(&name.to_lowercase()).into_iter().flatten();
+        pending.extend(sources.filter(|source| found.insert(*source)));
+    }
+    found
 }
 
 /// Checks that each listener of an ingress gateway uses the protocol of its services.

@@ -2,6 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use std::collections::{HashMap, HashSet};
+
 use filter::Filter;
 use md5::{Digest as _, Md5};
 use model::entry::{Permission, is_http};
@@ -57,7 +59,8 @@ pub(super) fn visible(view: &View, caller: &Caller, filter: Option<&Filter>) -> 
     in_order(view.intentions().filter(wanted).collect())
 }
 
-fn in_order(mut intentions: Vec<Intention>) -> Vec<Intention> {
+/// Sorts intentions by precedence.
+pub(super) fn in_order(mut intentions: Vec<Intention>) -> Vec<Intention> {
     intentions.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     intentions
 }
@@ -219,10 +222,10 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
     }
     let stored =
         view.config_entry(EntryKind::ServiceIntentions, &entry.name).map(|entry| entry.sources());
-    let stored = stored.unwrap_or_default();
-    for at in 0..sources.len() {
-        let (before, rest) = sources.split_at_mut(at);
-        let source = &mut rest[0];
+    let with_id = stored.into_iter().flatten().filter(|old| !old.legacy_id.is_empty());
+    let mut stored: HashMap<_, _> = with_id.map(|old| (&old.legacy_id, old)).collect();
+    let mut seen = HashSet::new();
+    for (at, source) in sources.iter_mut().enumerate() {
         if source.name.is_empty() {
             return Err(failure!("Sources[{at}].Name is required"));
         }
@@ -231,7 +234,11 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
                 "Sources[{at}].Name: wildcard character '*' cannot be used with partial values"
             ));
         }
-        if before.iter().any(|other| other.is_same_service(source)) {
+        if !seen.insert((
+            source.name.to_ascii_lowercase(),
+            source.peer.clone(),
+            source.sameness_group.clone(),
+        )) {
             return Err(failure!("Sources[{at}] defines \"{}\" more than once", source.name));
         }
         if !matches!(source.kind.as_str(), "" | "consul") {
@@ -251,10 +258,8 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
         }
         check_permissions(view, &entry.name, &source.permissions)
             .map_err(|error| failure!("Sources[{at}].{error}"))?;
-        let same_id = |old: &&model::IntentionSource| {
-            !old.legacy_id.is_empty() && old.legacy_id == source.legacy_id
-        };
-        let old = stored.iter().find(same_id).cloned().unwrap_or_default();
+        // Only one source can take an ID over, with a copy of its metadata.
+        let old = stored.remove(&source.legacy_id).cloned().unwrap_or_default();
         source.legacy_id = old.legacy_id;
         source.legacy_meta = old.legacy_meta;
         source.legacy_create_time = old.legacy_create_time;

@@ -29,6 +29,8 @@ pub use crate::request::mesh::{IntentionCheck, IntentionVerdict, MeshQuery, Mesh
 pub(crate) use merge::merge;
 
 use crate::acl::{Caller, denied, mesh as permissions};
+use crate::cost::{Repetition, weight};
+use crate::limits::INTENTION_ROW_BYTES;
 use crate::request::RequestError;
 
 /// Returns the data that a query depends on.
@@ -186,10 +188,22 @@ fn intention_match(
     names: &[String],
 ) -> Result<Json, RequestError> {
     let mut response = serde_json::Map::new();
+    // The sources of all intentions are searched, so these are only collected once.
+    let all = matches!(side, IntentionSide::Source)
+        .then(|| intentions::in_order(view.intentions().collect()));
+    let mut repetition = Repetition::default();
     for name in names {
         let (namespace, bare) =
             model::split_name(name).map_err(|error| RequestError::failed(error.to_string()))?;
-        let matching = intentions::matching(view, side, namespace, bare);
+        let matching = match &all {
+            Some(all) => {
+                all.iter().filter(|it| it.covers(side, namespace, bare)).cloned().collect()
+            }
+            None => intentions::matching(view, side, namespace, bare),
+        };
+        if !response.is_empty() {
+            repetition.add(weight(&matching) + INTENTION_ROW_BYTES * matching.len() as u64)?;
+        }
         let rendered: Vec<Json> = matching.iter().map(intentions::document).collect();
         response.insert(
             name.clone(),
@@ -236,6 +250,7 @@ pub(crate) fn prepare(
 ) -> Result<Command, RequestError> {
     Ok(match write {
         MeshWrite::PutEntry { entry, cas } => {
+            crate::cost::check_entry(entry)?;
             let mut entry = entry_rules::checked(entry)?;
             if entry.kind() == EntryKind::ServiceIntentions {
                 entry = intentions::checked_entry(view, &entry)?;

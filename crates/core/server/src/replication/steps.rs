@@ -13,6 +13,8 @@ pub(super) const MARKS: &[u8] = b"_replication/";
 
 /// Approximate size of a batch of keys, in bytes.
 const TXN_BYTES: usize = 1024 * 1024;
+/// Size of an encoded operation without its key and value, in bytes.
+const OPERATION_BYTES: usize = 64;
 
 /// Returns the key that stores the replication progress of a prefix.
 fn mark_of(source: &str, prefix: &Key) -> Key {
@@ -85,7 +87,7 @@ fn key_steps(
     let marked = KvChange { key: mark.clone(), value, time, ..KvChange::default() };
     let (mut steps, mut step, mut bytes) = (Vec::new(), Vec::new(), 0);
     for change in deleted.chain(set).chain([marked]) {
-        bytes += change.key.len() + change.value.0.len();
+        bytes += OPERATION_BYTES + change.key.len() + change.value.0.len();
         step.push(TxnOp::Kv(change));
         if bytes >= TXN_BYTES {
             steps.push(vec![Command::Txn(std::mem::take(&mut step))]);

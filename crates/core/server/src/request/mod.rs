@@ -615,6 +615,12 @@ pub enum ErrorKind {
     NoPath,
 }
 
+impl From<state::Excess> for RequestError {
+    fn from(excess: state::Excess) -> Self {
+        Self::new(ErrorKind::BadRequest, excess.to_string())
+    }
+}
+
 impl From<CaError> for RequestError {
     fn from(error: CaError) -> Self {
         let kind = if matches!(error, CaError::ReadOnly) {

@@ -147,7 +147,7 @@ fn entry() -> impl Strategy<Value = ConfigEntry> {
         .prop_filter_map("the decoder refuses it", decoded)
 }
 
-fn created(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
+pub fn created(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
     let Json::Object(fields) = fields else {
         panic!("{kind} {name}: an entry has fields, not {fields}")
     };

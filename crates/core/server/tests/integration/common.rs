@@ -61,6 +61,7 @@ pub struct Fixture {
     pub locks: LockClock,
     pub now: Duration,
     pub time: Timestamp,
+    pub quota: state::Quota,
 }
 
 impl Fixture {
@@ -74,6 +75,7 @@ impl Fixture {
             index: 0,
             locks: LockClock::new(),
             now: Duration::ZERO,
+            quota: state::Quota::UNLIMITED,
             time: Timestamp(1_700_000_000_000_000_000),
         }
     }
@@ -93,6 +95,7 @@ impl Fixture {
             locks: &self.locks,
             now: self.now,
             time: self.time,
+            quota: self.quota,
         };
         prepare_write(&self.reader.load(), caller, write, &context)
     }

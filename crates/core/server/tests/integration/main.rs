@@ -5,6 +5,7 @@ mod blocking;
 mod chains;
 mod common;
 mod consistency;
+mod costs;
 mod expiry;
 mod failure_limiter;
 mod filter_rows;

@@ -17,8 +17,10 @@ pub(crate) use txn::{apply_operation, is_deletion, read_all, registration_of};
 
 use crate::authorization::Authorization;
 use crate::command::{Command, CommandError, DeleteIntention};
+use crate::cost::Cost;
 use crate::level::Level;
 use crate::outcome::Outcome;
+use crate::quota::Quota;
 use crate::tables::Draft;
 
 /// Applies a command. It returns an outcome for any input and never panics.
@@ -29,6 +31,10 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
         Ok(command) if !draft.tables.admits(&command) => Outcome::Outdated,
         Ok(command) => {
             draft.set_time(Timestamp::default());
+            // Before the authorization, which tries the command.
+            if !admit(draft, &command, Quota::split(bytes).0) {
+                return Outcome::Outdated;
+            }
             match Authorization::decode(bytes) {
                 Some(Err(error)) => {
                     Outcome::Error(format!("the authorization cannot be decoded: {error}"))
@@ -42,6 +48,15 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
         Err(CommandError::Ignorable(_)) => Outcome::Skipped,
         Err(error) => Outcome::Error(error.to_string()),
     }
+}
+
+/// Returns whether the cost of a command is still within the limits, and prepares the draft for it.
+fn admit(draft: &mut Draft, command: &Command, quota: Option<Quota>) -> bool {
+    draft.is_full = false;
+    let Some(quota) = quota else { return true };
+    let Ok(cost) = Cost::of(&draft.tables, command) else { return false };
+    draft.is_full = cost.lacks_room_for_checks(&draft.tables, quota);
+    cost.check_quota(&draft.tables, quota).is_ok()
 }
 
 fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {

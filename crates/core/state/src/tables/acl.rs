@@ -7,27 +7,28 @@ use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Token};
 use super::Draft;
 use crate::key::key;
 use crate::radix::{Stamp, Tree};
+use crate::size::SizedTree;
 use crate::source::Table;
 
 /// Tables of the ACL system.
 #[derive(Clone, Default)]
 pub(crate) struct AclTables {
     /// Tokens by accessor ID.
-    pub(crate) tokens: Tree<Arc<AclToken>>,
+    pub(crate) tokens: SizedTree<AclToken>,
     /// Tokens by secret ID, which is case-sensitive.
     pub(crate) secrets: Tree<Arc<AclToken>>,
     /// Policies by ID.
-    pub(crate) policies: Tree<Arc<AclPolicy>>,
+    pub(crate) policies: SizedTree<AclPolicy>,
     /// Policies by name.
     pub(crate) policy_names: Tree<Arc<AclPolicy>>,
     /// Roles by ID.
-    pub(crate) roles: Tree<Arc<AclRole>>,
+    pub(crate) roles: SizedTree<AclRole>,
     /// Roles by name.
     pub(crate) role_names: Tree<Arc<AclRole>>,
     /// Binding rules by ID.
-    pub(crate) binding_rules: Tree<Arc<AclBindingRule>>,
+    pub(crate) binding_rules: SizedTree<AclBindingRule>,
     /// Auth methods by name.
-    pub(crate) auth_methods: Tree<Arc<AclAuthMethod>>,
+    pub(crate) auth_methods: SizedTree<AclAuthMethod>,
     /// Secret that the servers share; `None` until a leader has created it.
     pub(crate) server_secret: Option<Token>,
 }
@@ -48,6 +49,14 @@ stamps!(AclToken, AclPolicy, AclRole, AclBindingRule, AclAuthMethod);
 pub(crate) const BOOTSTRAP: &str = "acl-token-bootstrap";
 
 impl AclTables {
+    pub(crate) fn size(&self) -> u64 {
+        self.tokens.size()
+            + self.policies.size()
+            + self.roles.size()
+            + self.binding_rules.size()
+            + self.auth_methods.size()
+    }
+
     pub(crate) fn touch_all(&self, changes: &mut crate::watch::Changes) {
         self.tokens.touch_all(changes);
         self.secrets.touch_all(changes);

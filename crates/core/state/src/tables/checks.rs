@@ -6,7 +6,24 @@ use model::{HealthCheck, Status};
 
 use super::{Draft, Tables};
 use crate::key::key;
+use crate::size;
 use crate::source::Table;
+use crate::weight::weight;
+
+/// Returns whether the status of a check is that of a session.
+pub(crate) fn follows_session(check: &HealthCheck) -> bool {
+    check.kind == "session" && !check.definition.session_name.is_empty()
+}
+
+/// Leaves out what makes a check larger than the stored one, so that its status can change in a
+/// full state.
+fn shorten(check: &mut HealthCheck, stored: &HealthCheck) {
+    let room = size::of_output(stored) as usize;
+    check.output = check.output[..check.output.floor_char_boundary(room)].to_owned();
+    if !check.service_id.is_empty() && weight(&check.service_tags) > weight(&stored.service_tags) {
+        check.service_tags = stored.service_tags.clone();
+    }
+}
 
 impl Tables {
     pub(crate) fn check(&self, node: &str, id: &str) -> Option<&Arc<HealthCheck>> {
@@ -29,6 +46,11 @@ impl Draft {
             check.service_tags = instance.service.tags.clone();
         }
         let existing = self.tables.checks.get(&key([&check.node, &check.check_id])).cloned();
+        if let Some(stored) =
+            existing.as_ref().filter(|it| self.is_full && it.service_id == check.service_id)
+        {
+            shorten(&mut check, stored);
+        }
         if existing.as_ref().is_some_and(|existing| existing.is_same_definition(&check)) {
             return;
         }
@@ -64,6 +86,9 @@ impl Draft {
             Arc::clone(check),
             changes,
         );
+        if follows_session(check) {
+            tables.session_followers.insert(&key([node, id]), Arc::clone(check), changes);
+        }
         if !check.service_name.is_empty() {
             tables.service_checks.insert(
                 &key([&check.service_name, node, id]),
@@ -83,6 +108,7 @@ impl Draft {
     fn displace_check(&mut self, check: &HealthCheck) {
         let (node, id) = (&check.node, &check.check_id);
         let (tables, changes) = (&mut self.tables, &mut self.changes);
+        tables.session_followers.remove(&key([node, id]), changes);
         tables.attached_checks.remove(&key([node, &check.service_id, id]), changes);
         tables.status_checks.remove(&key([check.status.as_str(), node, id]), changes);
         tables.service_checks.remove(&key([&check.service_name, node, id]), changes);

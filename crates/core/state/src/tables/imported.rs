@@ -6,6 +6,7 @@ use model::{CheckServiceNode, ImportedService};
 
 use crate::instance::Instance;
 use crate::radix::Stamp;
+use crate::size::Row;
 
 /// Imported service with its joined instances.
 #[derive(Debug)]
@@ -16,6 +17,13 @@ pub struct Imported {
     pub instances: Vec<Arc<Instance>>,
     /// Mesh endpoints of the service.
     pub mesh_instances: Vec<Arc<Instance>>,
+    size: u64,
+}
+
+impl Row for Imported {
+    fn size(&self) -> u64 {
+        self.size
+    }
 }
 
 impl Stamp for Arc<Imported> {
@@ -26,6 +34,7 @@ impl Stamp for Arc<Imported> {
 
 impl Imported {
     pub(super) fn new(mut service: ImportedService) -> Self {
+        let size = service.size();
         let joined = |rows: Vec<CheckServiceNode>| {
             rows.into_iter()
                 .map(|row| Arc::new(Instance::new(row.node, row.service, row.checks.into())))
@@ -33,7 +42,7 @@ impl Imported {
         };
         let instances = joined(std::mem::take(&mut service.instances));
         let mesh_instances = joined(std::mem::take(&mut service.mesh_instances));
-        Self { service, instances, mesh_instances }
+        Self { service, instances, mesh_instances, size }
     }
 
     /// Returns the server name of its mesh endpoints.

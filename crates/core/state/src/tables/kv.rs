@@ -15,6 +15,7 @@ use model::{Key, KvChange, KvEntry, Timestamp};
 use super::{Draft, FORGOTTEN, Tables};
 use crate::key::Bytes;
 use crate::level::Level;
+use crate::size;
 use crate::source::Table;
 
 /// Returns a key that sorts entries by expiration time and then by key.
@@ -155,29 +156,30 @@ impl Draft {
     }
 
     pub(crate) fn insert_tombstone(&mut self, index: u64, key: &Key) {
-        self.tables.tombstones.insert(key, index, &mut self.changes);
-        self.graveyard.push_back((index, key.clone()));
+        match self.tables.tombstones.insert(key, index, &mut self.changes) {
+            Some(earlier) => drop(self.graveyard.remove(&(earlier, key.clone()))),
+            None => self.tables.tombstones_size += size::of_tombstone(key.len()),
+        }
+        self.graveyard.insert((index, key.clone()));
     }
 
     /// Sorts the tombstones by index after they were read from a snapshot.
     pub(crate) fn sort_tombstones(&mut self) {
-        let mut graveyard: Vec<(u64, Key)> =
+        self.graveyard =
             self.tables.tombstones.pairs().map(|(key, index)| (*index, Key::new(key))).collect();
-        graveyard.sort();
-        self.graveyard = graveyard.into();
+        self.tables.tombstones_size =
+            self.graveyard.iter().map(|(_, key)| size::of_tombstone(key.len())).sum();
     }
 
     /// Removes the tombstones up to an index.
     pub(crate) fn reap_tombstones(&mut self, up_to: u64) {
         let mut is_any = false;
-        while let Some((index, key)) = self.graveyard.pop_front_if(|(index, _)| *index <= up_to) {
-            // If the key was deleted again later, the queue has another entry for it. The index
-            // below only depends on the tables, because a server that started from a snapshot has
-            // no outdated queue entries.
-            if self.tables.tombstones.get(&key) == Some(&index) {
-                self.tables.tombstones.remove(&key, &mut self.changes);
-                is_any = true;
-            }
+        while self.graveyard.first().is_some_and(|(index, _)| *index <= up_to)
+            && let Some((_, key)) = self.graveyard.pop_first()
+        {
+            self.tables.tombstones.remove(&key, &mut self.changes);
+            self.tables.tombstones_size -= size::of_tombstone(key.len());
+            is_any = true;
         }
         let name = crate::key::key([FORGOTTEN]);
         let before = self.tables.indexes.get(&name).copied().unwrap_or(0);

@@ -23,7 +23,7 @@ mod services;
 mod sessions;
 mod virtual_ips;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::{
@@ -36,13 +36,15 @@ use crate::level::Level;
 use crate::migration_step::Migration;
 use crate::radix::{Stamp, Tree};
 use crate::restore::{Restored, Staged};
+use crate::size::SizedTree;
 use crate::watch::Changes;
 
 pub(crate) use acl::{AclTables, BOOTSTRAP};
+pub(crate) use checks::follows_session;
 pub use imported::Imported;
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
 pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
-pub(crate) use nodes::NodePlan;
+pub(crate) use nodes::{NodePlan, node_of};
 pub use revocations::INITIAL_TOKEN_DESCRIPTION;
 
 /// Version of all data that is visible to readers.
@@ -64,25 +66,27 @@ pub(crate) struct Tables {
     /// Chunks of a restore in progress.
     pub(crate) staged: Option<Arc<Staged>>,
     /// Nodes by name.
-    pub(crate) nodes: Tree<Arc<Node>>,
+    pub(crate) nodes: SizedTree<Node>,
     /// Nodes by ID, if they have one.
     pub(crate) node_ids: Tree<Arc<Node>>,
     /// Instances by node and service ID.
-    pub(crate) services: Tree<Arc<Instance>>,
+    pub(crate) services: SizedTree<Instance>,
     /// Instances by service name, node and service ID.
     pub(crate) instances: Tree<Arc<Instance>>,
     /// Mesh endpoints by destination service, node and service ID.
     pub(crate) mesh_instances: Tree<Arc<Instance>>,
     /// Checks by node and check ID.
-    pub(crate) checks: Tree<Arc<HealthCheck>>,
+    pub(crate) checks: SizedTree<HealthCheck>,
     /// Checks by node, service ID (empty for node checks) and check ID.
     pub(crate) attached_checks: Tree<Arc<HealthCheck>>,
     /// Service checks by service name, node and check ID.
     pub(crate) service_checks: Tree<Arc<HealthCheck>>,
     /// Checks by status, node and check ID.
     pub(crate) status_checks: Tree<Arc<HealthCheck>>,
+    /// Checks that follow a session, by node and check ID.
+    pub(crate) session_followers: Tree<Arc<HealthCheck>>,
     /// KV entries by key.
-    pub(crate) kv: Tree<Arc<KvEntry>>,
+    pub(crate) kv: SizedTree<KvEntry>,
     /// KV entries with a TTL by expiration time.
     pub(crate) expiries: Tree<Arc<KvEntry>>,
     /// Limits of the key history.
@@ -91,29 +95,31 @@ pub(crate) struct Tables {
     pub(crate) key_history: Tree<Arc<KeyHistory>>,
     /// Index of the deletion by deleted key or prefix.
     pub(crate) tombstones: Tree<u64>,
+    /// Size of the tombstones, in bytes.
+    pub(crate) tombstones_size: u64,
     /// Sessions by ID.
-    pub(crate) sessions: Tree<Arc<Session>>,
+    pub(crate) sessions: SizedTree<Session>,
     /// Sessions by node and ID.
     pub(crate) node_sessions: Tree<Arc<Session>>,
     /// Sessions by node, check ID and session ID, with one element for each check that the session
     /// is bound to.
     pub(crate) session_checks: Tree<Arc<Session>>,
     /// Held locks by session and key.
-    pub(crate) held_locks: Tree<Arc<HeldLock>>,
+    pub(crate) held_locks: SizedTree<HeldLock>,
     /// Latest lock-delay by key.
-    pub(crate) lock_delays: Tree<Arc<LockDelay>>,
+    pub(crate) lock_delays: SizedTree<LockDelay>,
     /// ACL tables.
     pub(crate) acl: AclTables,
     /// Config entries by kind and name.
-    pub(crate) config_entries: Tree<Arc<ConfigEntry>>,
+    pub(crate) config_entries: SizedTree<ConfigEntry>,
     /// Virtual addresses by service.
-    pub(crate) virtual_ips: Tree<Arc<VirtualIps>>,
+    pub(crate) virtual_ips: SizedTree<VirtualIps>,
     /// Connect CA, with an empty key.
     pub(crate) mesh_ca: Tree<Arc<MeshCa>>,
     /// Coordinates by node and segment.
-    pub(crate) coordinates: Tree<Arc<NodeCoordinate>>,
+    pub(crate) coordinates: SizedTree<NodeCoordinate>,
     /// Prepared queries by ID.
-    pub(crate) prepared_queries: Tree<Arc<PreparedQuery>>,
+    pub(crate) prepared_queries: SizedTree<PreparedQuery>,
     /// Prepared queries by name, if they have one.
     pub(crate) prepared_query_names: Tree<Arc<PreparedQuery>>,
     /// Prepared queries that are bound to a session, by session and ID.
@@ -121,9 +127,9 @@ pub(crate) struct Tables {
     /// Query templates by lower-case name, without an end marker. The name can be empty.
     pub(crate) query_templates: Tree<Arc<PreparedQuery>>,
     /// Peerings by name.
-    pub(crate) peerings: Tree<Arc<Peering>>,
+    pub(crate) peerings: SizedTree<Peering>,
     /// Imported services by peering and name.
-    pub(crate) imported_services: Tree<Arc<Imported>>,
+    pub(crate) imported_services: SizedTree<Imported>,
     /// Indexes by name of the table or service.
     pub(crate) indexes: Tree<u64>,
 }
@@ -134,24 +140,33 @@ pub(crate) struct Draft {
     pub(crate) tables: Tables,
     pub(crate) changes: Changes,
     /// Tombstones sorted by index.
-    pub(crate) graveyard: VecDeque<(u64, Key)>,
+    pub(crate) graveyard: BTreeSet<(u64, Key)>,
     /// Ends of previous versions of keys.
     pub(crate) ledger: HistoryIndex,
     /// Time of the change that is being applied; 0 if unknown.
     pub(crate) time: Timestamp,
+    /// True if the change that is being applied must not grow existing checks.
+    pub(crate) is_full: bool,
 }
 
 impl Draft {
     /// Returns a temporary draft for testing changes, which are never published.
     pub(crate) fn scratch_copy(&self) -> Self {
-        Self { time: self.time, ..Self::trial(&self.tables) }
+        Self { time: self.time, is_full: self.is_full, ..Self::trial(&self.tables) }
     }
 
     /// Like [`Self::scratch_copy`], for published tables.
     pub(crate) fn trial(tables: &Tables) -> Self {
         let (changes, graveyard, ledger) =
-            (Changes::ignored(), VecDeque::new(), HistoryIndex::default());
-        Self { tables: tables.clone(), changes, graveyard, ledger, time: Timestamp::default() }
+            (Changes::ignored(), BTreeSet::new(), HistoryIndex::default());
+        Self {
+            tables: tables.clone(),
+            changes,
+            graveyard,
+            ledger,
+            time: Timestamp::default(),
+            is_full: false,
+        }
     }
 }
 
@@ -233,6 +248,25 @@ impl Draft {
 }
 
 impl Tables {
+    /// Returns the size to which the quota applies. The key history has a separate limit.
+    pub(crate) fn size(&self) -> u64 {
+        self.nodes.size()
+            + self.services.size()
+            + self.checks.size()
+            + self.kv.size()
+            + self.sessions.size()
+            + self.held_locks.size()
+            + self.lock_delays.size()
+            + self.config_entries.size()
+            + self.virtual_ips.size()
+            + self.coordinates.size()
+            + self.prepared_queries.size()
+            + self.peerings.size()
+            + self.imported_services.size()
+            + self.acl.size()
+            + self.tombstones_size
+    }
+
     /// Returns the number of values in all trees that contain data.
     pub(crate) fn len(&self) -> usize {
         let catalog =

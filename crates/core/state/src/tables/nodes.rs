@@ -80,6 +80,20 @@ impl Tables {
     }
 }
 
+/// Returns the node that a registration writes, without its indexes.
+pub(crate) fn node_of(registration: &Registration) -> Node {
+    Node {
+        id: registration.id.clone(),
+        node: registration.node.clone(),
+        address: registration.address.clone(),
+        datacenter: registration.datacenter.clone(),
+        tagged_addresses: registration.tagged_addresses.clone(),
+        meta: registration.node_meta.clone(),
+        locality: registration.locality.clone(),
+        ..Node::default()
+    }
+}
+
 fn is_same_node(node: &Node, registration: &Registration) -> bool {
     node.id == registration.id
         && node.node == registration.node
@@ -110,18 +124,7 @@ impl Draft {
         if let Some(replaced) = self.tables.node(&registration.node).cloned() {
             self.tables.node_ids.remove(&key([&replaced.id]), &mut self.changes);
         }
-        let node = Arc::new(Node {
-            id: registration.id.clone(),
-            node: registration.node.clone(),
-            address: registration.address.clone(),
-            datacenter: registration.datacenter.clone(),
-            tagged_addresses: registration.tagged_addresses.clone(),
-            meta: registration.node_meta.clone(),
-            locality: registration.locality.clone(),
-            peer_name: String::new(),
-            create_index,
-            modify_index: index,
-        });
+        let node = Arc::new(Node { create_index, modify_index: index, ..node_of(registration) });
         self.insert_node(node);
         self.bump(Table::Nodes, index);
         self.bump_services_of_node(&registration.node, index);

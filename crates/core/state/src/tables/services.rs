@@ -109,12 +109,17 @@ impl Draft {
 
     /// Removes an instance with its checks. Unknown instances are ignored.
     pub(crate) fn delete_service(&mut self, index: u64, node: &str, service_id: &str) {
-        let Some(instance) = self.tables.instance(node, service_id).cloned() else { return };
+        // Removed first, so that it is not updated for each of its checks.
+        let Some(instance) =
+            self.tables.services.remove(&key([node, service_id]), &mut self.changes)
+        else {
+            return;
+        };
         for check in self.checks_attached_to(node, service_id) {
             self.delete_check(index, node, &check.check_id);
         }
         let service = &instance.service;
-        self.tables.services.remove(&key([node, service_id]), &mut self.changes);
+
         self.tables.instances.remove(&key([&service.service, node, service_id]), &mut self.changes);
         self.bump(Table::Checks, index);
         self.bump(Table::Services, index);
@@ -138,6 +143,12 @@ impl Draft {
         for service in services {
             self.insert_service(node, service);
         }
+    }
+
+    /// Joins all instances with their checks, after these were read from a snapshot.
+    pub(crate) fn join_all(&mut self) {
+        let nodes = self.tables.nodes.clone();
+        nodes.iter().for_each(|node| self.join_node(&node.node));
     }
 
     /// Updates an instance after one of its checks has changed.

@@ -13,6 +13,7 @@ use model::{
 
 use super::{Draft, Tables};
 use crate::key::{Bytes, key};
+use crate::level::Level;
 use crate::limits::LOCK_DELAY_MAX_NANOS;
 use crate::source::Table;
 
@@ -108,15 +109,24 @@ impl Draft {
     /// Sets the status of the checks that follow a session: those of type `session` on its node
     /// that refer to it.
     fn refresh_session_checks(&mut self, index: u64, session: &Session, status: Status) {
-        let follows = |check: &&Arc<HealthCheck>| {
-            let named = check.definition.session_name.as_str();
-            check.kind == "session" && !named.is_empty() && named == session.name
-        };
-        let found: Vec<Arc<HealthCheck>> =
-            self.tables.checks.prefix(&key([&session.node])).filter(follows).cloned().collect();
+        let follows = |check: &&Arc<HealthCheck>| check.definition.session_name == session.name;
+        let found: Vec<Arc<HealthCheck>> = self
+            .tables
+            .session_followers
+            .prefix(&key([&session.node]))
+            .filter(follows)
+            .cloned()
+            .collect();
         let state = if status == Status::Passing { "in force" } else { "invalid" };
         for check in found {
             let output = format!("Session '{}' is {state}", session.name);
+            // Thousands of sessions with the same name can end at once.
+            if self.tables.level >= Level::LIMITS
+                && check.status == status
+                && check.output == output
+            {
+                continue;
+            }
             let status = status.into();
             self.put_check(index, HealthCheck { status, output, ..HealthCheck::clone(&check) });
         }

@@ -1,6 +1,6 @@
 //! Virtual addresses: one for each service with mesh endpoints, and those assigned by users.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -58,14 +58,16 @@ impl Draft {
         let existing = existing.map(|existing| VirtualIps::clone(existing)).unwrap_or_default();
         let candidates =
             (0..COUNT).map(|step| FIRST + preferred(service).wrapping_add(step) % COUNT);
-        let is_taken = |address: &Ipv4Addr| {
-            let text = address.to_string();
-            self.tables
-                .virtual_ips
-                .iter()
-                .any(|other| other.allocated == Some(*address) || other.manual.contains(&text))
-        };
-        let free = candidates.map(Ipv4Addr::from).find(|address| !is_taken(address));
+        // Collected once, because names can be chosen so that all their addresses collide.
+        let taken: HashSet<Ipv4Addr> = self
+            .tables
+            .virtual_ips
+            .iter()
+            .flat_map(|other| {
+                other.manual.iter().filter_map(|text| text.parse().ok()).chain(other.allocated)
+            })
+            .collect();
+        let free = candidates.map(Ipv4Addr::from).find(|address| !taken.contains(address));
         let address = free.unwrap_or(Ipv4Addr::from(FIRST));
         self.insert_virtual_ips(VirtualIps {
             service: service.clone(),

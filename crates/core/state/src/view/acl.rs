@@ -16,10 +16,15 @@ impl View {
         WriteSet::of(&self.tables, command)
     }
 
-    /// Like [`Self::write_set`], for each operation of a transaction.
+    /// Like [`Self::write_set`], for each operation of a transaction. Later operations only see
+    /// the effects of those whose write set `may_try` accepts.
     #[must_use]
-    pub fn txn_write_sets(&self, operations: &[TxnOp]) -> Vec<WriteSet> {
-        WriteSet::of_txn(&self.tables, operations)
+    pub fn txn_write_sets(
+        &self,
+        operations: &[TxnOp],
+        may_try: impl Fn(&WriteSet) -> bool,
+    ) -> Vec<WriteSet> {
+        WriteSet::of_txn(&self.tables, operations, may_try)
     }
 
     /// Returns the record that a token, as it is in this view, may write these objects.

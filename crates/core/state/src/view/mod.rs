@@ -1,6 +1,7 @@
 //! View of the state: an immutable, complete version with functions for all queries.
 
 mod acl;
+mod cost;
 mod kv_history;
 
 use std::collections::BTreeSet;

@@ -199,7 +199,8 @@ async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) 
     // The servers limit the filters that they evaluate.
     if endpoint.access == Access::Objects && filter::is_expensive(call.query.text("filter")) {
         let trust = Box::pin(budgets::trust(&state.acl_resolver, &call.token())).await;
-        return Box::pin(budget::run_expensive(trust, (endpoint.handler)(call))).await;
+        return Box::pin(budget::run_expensive(trust, call.token(), (endpoint.handler)(call)))
+            .await;
     }
     (endpoint.handler)(call).await
 }

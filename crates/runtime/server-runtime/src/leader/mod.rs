@@ -22,7 +22,7 @@ use server::acl::{self, Context};
 use server::leader::expiry::{self, Step};
 use server::leader::failure_limiter::{FailureLimiter, Plan};
 use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
-use server::leader::tombstones::TombstoneReaper;
+use server::leader::tombstones::{TombstoneReaper, reap_early};
 use server::request::{Consistency, Write};
 use server::validity::{InvalidRow, invalid_rows};
 use state::{Command, Level};
@@ -356,7 +356,11 @@ async fn reap_tombstones(
     reaper: &mut TombstoneReaper,
     since_start: Duration,
 ) {
-    let Some(command) = reaper.tick(since_start, &context.raft.reader().load()) else { return };
+    let due = {
+        let view = context.raft.reader().load();
+        reap_early(&view, context.local.quota).or_else(|| reaper.tick(since_start, &view))
+    };
+    let Some(command) = due else { return };
     if let Err(ProposeError::Failed(error)) = context.raft.propose(command.encode().into()).await {
         tracing::warn!(target: "agent::leader", %error, "failed to reap tombstones, will retry");
     }

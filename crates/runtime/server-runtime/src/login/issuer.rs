@@ -15,6 +15,9 @@ use tokio::time::Instant;
 const AGE_MAX: Duration = Duration::from_secs(600);
 /// Minimum time before keys are fetched again, regardless of the received tokens.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// Maximum number of logins that wait for newer keys of an issuer. Forged tokens do so too, and must
+/// leave slots for those that the cached keys verify.
+const REFRESHES_MAX: usize = 24;
 /// Maximum number of cached issuers.
 const ISSUERS_MAX: usize = 64;
 
@@ -51,6 +54,8 @@ pub struct IssuerMetadata {
     pub authorization_endpoint: String,
     /// URL for exchanging codes for tokens.
     pub token_endpoint: String,
+    /// Has one further reference for each login that is fetching newer keys.
+    refreshes: Arc<()>,
 }
 
 /// URL and digest of the certificate authorities, which can be too large for a key.
@@ -76,7 +81,11 @@ impl Issuers {
         let token = read(bearer)?;
         let mut known = self.keys(&method.keys, Age::Cached).await?;
         let mut verified = known.keys.verify(&token, &method.algorithms);
-        if verified == Err(JwtError::Signature) && !matches!(method.keys, KeySource::Static(_)) {
+        if verified == Err(JwtError::Signature)
+            && !matches!(method.keys, KeySource::Static(_))
+            && Arc::strong_count(&known.refreshes) <= REFRESHES_MAX
+        {
+            let _refresh = Arc::clone(&known.refreshes);
             known = self.keys(&method.keys, Age::Fresh).await?;
             verified = known.keys.verify(&token, &method.algorithms);
         }
@@ -144,6 +153,7 @@ async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
         issuer: says,
         authorization_endpoint: text("authorization_endpoint"),
         token_endpoint: text("token_endpoint"),
+        refreshes: Arc::default(),
     })
 }
 

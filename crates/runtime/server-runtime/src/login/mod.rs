@@ -10,8 +10,10 @@ mod oidc;
 mod oidc_state;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bounded_cache::BoundedCache;
 use model::{AclAuthMethod, Json, Token};
 use serde_json::json;
 use server::acl::login::{JwtMethod, KeySource};
@@ -24,8 +26,11 @@ use issuer::Issuers;
 
 /// Timeout for a login, including all requests to the issuer.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Maximum number of concurrent logins. Others wait, which counts towards their timeout.
+/// Maximum number of concurrent logins with one auth method. Others wait,
+/// which counts towards their timeout.
 const AT_ONCE_MAX: usize = 32;
+/// Maximum number of auth methods whose slots are kept.
+const METHODS_MAX: usize = 1024;
 
 /// Result of a login request.
 pub enum LoginResult {
@@ -38,12 +43,13 @@ pub enum LoginResult {
 /// Login handler of a server.
 pub struct Logins {
     issuers: Issuers,
-    slots: Semaphore,
+    /// Slots by auth method, so that a slow issuer only delays its own logins.
+    slots: BoundedCache<String, Arc<Semaphore>>,
 }
 
 impl Default for Logins {
     fn default() -> Self {
-        Self { issuers: Issuers::default(), slots: Semaphore::new(AT_ONCE_MAX) }
+        Self { issuers: Issuers::default(), slots: BoundedCache::new(METHODS_MAX) }
     }
 }
 
@@ -66,6 +72,10 @@ async fn bounded<T>(
 }
 
 impl Logins {
+    fn slots_of(&self, method: &AclAuthMethod) -> Arc<Semaphore> {
+        self.slots.get_or_insert_with(&method.name, || Arc::new(Semaphore::new(AT_ONCE_MAX)))
+    }
+
     /// Authenticates a login. `secret` is the secret shared by the servers; `now` is in seconds
     /// since the Unix epoch.
     ///
@@ -79,7 +89,7 @@ impl Logins {
         now: i64,
     ) -> Result<LoginResult, RequestError> {
         let kind = Method::parse(method)?;
-        bounded(&self.slots, async {
+        bounded(&self.slots_of(method), async {
             match (login, &kind) {
                 (Login::Bearer { bearer, meta, .. }, Method::Jwt(jwt)) => {
                     let claims = self.issuers.verified(jwt, bearer.secret(), now).await?;
@@ -141,7 +151,7 @@ impl Logins {
             // Other checks report invalid methods.
             Ok(Method::Kubernetes(_)) | Err(_) => return Ok(()),
         };
-        bounded(&self.slots, async { self.check_source(&tokens).await }).await
+        bounded(&self.slots_of(method), async { self.check_source(&tokens).await }).await
     }
 
     async fn check_source(&self, tokens: &JwtMethod) -> Result<(), String> {

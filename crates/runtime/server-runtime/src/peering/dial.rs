@@ -101,7 +101,7 @@ impl PeerConnection {
         let response = response
             .map_err(|_| "timed out waiting for a response from the other cluster")?
             .map_err(|error| error.to_string())?;
-        message::decode(&response)
+        message::decode_bounded(&response)
             .map_err(|error| format!("failed to decode the other cluster's response: {error}"))
     }
 }

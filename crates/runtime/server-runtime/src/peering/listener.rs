@@ -251,7 +251,7 @@ impl Handler for PeerHandler {
     fn handle(&self, _: ConnectionKind, method: u8, payload: Bytes) -> ResponseFuture {
         let local = Arc::clone(&self.server);
         Box::pin(async move {
-            let reply = match message::decode::<PeerCall>(&payload) {
+            let reply = match message::decode_bounded::<PeerCall>(&payload) {
                 Ok(call) if method == super::CALL => handle_call(&local, call)
                     .await
                     .unwrap_or_else(|error| PeerReply::Failed(error.message)),

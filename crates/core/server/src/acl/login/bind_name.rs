@@ -1,11 +1,16 @@
 //! Interpolation of `${...}` variables in names.
 
+use crate::limits::BOUND_NAME_BYTES_MAX;
+
 /// Error of a bind name, with Consul's text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BindNameError {
     /// The text cannot be parsed.
     #[error("parse error: syntax error")]
     Syntax,
+    /// The values make the name too long.
+    #[error("the result is longer than {BOUND_NAME_BYTES_MAX} bytes")]
+    TooLong,
     /// Unknown variable.
     #[error("1:{column}: unknown variable accessed: {name}")]
     Variable {
@@ -58,6 +63,9 @@ pub fn interpolate(
         let found =
             value(name).ok_or_else(|| BindNameError::Variable { column, name: name.to_owned() })?;
         out.push_str(&found);
+        if out.len() > BOUND_NAME_BYTES_MAX {
+            return Err(BindNameError::TooLong);
+        }
         rest = &after[end + 1..];
     }
     out.push_str(rest);

@@ -12,7 +12,7 @@ use super::super::nothing_to_delete;
 use super::super::write::{Context, Prepared, Subject};
 use super::bind_name::interpolate;
 use super::{Identity, Method};
-use crate::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
+use crate::limits::{SELECTOR_STEPS_MAX, TOKEN_TTL_MAX, TOKEN_TTL_MIN};
 use crate::request::RequestError;
 
 /// Bind type for templated policies.
@@ -35,7 +35,15 @@ pub(super) fn selects(
     let filter = Filter::parse(selector, schema).map_err(|error| {
         RequestError::failed(format!("invalid Binding Rule: Selector is invalid: {error}"))
     })?;
-    Ok(filter.matches_certainly(&JsonRow { value: &identity.fields, schema }))
+    let filter = filter.with_steps_max(SELECTOR_STEPS_MAX);
+    let is_selected = filter.matches_certainly(&JsonRow { value: &identity.fields, schema });
+    // The rule may bind a policy that denies access, so it cannot be skipped.
+    if filter.is_exhausted() {
+        return Err(RequestError::failed(format!(
+            "the selector of a binding rule needs more than {SELECTOR_STEPS_MAX} steps for these claims: simplify it"
+        )));
+    }
+    Ok(is_selected)
 }
 
 /// Returns whether a name is valid for this bind type.

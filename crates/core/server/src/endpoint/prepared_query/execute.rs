@@ -11,7 +11,7 @@ use state::{Instance, View};
 
 use super::resolve;
 use crate::acl::{Caller, visibility};
-use crate::endpoint::matching::has_meta;
+use crate::endpoint::matching::{has_meta, is_same_tag};
 use crate::limits::NEAREST_SEARCHED_MAX;
 use crate::mesh::sameness;
 use crate::near::Near;
@@ -112,7 +112,7 @@ fn wants(wanted: &ServiceQuery, instance: &Instance) -> bool {
 /// whether they do not include it.
 fn has_tag(tags: &[String], wanted: &str) -> bool {
     let (name, is_wanted) = wanted.strip_prefix('!').map_or((wanted, true), |name| (name, false));
-    tags.iter().any(|tag| tag.to_lowercase() == name.to_lowercase()) == is_wanted
+    tags.iter().any(|tag| is_same_tag(tag, name)) == is_wanted
 }
 
 /// Returns the node from which distances are measured; empty if there is none. The request takes

@@ -172,6 +172,7 @@ pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, Requ
 }
 
 fn prepare_query(view: &View, query: &PreparedQuery) -> Result<Command, RequestError> {
+    crate::cost::check_prepared_query(query)?;
     check(query)
         .map_err(|reason| RequestError::failed(format!("Invalid prepared query: {reason}")))?;
     if !query.session.is_empty() {

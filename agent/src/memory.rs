@@ -1,0 +1,63 @@
+//! Default quota for the state, from the memory that this process can use.
+
+use std::path::Path;
+
+use config::MEMORY_PER_STATE_BYTE;
+use state::Quota;
+
+/// Quota on systems that do not report their memory.
+const FALLBACK: Quota = Quota(2 << 30);
+
+/// Returns the configured quota, or the default if that is 0.
+pub(crate) fn quota(configured: u64) -> Quota {
+    if configured > 0 {
+        return Quota(configured);
+    }
+    let memory = available(|path| std::fs::read_to_string(path).ok());
+    memory.map_or(FALLBACK, |bytes| Quota(bytes / MEMORY_PER_STATE_BYTE))
+}
+
+/// Returns the lowest of the machine's memory and the limits of the process and its control groups.
+fn available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let number = |path: &Path, label: &str| {
+        let text = read(path)?;
+        let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+        rest.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let mut limits = vec![
+        number("/proc/meminfo".as_ref(), "MemTotal:").map(|kilobytes| kilobytes << 10),
+        number("/proc/self/limits".as_ref(), "Max data size"),
+        number("/proc/self/limits".as_ref(), "Max address space"),
+    ];
+    for line in read("/proc/self/cgroup".as_ref()).iter().flat_map(|text| text.lines()) {
+        let (root, group, file) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", group, "memory.max"),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        limits.extend(groups.map(|group| number(&Path::new(root).join(group).join(file), "")));
+    }
+    limits.into_iter().flatten().min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_applies() {
+        let mut files = vec![("/proc/self/cgroup", "4:memory:/pod\n0::/a/b\n")];
+        for (path, text, expected) in [
+            ("/sys/fs/cgroup/a/b/memory.max", "max\n", None),
+            ("/proc/meminfo", "MemTotal:   8 kB\nMemFree: 1 kB\n", Some(8192)),
+            ("/sys/fs/cgroup/a/memory.max", "5000\n", Some(5000)),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "4000\n", Some(4000)),
+            ("/proc/self/limits", "Max data size  3000  unlimited  bytes\n", Some(3000)),
+        ] {
+            files.push((path, text));
+            let read = |path: &Path| files.iter().find(|it| path == it.0).map(|it| it.1.to_owned());
+            assert_eq!(available(read), expected, "{path}");
+        }
+    }
+}

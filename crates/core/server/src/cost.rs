@@ -1,0 +1,193 @@
+//! Limits on what a request can grow into. All commands of clients reach the log through [`admit`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use model::entry::EntryBody;
+use model::{ConfigEntry, HealthCheck, Node, PreparedQuery, Registration, ServiceQuery, WILDCARD};
+use state::limits::{DOCUMENT, ENCODED, NAME};
+use state::{Command, ImportServices, Level, Quota, View};
+pub use state::{Excess, check_check_limits, check_service_limits, weight};
+
+use crate::acl::{Caller, objects};
+use crate::limits::{
+    ENTRY, FREE_REPEATED_BYTES, MATCHED_NAMES, OVERRIDES, REPEATED, SELECTORS, SEPARATOR, TEMPLATE,
+    TEMPLATE_REGEX, UPSTREAM, WILDCARDS,
+};
+use crate::request::{MeshQuery, Query, RequestError, Rows, UiQuery};
+
+/// Checks the cost of a command, authorizes it, and encodes it for the log.
+///
+/// # Errors
+/// Returns the exceeded limit or the missing permission. Nothing was tried with a command that
+/// exceeds a limit.
+pub fn admit(
+    view: &View,
+    caller: &Caller,
+    command: &Command,
+    quota: Quota,
+) -> Result<Vec<u8>, RequestError> {
+    let cost = view
+        .cost(command)
+        .map_err(|excess| denial(view, caller, command).unwrap_or(excess.into()))?;
+    let encoded = objects::encode_authorized(view, caller, command)?;
+    ENCODED.check("this write", encoded.len())?;
+    view.check_quota(&cost, quota).map_err(|error| RequestError::failed(error.to_string()))?;
+    Ok(if view.level() >= Level::LIMITS { quota.attach(&encoded) } else { encoded })
+}
+
+/// Divides an import for which the state has no room, so that a service that grows does not hold up
+/// removals and changes of health. Other commands stay whole.
+#[must_use]
+pub fn divide_import(view: &View, command: Command, quota: Quota) -> Vec<Command> {
+    let fits = view.cost(&command).is_ok_and(|cost| view.check_quota(&cost, quota).is_ok());
+    match command {
+        Command::ImportServices(ImportServices { name, id, services, removed }) if !fits => {
+            let part = |services, removed| {
+                Command::ImportServices(ImportServices {
+                    name: name.clone(),
+                    id: id.clone(),
+                    services,
+                    removed,
+                })
+            };
+            let removal = (!removed.is_empty()).then(|| part(Vec::new(), removed));
+            removal
+                .into_iter()
+                .chain(services.into_iter().map(|it| part(vec![it], Vec::new())))
+                .collect()
+        }
+        whole => vec![whole],
+    }
+}
+
+/// Returns a missing permission for a command that is too expensive to try. It takes precedence,
+/// because the cost depends on stored objects that the caller may not see.
+fn denial(view: &View, caller: &Caller, command: &Command) -> Option<RequestError> {
+    let of = |command: &Command| objects::authorize(caller, &view.write_set(command)).err();
+    // The write set looks these up for each check.
+    let is_cheap = |given: &Registration| {
+        let names = given.service.iter().flat_map(|it| [it.id.len(), it.service.len()]);
+        names.chain([given.node.len()]).all(|length| length as u64 <= NAME.max)
+    };
+    match command {
+        Command::Register(given) if !is_cheap(given) => None,
+        Command::RegisterAll(all) => {
+            all.iter().filter(|it| is_cheap(it)).find_map(|it| of(&Command::Register(it.clone())))
+        }
+        // Its operations are already authorized.
+        Command::Txn(_) => None,
+        _ => of(command),
+    }
+}
+
+/// Checks the parameters of a query that are evaluated for each row.
+pub(crate) fn check_query(query: &Query) -> Result<(), Excess> {
+    match query {
+        Query::ServiceNodes { tags, .. }
+        | Query::ServiceHealth { tags, .. }
+        | Query::AllHealth { tags, .. } => SELECTORS.check("the list of tags", tags.len()),
+        Query::KvKeys { separator, .. } => SEPARATOR.check("the separator", separator.len()),
+        Query::Mesh(MeshQuery::IntentionMatch { names, .. }) => {
+            MATCHED_NAMES.check("the list of names", names.len())
+        }
+        Query::Ui(UiQuery::GatewayServices { domain, .. }) => {
+            NAME.check("the domain", domain.len())
+        }
+        Query::ServeQuery(served) => check_lookup(&served.service),
+        Query::Imported { query, .. } => check_query(query),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a new config entry before it is validated, and the parts of it that are
+/// copied or compared for each upstream or service.
+pub(crate) fn check_entry(entry: &ConfigEntry) -> Result<(), Excess> {
+    let lists_services =
+        matches!(entry.body, EntryBody::ServiceIntentions(_) | EntryBody::ExportedServices(_));
+    let limit = if lists_services { DOCUMENT } else { ENTRY };
+    limit.check("the config entry", weight(&entry.body))?;
+    match &entry.body {
+        EntryBody::ServiceDefaults(defaults) => {
+            NAME.check("Protocol", defaults.protocol.len())?;
+            let Some(upstreams) = &defaults.upstream_config else { return Ok(()) };
+            OVERRIDES.check("UpstreamConfig.Overrides", upstreams.overrides.len())?;
+            upstreams.defaults.iter().chain(upstreams.overrides.iter()).try_for_each(|it| {
+                // These need `mesh:write`.
+                let raw = weight(&(&it.envoy_listener_json, &it.envoy_cluster_json));
+                UPSTREAM.check("an upstream in UpstreamConfig", weight(it) - raw)
+            })
+        }
+        EntryBody::IngressGateway(gateway) => {
+            let services = gateway.listeners.iter().flat_map(|it| it.services.iter());
+            WILDCARDS.check("the gateway", services.filter(|it| it.name == WILDCARD).count())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks a new prepared query, which anybody can execute.
+pub(crate) fn check_prepared_query(query: &PreparedQuery) -> Result<(), Excess> {
+    if query.is_template() {
+        TEMPLATE.check("the template", weight(&query.service))?;
+        TEMPLATE_REGEX.check("Template.Regexp", query.template.regexp.len())?;
+    }
+    check_lookup(&query.service)
+}
+
+fn check_lookup(lookup: &ServiceQuery) -> Result<(), Excess> {
+    SELECTORS.check("Tags", lookup.tags.as_ref().map_or(0, Vec::len))?;
+    SELECTORS.check("IgnoreCheckIDs", lookup.ignore_check_ids.as_ref().map_or(0, Vec::len))?;
+    SELECTORS.check("Failover.Targets", lookup.failover.targets.as_ref().map_or(0, Vec::len))?;
+    SELECTORS
+        .check("Failover.Datacenters", lookup.failover.datacenters.as_ref().map_or(0, Vec::len))
+}
+
+/// Size of the data that is stored once, but appears in several rows of a result.
+#[derive(Default)]
+pub(crate) struct Repetition {
+    /// Seen nodes by their addresses in memory, with their sizes once they are repeated.
+    nodes: HashMap<usize, Option<u64>>,
+    bytes: u64,
+}
+
+impl Repetition {
+    /// Checks the rows of a result before they are encoded.
+    pub(crate) fn check(rows: &Rows) -> Result<(), Excess> {
+        let mut seen = Self::default();
+        match rows {
+            Rows::Health(rows) => {
+                rows.iter().try_for_each(|row| seen.add_node(&row.node, &row.checks))
+            }
+            Rows::Execution(found) => {
+                found.nodes.iter().try_for_each(|row| seen.add_node(&row.node, &row.checks))
+            }
+            Rows::ServiceNodes(rows) => {
+                rows.iter().try_for_each(|row| seen.add_node(&row.node, &[]))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the node and the node checks of a row.
+    pub(crate) fn add_node(
+        &mut self,
+        node: &Arc<Node>,
+        checks: &[Arc<HealthCheck>],
+    ) -> Result<(), Excess> {
+        let measure = |size: &mut Option<u64>| {
+            size.get_or_insert_with(|| {
+                weight(node)
+                    + weight(&checks[..checks.partition_point(|it| it.service_id.is_empty())])
+            });
+        };
+        let size = *self.nodes.entry(Arc::as_ptr(node).addr()).and_modify(measure).or_default();
+        self.add(size.unwrap_or(0))
+    }
+
+    /// Adds the repeated bytes of a row.
+    pub(crate) fn add(&mut self, bytes: u64) -> Result<(), Excess> {
+        self.bytes += bytes.saturating_sub(FREE_REPEATED_BYTES);
+        REPEATED.check("the data that the rows of this result repeat", self.bytes)
+    }
+}

@@ -1,0 +1,294 @@
+//! Limits on the costs of writes and reads, and the quota.
+
+use model::{
+    AclAuthMethod, AclToken, Blob, ConfigEntry, EntryKind, KvChange, KvCopy, KvVerb, Session, Token,
+};
+use serde_json::{Value, json};
+use server::acl::Caller;
+use server::endpoint::Prepared;
+use server::leader::tombstones::reap_early;
+use server::request::{
+    Form, MeshQuery, MeshWrite, Query, QueryChange, ReadOptions, RequestError, Write,
+};
+use state::{AclCommand, Command, Level, Outcome, Quota};
+
+use crate::common::{Fixture, health, kv};
+
+fn fixture() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.apply(&Command::Checkpoint(Level::LIMITS).encode());
+    fixture.register(json!({"Node": "n", "Address": "127.0.0.1"})).expect("a node");
+    fixture
+}
+
+fn on_node(service: &Value, checks: impl IntoIterator<Item = Value>) -> Value {
+    json!({"Node": "n", "SkipNodeUpdate": true, "Service": service, "Checks": Vec::from_iter(checks)})
+}
+
+fn set(key: &str, bytes: usize) -> Write {
+    kv(KvVerb::Set, key, Blob::new(vec![0; bytes]), 0)
+}
+
+fn prepared(fixture: &Fixture, write: &Write) -> Vec<u8> {
+    match fixture.prepare(&Caller::everything(), write) {
+        Ok(Prepared::Propose(command)) => command,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn entry(kind: EntryKind, name: &str, fields: &Value) -> Write {
+    let entry: ConfigEntry = crate::chains::created(kind, name, fields.clone());
+    MeshWrite::PutEntry { entry, cas: None }.into()
+}
+
+fn size(fixture: &Fixture) -> u64 {
+    fixture.reader.load().size()
+}
+
+#[track_caller]
+fn assert_refused<T>(result: Result<T, RequestError>, text: &str) {
+    let message = result.err().expect("a refusal").message;
+    assert!(message.contains(text), "{message}");
+}
+
+/// Servers of different versions must agree on them.
+#[test]
+fn sizes_only_change_with_the_feature_level() {
+    let mut fixture = fixture();
+    let service = json!({"Service": "web", "Tags": ["a"], "Meta": {"b": "c"}});
+    fixture.register(on_node(&service, [json!({"Name": "c", "ServiceID": "web"})])).unwrap();
+    fixture.put("key", "value");
+    fixture.write(&entry(EntryKind::ServiceDefaults, "web", &json!({"Protocol": "http"}))).unwrap();
+    assert_eq!(size(&fixture), 5737);
+}
+
+#[test]
+fn concurrent_writes_are_checked_again_when_they_are_applied() {
+    let mut fixture = fixture();
+    let copy =
+        KvCopy { from: "a/".into(), to: "p".repeat(16_000).as_str().into(), ..KvCopy::default() };
+    let copy = prepared(&fixture, &Write::KvCopy(copy));
+    (0..3000).for_each(|number| assert!(fixture.put(&format!("a/{number}"), "")));
+    assert_eq!(fixture.apply(&copy), Outcome::Outdated);
+
+    fixture.quota = Quota(size(&fixture) + 15_000);
+    let [first, second] = ["x", "y"].map(|key| prepared(&fixture, &set(key, 10_000)));
+    // Only the quota in the log counts.
+    fixture.quota = Quota(1);
+    assert_eq!(
+        [fixture.apply(&first), fixture.apply(&second)],
+        [Outcome::Bool(true), Outcome::Outdated]
+    );
+}
+
+#[test]
+fn only_the_leader_checks_while_a_server_is_older() {
+    let mut fixture = Fixture::new();
+    assert_eq!(Level::of(&prepared(&fixture, &set("a", 1))), Level::FIRST);
+    assert_refused(fixture.write(&set("a", 17 << 20)), "bytes in the Raft log");
+    fixture.quota = Quota(1);
+    assert_refused(fixture.write(&set("a", 1)), "state quota exceeded");
+}
+
+#[test]
+fn each_essential_has_a_bounded_reserve_even_far_above_the_quota() {
+    let mut fixture = fixture();
+    fixture.write(&set("large", 4 << 20)).unwrap();
+    let method = AclAuthMethod { name: "m".to_owned(), ..AclAuthMethod::default() };
+    fixture.apply(&Command::Acl(AclCommand::PutAuthMethod(method.into())).encode());
+    fixture.quota = Quota(1);
+    let (before, id) =
+        (size(&fixture), |number: usize| format!("00000000-0000-4000-8000-{number:012}"));
+    let session = |at| {
+        Command::SessionCreate(Session {
+            id: id(at).into(),
+            node: "n".into(),
+            ..Session::default()
+        })
+    };
+    let lock = |at| {
+        Command::KvChange(KvChange {
+            verb: KvVerb::Lock,
+            key: id(at).as_str().into(),
+            session: id(0).into(),
+            ..KvChange::default()
+        })
+    };
+    let login = |at| {
+        let token = AclToken {
+            accessor_id: id(at),
+            secret_id: Token::new(id(at)),
+            auth_method: "m".to_owned(),
+            ..AclToken::default()
+        };
+        Command::Acl(AclCommand::PutToken(token.into()))
+    };
+    for command in [&session as &dyn Fn(usize) -> Command, &lock, &login] {
+        let accepted = (0..1000).map_while(|at| {
+            let admitted = server::cost::admit(
+                &fixture.reader.load(),
+                &Caller::everything(),
+                &command(at),
+                fixture.quota,
+            );
+            Some(fixture.apply(&admitted.ok()?))
+        });
+        let accepted = accepted
+            .filter(|it| matches!(it, Outcome::Bool(true) | Outcome::Locked { .. }))
+            .count();
+        assert!((100..1000).contains(&accepted), "{accepted}");
+    }
+    assert!(size(&fixture) - before <= 3 * fixture.quota.reserve());
+    let change = |verb| {
+        model::TxnOp::Kv(KvChange { verb, key: id(0).as_str().into(), ..KvChange::default() })
+    };
+    let without_lock = Write::Txn(vec![change(KvVerb::Delete), change(KvVerb::Set)]);
+    assert_refused(fixture.answer(&without_lock), "state quota exceeded");
+    assert_refused(fixture.write(&set("new", 0)), "state quota exceeded");
+    assert_eq!(fixture.write(&set("large", 4 << 20)), Ok(true));
+}
+
+#[test]
+fn health_changes_without_growing_a_full_state() {
+    let mut fixture = fixture();
+    let check = |status: &str, output: &str| {
+        [json!({"Name": "c", "ServiceID": "web", "Status": status, "Output": output})]
+    };
+    fixture.register(on_node(&json!({"Service": "web"}), check("passing", ""))).unwrap();
+    let tagged = json!({"Service": "web", "Tags": ["t".repeat(500_000)]});
+    fixture.register(on_node(&tagged, [])).unwrap();
+    fixture.quota = Quota(1);
+    let before = size(&fixture);
+    assert_eq!(fixture.register(on_node(&tagged, check("critical", &"€".repeat(1000)))), Ok(true));
+    let view = fixture.reader.view();
+    let stored = view.checks().next().unwrap();
+    assert_eq!((stored.is_critical(), stored.output.len(), view.size()), (true, 255, before));
+}
+
+#[test]
+fn rows_beyond_the_limits_can_change_their_health_and_be_deleted() {
+    let (mut fixture, name) = (Fixture::new(), "n".repeat(9000));
+    let registration = |status| {
+        let check = json!({"Node": name, "CheckID": "c", "ServiceID": "web", "Status": status});
+        let service = json!({"ID": "web", "Service": "web", "Tags": vec!["t"; 20_000]});
+        json!({"Node": name, "Address": "a", "Datacenter": "dc1", "Service": service, "Check": check})
+    };
+    assert_refused(fixture.register(registration("passing")), "exceeds the limit");
+    fixture.apply(
+        &Command::Register(serde_json::from_value(registration("passing")).unwrap()).encode(),
+    );
+    assert_eq!(fixture.register(registration("critical")), Ok(true));
+    fixture
+        .write(&Write::Deregister(serde_json::from_value(json!({"Node": name})).unwrap()))
+        .unwrap();
+    assert_eq!(size(&fixture), 0);
+}
+
+#[test]
+fn a_large_row_cannot_turn_its_size_into_a_long_name() {
+    let mut fixture = fixture();
+    fixture
+        .register(on_node(&json!({"Service": "web", "Tags": ["t".repeat(500_000)]}), []))
+        .unwrap();
+    let renamed = json!({"ID": "web", "Service": "w".repeat(9000)});
+    assert_refused(fixture.register(on_node(&renamed, [])), "the service name exceeds");
+}
+
+#[test]
+fn tombstones_give_way_to_data() {
+    let mut fixture = fixture();
+    let (before, key) = (size(&fixture), "k".repeat(10_000));
+    fixture.put(&key, "");
+    fixture.write(&kv(KvVerb::Delete, &key, Blob::default(), 0)).unwrap();
+    assert_eq!(reap_early(&fixture.reader.load(), Quota(1 << 20)), None);
+    let command = reap_early(&fixture.reader.load(), Quota(30_000)).unwrap();
+    fixture.apply(&command.encode());
+    assert_eq!(size(&fixture), before);
+}
+
+#[test]
+fn the_instances_of_a_node_cannot_multiply_its_checks() {
+    let mut fixture = fixture();
+    for number in 0..300 {
+        fixture
+            .register(on_node(&json!({"Service": "web", "ID": format!("w{number}")}), []))
+            .unwrap();
+    }
+    let many = (0..800).map(|number| json!({"Name": format!("c{number}")}));
+    assert_refused(fixture.register(on_node(&Value::Null, many)), "steps");
+    fixture
+        .register(on_node(&Value::Null, [json!({"Name": "c", "Notes": "n".repeat(500_000)})]))
+        .unwrap();
+    for form in [Form::Json, Form::Rows] {
+        let options = ReadOptions { form, ..ReadOptions::default() };
+        assert_refused(fixture.read(&options, health("web", false)), "rows of this result repeat");
+    }
+}
+
+#[test]
+fn the_longest_chain_of_sessions_and_checks_ends_on_a_normal_stack() {
+    let (mut fixture, id) =
+        (fixture(), |number: u64| format!("00000000-0000-4000-8000-{number:012}"));
+    let follower = |at| {
+        on_node(
+            &Value::Null,
+            [json!({"Name": id(at), "Type": "session", "Definition": {"SessionName": id(at)}})],
+        )
+    };
+    let count = state::limits::SESSION_CHECKS.max;
+    for at in 0..count {
+        fixture.register(follower(at)).unwrap();
+        let checks = Vec::from_iter(at.checked_sub(1).map(|before| id(before).into()));
+        let session = Session {
+            id: id(at).into(),
+            name: id(at),
+            node: "n".into(),
+            checks,
+            ..Session::default()
+        };
+        fixture.write(&Write::SessionCreate(session)).unwrap();
+    }
+    assert_refused(fixture.register(follower(count)), "checks of the type session");
+    fixture.write(&Write::SessionDestroy(id(0).into())).unwrap();
+    assert_eq!(fixture.reader.load().sessions().count(), 0);
+}
+
+#[test]
+fn config_entries_and_templates_cannot_multiply_their_parts() {
+    let mut fixture = fixture();
+    let names: Vec<_> = (0..1000).map(|number| format!("d{number}")).collect();
+    let failover =
+        json!({"Failover": {"*": {"Service": "s".repeat(16_000), "Datacenters": names}}});
+    assert_refused(
+        fixture.write(&entry(EntryKind::ServiceResolver, "web", &failover)),
+        "the discovery chain exceeds",
+    );
+
+    let sources: Vec<_> =
+        names.iter().map(|name| json!({"Name": name, "Action": "allow"})).collect();
+    let meta: Value = names[..60].iter().map(|name| (name, "v".repeat(500))).collect();
+    let intentions =
+        |meta| entry(EntryKind::ServiceIntentions, "*", &json!({"Sources": sources, "Meta": meta}));
+    assert_refused(fixture.write(&intentions(meta)), "the object exceeds");
+    fixture.write(&intentions(json!({}))).unwrap();
+    let matching = MeshQuery::IntentionMatch { side: model::IntentionSide::Destination, names };
+    assert_refused(fixture.read(&ReadOptions::default(), Query::Mesh(matching)), "repeat");
+
+    let rules = json!({"Rules": vec![json!({}); 10_000]});
+    assert_refused(
+        fixture.write(&entry(EntryKind::HttpRoute, "web", &rules)),
+        "the config entry exceeds",
+    );
+
+    let upstreams = json!({"UpstreamConfig": {"Defaults": {"Protocol": "p".repeat(100_000)}}});
+    assert_refused(
+        fixture.write(&entry(EntryKind::ServiceDefaults, "web", &upstreams)),
+        "exceeds the limit",
+    );
+
+    let service = json!({"Service": "${name.full}".repeat(5000)});
+    let id = "00000000-0000-4000-8000-000000000000";
+    let template = json!({"ID": id, "Template": {"Type": "name_prefix_match"}, "Service": service});
+    let change = QueryChange::Create(serde_json::from_value(template).unwrap());
+    assert_refused(fixture.write(&Write::PreparedQuery(change.into())), "the template exceeds");
+}

@@ -1,0 +1,239 @@
+//! Cost of each command. The matches are exhaustive, so a new command needs a line here.
+
+use model::ObjectVerb::{Delete, DeleteCas};
+use model::{
+    AclToken, EntryKind, Intention, KvChange, KvCopy, KvVerb, Timestamp, TxnOp, TxnRead, VirtualIps,
+};
+
+use super::catalog::Catalog;
+use super::total::{Cost, Excess, Need};
+use crate::acl_command::AclCommand;
+use crate::command::Command;
+use crate::key::key;
+use crate::limits::{COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, RESULT_STEPS, SEGMENT};
+use crate::size::{self, ROW, Row};
+use crate::tables::Tables;
+use crate::weight::weight;
+
+impl Cost {
+    /// Returns the cost of a command on a state.
+    pub(crate) fn of(tables: &Tables, command: &Command) -> Result<Self, Excess> {
+        let mut cost = Self::default();
+        match command {
+            Command::Register(one) => Catalog::new(tables).register(&mut cost, one),
+            Command::RegisterAll(all) => {
+                let mut catalog = Catalog::new(tables);
+                all.iter().try_for_each(|one| catalog.register(&mut cost, one))
+            }
+            Command::KvChange(change) => cost.change_key(tables, change, false),
+            Command::KvCopy(copy) => cost.copy(tables, copy),
+            Command::Txn(operations) => return Self::of_txn(tables, operations),
+            Command::SessionCreate(session) => {
+                // The name is often derived from a key.
+                KEY.check("the name", session.name.len())?;
+                cost.write((session.node.len() * session.bound_checks().count()) as u64)?;
+                cost.put_object((&session.id, OBJECT), session.size(), 0, Some(Need::Session))
+            }
+            Command::Acl(command) => cost.acl(tables, command),
+            Command::PutConfigEntry(put) => {
+                let entry = &put.entry;
+                let old = tables.config_entries.size_of(&key([entry.kind().as_str(), &entry.name]));
+                cost.put_object((&entry.name, DOCUMENT), entry.size(), old, None)
+            }
+            Command::PutIntention(intention) => cost.intention(tables, intention),
+            Command::AssignVirtualIps(change) => {
+                let (service, manual) = (change.service.clone(), change.addresses.clone());
+                let new = VirtualIps { service, allocated: None, manual }.size();
+                let old = tables.virtual_ips.size_of(&key([&change.service]));
+                cost.put_object((&change.service, OBJECT), new, old, None)
+            }
+            Command::Coordinates(all) => all.iter().try_for_each(|it| {
+                SEGMENT.check("the segment", it.segment.len())?;
+                let old = tables.coordinates.size_of(&key([&it.node, &it.segment]));
+                cost.put_object((&it.node, OBJECT), it.size(), old, None)
+            }),
+            Command::PreparedQuery(query) => {
+                let old = tables.prepared_queries.size_of(&key([&query.id]));
+                cost.put_object((&query.name, OBJECT), query.size(), old, None)
+            }
+            Command::ImportServices(import) => import.services.iter().try_for_each(|it| {
+                let old = tables.imported_services.size_of(&key([&import.name, &it.service]));
+                cost.put(it.size(), old, None)
+            }),
+            Command::PutPeering(put) => {
+                let old = tables.peerings.size_of(&key([&put.peering.name]));
+                // The new roots of a peer must arrive.
+                let need = (old > 0).then_some(Need::Permissions);
+                cost.put_object((&put.peering.name, OBJECT), put.peering.size(), old, need)
+            }
+            // These are single rows, which need no quota.
+            Command::PutMeshCa(put) => DOCUMENT.check("the CA", weight(&put.ca)),
+            Command::Autopilot(change) => OBJECT.check("the configuration", weight(change)),
+            // The work of a deletion is in proportion to what it frees.
+            Command::Deregister(_)
+            | Command::SessionDestroy { .. }
+            | Command::DeleteConfigEntry(_)
+            | Command::DeleteIntention(_)
+            | Command::PreparedQueryDeletion { .. }
+            | Command::DeletePeering(_) => Ok(()),
+            // Only the leader proposes these, and existing data must always load.
+            Command::ReapTombstones { .. }
+            | Command::ReapLockDelays { .. }
+            | Command::KvExpire { .. }
+            | Command::KvHistory(_)
+            | Command::Checkpoint(_)
+            | Command::PutDataId(_)
+            | Command::Restore(_)
+            | Command::Migration(_) => Ok(()),
+        }?;
+        Ok(cost)
+    }
+
+    /// Returns the cost of a transaction on a state.
+    pub(crate) fn of_txn(tables: &Tables, operations: &[TxnOp]) -> Result<Self, Excess> {
+        let (mut cost, mut catalog, mut keys) = (Self::default(), Catalog::new(tables), 0);
+        let mut has_deleted = false;
+        for operation in operations {
+            match operation {
+                TxnOp::Read(TxnRead::KvTree { prefix }) => {
+                    cost.work(RESULT_STEPS * (keys + tables.kv.prefix(prefix).count() as u64))
+                }
+                TxnOp::Read(_) => cost.work(RESULT_STEPS),
+                TxnOp::Kv(change) => {
+                    keys += 1;
+                    has_deleted |= matches!(
+                        change.verb,
+                        KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree
+                    );
+                    cost.change_key(tables, change, has_deleted)
+                }
+                TxnOp::Node { verb: Delete | DeleteCas, .. }
+                | TxnOp::Service { verb: Delete | DeleteCas, .. } => {
+                    catalog.note_deletion();
+                    Ok(())
+                }
+                TxnOp::Check { verb: Delete | DeleteCas, check } => {
+                    catalog.delete_check(&mut cost, check)
+                }
+                TxnOp::Node { node, .. } => catalog.put_node(&mut cost, node),
+                TxnOp::Service { node, service, .. } => {
+                    catalog.put_service(&mut cost, node, service)
+                }
+                TxnOp::Check { check, .. } => catalog.put_check(&mut cost, check),
+            }?;
+        }
+        Ok(cost)
+    }
+
+    fn change_key(
+        &mut self,
+        tables: &Tables,
+        change: &KvChange,
+        has_deleted: bool,
+    ) -> Result<(), Excess> {
+        let length = change.key.len();
+        let stored = tables.kv.get(&change.key);
+        let mut old = stored.map_or(0, |entry| entry.size());
+        let mut new = size::of_key(length, change.value.0.len(), change.ttl > 0);
+        let holder = stored.map(|entry| &entry.session).filter(|session| !session.is_empty());
+        let need = match change.verb {
+            KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => return Ok(()),
+            KvVerb::Set | KvVerb::Cas if change.flags == size::SEMAPHORE_FLAGS => Some(Need::Lock),
+            KvVerb::Set | KvVerb::Cas => {
+                // A key that stops being a lock must not keep room that it got from the reserve.
+                if stored.is_some_and(|it| it.is_essential() && (has_deleted || it.lock_index == 0))
+                {
+                    old = 0;
+                }
+                None
+            }
+            KvVerb::Lock => {
+                new += size::of_lock(length);
+                old += holder.map_or(0, |_| size::of_lock(length));
+                Some(Need::Lock)
+            }
+            KvVerb::Unlock => Some(Need::Lock),
+        };
+        if stored.is_none() {
+            KEY.check("the key", length)?;
+        }
+        self.put(new, old, need)
+    }
+
+    fn copy(&mut self, tables: &Tables, copy: &KvCopy) -> Result<(), Excess> {
+        // A command with more keys changes nothing.
+        for entry in tables.kv.prefix(&copy.from).take(COPIED_KEYS_MAX) {
+            let rest = &entry.key[copy.from.len()..];
+            let length = copy.to.len() + rest.len();
+            KEY.check("a new key", length)?;
+            let size =
+                |key, value| size::of_key(key, value, entry.expire_time != Timestamp::default());
+            if copy.is_move {
+                self.put(size(length, 0), size(entry.key.len(), 0), None)?;
+            } else {
+                // Copies only share their values until the next snapshot is read.
+                let stored = tables.kv.get(&[copy.to.as_bytes(), rest].concat());
+                let old = stored.filter(|it| !it.is_essential()).map_or(0, |it| it.size());
+                self.put(size(length, entry.value.0.len()), old, None)?;
+            }
+        }
+        // Unlike a deletion, a move can be repeated, and leaves a tombstone each time.
+        self.put(if copy.is_move { size::of_tombstone(copy.from.len()) } else { 0 }, 0, None)
+    }
+
+    fn intention(&mut self, tables: &Tables, intention: &Intention) -> Result<(), Excess> {
+        let (source, name) = (intention.source(), &intention.destination_name);
+        let stored = tables.config_entry(EntryKind::ServiceIntentions, name);
+        let old = stored.map_or(0, |entry| entry.size());
+        let mut sources = stored.iter().flat_map(|entry| entry.sources());
+        let replaced =
+            sources.find(|it| it.is_same_service(&source) && it.legacy_id == source.legacy_id);
+        let rest = match replaced {
+            Some(replaced) => old.saturating_sub(weight(replaced)),
+            None => {
+                NAME.check("the name of the source", intention.source_name.len())?;
+                let empty = intention.new_entry();
+                let entry = stored.map_or(&empty, |entry| entry);
+                entry.size() + size::of_repeated_in_intention(entry) + ROW
+            }
+        };
+        self.put_object((name, DOCUMENT), rest + weight(&source), old, None)
+    }
+
+    fn acl(&mut self, tables: &Tables, command: &AclCommand) -> Result<(), Excess> {
+        let acl = &tables.acl;
+        let stored = |token: &AclToken| acl.tokens.size_of(&key([&token.accessor_id]));
+        let (id, new, old) = match command {
+            AclCommand::PutToken(token) if token.is_essential() => {
+                return self.put_object(
+                    (&token.name, OBJECT),
+                    token.size(),
+                    stored(token),
+                    Some(Need::Login),
+                );
+            }
+            AclCommand::PutToken(it) => (&it.accessor_id, it.size(), stored(it)),
+            AclCommand::PutPolicy(it) => (&it.id, it.size(), acl.policies.size_of(&key([&it.id]))),
+            AclCommand::PutRole(it) => (&it.id, it.size(), acl.roles.size_of(&key([&it.id]))),
+            AclCommand::PutBindingRule(it) => {
+                (&it.id, it.size(), acl.binding_rules.size_of(&key([&it.id])))
+            }
+            AclCommand::PutAuthMethod(it) => {
+                (&it.name, it.size(), acl.auth_methods.size_of(&key([&it.name])))
+            }
+            // It may be the only way to a token that can delete data.
+            AclCommand::Bootstrap { token, .. } => {
+                self.optional = token.size();
+                return OBJECT.check("the token", self.optional);
+            }
+            AclCommand::DeleteTokens(_)
+            | AclCommand::DeletePolicy(_)
+            | AclCommand::DeleteRole(_)
+            | AclCommand::DeleteBindingRule(_)
+            | AclCommand::DeleteAuthMethod(_)
+            | AclCommand::ServerSecret(_) => return Ok(()),
+        };
+        // A longer policy can be the one that takes access away.
+        self.put_object((id, DOCUMENT), new, old, (old > 0).then_some(Need::Permissions))
+    }
+}

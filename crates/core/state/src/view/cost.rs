@@ -1,0 +1,44 @@
+//! Size of the state, and costs of commands in it.
+
+use model::TxnOp;
+
+use super::View;
+use crate::{Command, Cost, Excess, Quota, QuotaExceeded};
+
+impl View {
+    /// Returns the estimated memory of the state in bytes, to which the quota applies.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.tables.size()
+    }
+
+    /// Returns the part of [`Self::size`] that the tombstones of deleted keys take.
+    #[must_use]
+    pub fn tombstones_size(&self) -> u64 {
+        self.tables.tombstones_size
+    }
+
+    /// Returns the cost of a command in this state, without trying it.
+    ///
+    /// # Errors
+    /// Returns the first exceeded limit.
+    pub fn cost(&self, command: &Command) -> Result<Cost, Excess> {
+        Cost::of(&self.tables, command)
+    }
+
+    /// Like [`Self::cost`], for the operations of a transaction.
+    ///
+    /// # Errors
+    /// Returns the first exceeded limit.
+    pub fn txn_cost(&self, operations: &[TxnOp]) -> Result<Cost, Excess> {
+        Cost::of_txn(&self.tables, operations)
+    }
+
+    /// Checks that this state has room for a command.
+    ///
+    /// # Errors
+    /// Returns an error if the command would grow the state beyond the quota.
+    pub fn check_quota(&self, cost: &Cost, quota: Quota) -> Result<(), QuotaExceeded> {
+        cost.check_quota(&self.tables, quota)
+    }
+}
