@@ -8,6 +8,8 @@ tests:
       - {series: 'consul_server_isLeader{job="consul-servers",instance="a"}', values: 1+0x238 0 0}
       - {series: 'consul_autopilot_healthy{job="consul-servers",instance="a"}', values: 1+0x240}
       - {series: 'consul_agent_tls_cert_expiry{job="consul-servers",instance="a"}', values: 700000+0x240}
+      - {series: 'consul_state_bytes{job="consul-servers",instance="a"}', values: 79+0x240}
+      - {series: 'consul_state_quota_bytes{job="consul-servers",instance="a"}', values: 100+0x240}
       - {series: 'consul_raft_storage_full{job="consul-servers",instance="a"}', values: 0+0x240}
       - {series: 'consul_raft_storage_damaged{job="consul-servers",instance="a"}', values: 1+0x240}
     promql_expr_test:
@@ -19,6 +21,8 @@ tests:
       - {series: 'consul_server_isLeader{job="consul-servers",instance="a"}', values: 0+0x240}
       - {series: 'consul_autopilot_healthy{job="consul-servers",instance="a"}', values: 0+0x240}
       - {series: 'consul_agent_tls_cert_expiry{job="consul-servers",instance="a"}', values: 600000+0x240}
+      - {series: 'consul_state_bytes{job="consul-servers",instance="a"}', values: 81+0x240}
+      - {series: 'consul_state_quota_bytes{job="consul-servers",instance="a"}', values: 100+0x240}
       - {series: 'consul_raft_storage_full{job="consul-servers",instance="a"}', values: 1+0x240}
       - {series: 'consul_raft_storage_damaged{job="consul-servers",instance="a"}', values: _x200 1+0x40}
       - {series: 'consul_raft_state_diverged{job="consul-servers",instance="a"}', values: 1+0x240}
@@ -33,3 +37,4 @@ tests:
           - {labels: '{alertname="ConsulStateDiverged"}', value: 1}
           - {labels: '{alertname="ConsulDiskFull"}', value: 1}
           - {labels: '{alertname="ConsulStorageDamaged"}', value: 1}
+          - {labels: '{alertname="ConsulStateQuota"}', value: 1}

@@ -54,3 +54,10 @@ groups:
         annotations:
           summary: A server found damaged files in the last hour.
           runbook: docs/alerts.md#consulstoragedamaged
+      - alert: ConsulStateQuota
+        expr: max(consul_state_bytes{job="consul-servers"} / consul_state_quota_bytes{job="consul-servers"}) > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
+          runbook: docs/alerts.md#consulstatequota

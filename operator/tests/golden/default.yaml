@@ -64,6 +64,9 @@ data:
       },
       "performance": {
         "raft_multiplier": 1
+      },
+      "limits": {
+        "state_max_bytes": 134217728
       }
     }
   bootstrap.json: |
@@ -401,7 +404,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: f92e2c6518fd497f
+        concord.dev/config-hash: 69a924117a7c0376
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

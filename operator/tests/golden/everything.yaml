@@ -79,7 +79,8 @@ data:
         "raft_multiplier": 1
       },
       "limits": {
-        "kv_max_value_size": 1024
+        "kv_max_value_size": 1024,
+        "state_max_bytes": 134217728
       }
     }
   bootstrap.json: |
@@ -566,7 +567,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 32e19ceaa3977524
+        concord.dev/config-hash: 8d63c5cc266fb565
         example.test/owner: b
       labels:
         app.kubernetes.io/component: server
@@ -1274,4 +1275,13 @@ spec:
       annotations:
         summary: A server found damaged files in the last hour.
         runbook: docs/alerts.md#consulstoragedamaged
+    - alert: ConsulStateQuota
+      expr: max(consul_state_bytes{namespace="prod",service="consul-server"} / consul_state_quota_bytes{namespace="prod",service="consul-server"}) > 0.8
+      for: 1m
+      labels:
+        severity: warning
+        cluster: consul
+      annotations:
+        summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
+        runbook: docs/alerts.md#consulstatequota
 # must not exist: v1 ConfigMap consul-coredns-snippet

@@ -76,7 +76,10 @@ data:
         "consul-server.east.svc",
         "10.9.0.2"
       ],
-      "retry_interval_wan": "1s"
+      "retry_interval_wan": "1s",
+      "limits": {
+        "state_max_bytes": 134217728
+      }
     }
   bootstrap.json: |
     {
@@ -247,7 +250,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: ed895c016152e372
+        concord.dev/config-hash: 6bb3ff92569c9b89
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul
@@ -516,6 +519,15 @@ spec:
       annotations:
         summary: A server found damaged files in the last hour.
         runbook: docs/alerts.md#consulstoragedamaged
+    - alert: ConsulStateQuota
+      expr: max(consul_state_bytes{namespace="prod",service="consul-server"} / consul_state_quota_bytes{namespace="prod",service="consul-server"}) > 0.8
+      for: 1m
+      labels:
+        severity: warning
+        cluster: consul
+      annotations:
+        summary: The data uses more than 80% of its quota. At the quota, writes that add data fail.
+        runbook: docs/alerts.md#consulstatequota
 # must not exist: v1 Service consul-agent
 # must not exist: v1 ServiceAccount consul-client
 # must not exist: v1 ConfigMap consul-client

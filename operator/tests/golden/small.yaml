@@ -52,6 +52,9 @@ data:
       },
       "performance": {
         "raft_multiplier": 1
+      },
+      "limits": {
+        "state_max_bytes": 134217728
       }
     }
   bootstrap.json: |
@@ -190,7 +193,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: f7136cf5b7e0cdcd
+        concord.dev/config-hash: 4e5205cf7fa20514
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

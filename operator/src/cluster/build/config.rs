@@ -7,7 +7,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use operator_access::coredns;
 use operator_api::names::SECRET_FILE;
 use operator_api::objects::{metadata, some};
-use operator_api::{AclPolicy, ConsulClusterSpec, ExtraConfig, HttpMode, TlsMode};
+use operator_api::resources::quantity;
+use operator_api::{AclPolicy, ConsulClusterSpec, ExtraConfig, HttpMode, Server, TlsMode};
 use serde_json::{Map, Value, json};
 
 use super::input::Input;
@@ -111,7 +112,22 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
         }
         settings.insert("migration".to_owned(), source);
     }
-    merged(settings, &spec.server.extra_config)
+    let mut settings = merged(settings, &spec.server.extra_config);
+    // Added to the user's limits.
+    if let Some(quota) = state_quota(spec)
+        && (settings["limits"].is_null() || settings["limits"].is_object())
+        && settings["limits"]["state_max_bytes"].is_null()
+    {
+        settings["limits"]["state_max_bytes"] = quota.into();
+    }
+    settings
+}
+
+/// Returns the quota for the state in bytes, from the memory limit of the servers, if they have one.
+fn state_quota(spec: &ConsulClusterSpec) -> Option<u64> {
+    let resources = spec.server.resources.or(&Server::default_resources());
+    let memory = quantity(&resources.limits.get("memory")?.0)?;
+    Some(memory as u64 / config::MEMORY_PER_STATE_BYTE)
 }
 
 /// Returns the client agents' settings.
