@@ -10,6 +10,7 @@ mod agent;
 pub mod attacks;
 mod cluster;
 pub mod conformance;
+pub mod costs;
 mod datacenters;
 pub mod dns;
 mod dns_text;

@@ -7,6 +7,7 @@ mod attacks;
 mod bench;
 mod clients;
 mod conda;
+mod costs;
 mod crds;
 mod down;
 mod failures;
@@ -63,6 +64,7 @@ Commands:
   audit             Check dependencies for advisories, and the workflows for mistakes
 
 Generated files:
+  costs             Measure what requests with large strings and lists cost, and fill a cluster up to its quota
   crds              Generate the resource definitions, their reference and operator.yaml; --check only compares
   reference         Generate docs/configuration.md from the schema; --check only compares
   ui                Build the web UI into ui/dist and its screenshots into docs/ui
@@ -108,6 +110,7 @@ fn main() -> ExitCode {
         "fuzz" => fuzz::run_command(&rest),
         "mutants" => mutants::run_command(&rest),
         "attacks" => attacks::run_command(&rest),
+        "costs" => costs::run_command(&rest),
         "soak" => soak::run_command(&rest),
         "simulate" => simulate::run_command(&rest),
         "instructions" => instructions::run_command(&rest),

@@ -6,6 +6,7 @@ mod bad_input;
 mod bad_requests;
 mod budgets;
 mod compatibility;
+mod costs;
 mod damage;
 mod data_directory;
 mod datacenters;

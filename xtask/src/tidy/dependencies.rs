@@ -72,6 +72,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "operator",
             "operator-api",
             "serf",
+            "server",
             "xds",
         ],
     ),

@@ -1,0 +1,17 @@
+//! `cargo xtask costs`: measures what requests with large strings and lists cost a server, and fills
+//! three servers up to their quota.
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::stage::Log;
+use crate::tools;
+
+/// Runs both tests, or those whose names contain an argument. Prints the worst requests.
+pub fn run_command(arguments: &[String]) -> Result<()> {
+    Log::create("costs")?.run(&mut tools::build_agent())?;
+    let mut command = tools::test_programs(&["costs"]);
+    let status =
+        command.args(["-q", "--", "--nocapture", "--test-threads=1"]).args(arguments).status();
+    ensure!(status.context("cannot start the test")?.success(), "a cost exceeded its bound");
+    Ok(())
+}
