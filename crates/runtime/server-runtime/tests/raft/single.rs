@@ -32,6 +32,17 @@ async fn without_a_cluster_requests_time_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_entry_that_fits_into_a_frame_only_without_a_batch_is_refused() {
+    let server = TestServer::start(Uuid::new_v4(), &Options::default()).await;
+    server.raft.bootstrap(&[server.as_new()]).await.unwrap();
+    put(&server.backend, "a", "1").await.unwrap();
+    let entry = vec![1; rpc::limits::FRAME_TO_SERVER_MAX - 4096];
+    let error = server.raft.propose(entry.into()).await.unwrap_err();
+    assert!(format!("{error:?}").contains("bytes in the Raft log"), "{error:?}");
+    put(&server.backend, "a", "2").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_blocking_query_wakes_with_the_write() {
     let server = TestServer::start(Uuid::new_v4(), &Options::default()).await;
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
