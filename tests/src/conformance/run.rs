@@ -19,7 +19,10 @@ use super::normal::Names;
 const THROUGH_CLIENT: &str = "through a client";
 /// Number of files that are tested concurrently.
 const THREADS: usize = 4;
-/// Delay between a blocking query and the change that must wake it.
+/// Timeout for a blocking query to reach the server.
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Minimum time before the change that must wake a blocking query. A query that ends without a
+/// change returns the old data in this time.
 const SETTLE: Duration = Duration::from_millis(300);
 /// Time without data after which a connection counts as open.
 const OPEN_AFTER: Duration = Duration::from_millis(500);
@@ -99,8 +102,13 @@ fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>
         client
     });
     let agent = client.as_ref().unwrap_or(&server);
-    let mut runner =
-        Runner { agent, server: &server, names: Names::default(), variables: HashMap::new() };
+    let mut runner = Runner {
+        agent,
+        server: &server,
+        is_oracle: program.is_oracle,
+        names: Names::default(),
+        variables: HashMap::new(),
+    };
     runner.variables.insert("ip", agent.address().to_string());
     let mut failures = Vec::new();
     for case in &mut script.cases {
@@ -155,6 +163,7 @@ struct Runner<'a> {
     /// The agent that receives the requests.
     agent: &'a Agent,
     server: &'a Agent,
+    is_oracle: bool,
     names: Names,
     /// Values of the variables in requests.
     variables: HashMap<&'static str, String>,
@@ -177,7 +186,13 @@ impl Runner<'_> {
                 let (path, body) = (self.substitute(path), self.substitute(body));
                 std::thread::scope(|scope| {
                     let waiting = scope.spawn(|| self.send(address, &case.send));
-                    std::thread::sleep(SETTLE);
+                    if self.counts_when_blocked(&case.send) {
+                        eventually("a waiting query", BLOCK_TIMEOUT, || {
+                            let is_ready = waiting.is_finished() || self.has_blocked_query();
+                            is_ready.then_some(()).ok_or_else(|| format!("line {}", case.line))
+                        });
+                    }
+                    std::thread::sleep(SETTLE.saturating_sub(start.elapsed()));
                     let change = http::request(address, method, &path, &[], body.as_bytes());
                     let status =
                         change.unwrap_or_else(|error| panic!("{method} {path}: {error}")).status;
@@ -200,6 +215,20 @@ impl Runner<'_> {
             Err(outcome) => Expected { outcome, ..Expected::default() },
         };
         CaseResult { response: reply, late }
+    }
+
+    /// Reports whether the server's metrics show that this query waits. Consul publishes them up to
+    /// ten seconds late, and queries for events wait in the agent.
+    fn counts_when_blocked(&self, send: &Send) -> bool {
+        !self.is_oracle && !send.path.starts_with("/v1/event/")
+    }
+
+    fn has_blocked_query(&self) -> bool {
+        let metrics = self.server.request("GET", "/v1/agent/metrics", b"").expect("metrics").json();
+        metrics["Gauges"].as_array().into_iter().flatten().any(|gauge| {
+            gauge["Name"].as_str().is_some_and(|name| name.ends_with("rpc.queries_blocking"))
+                && gauge["Value"].as_f64() >= Some(1.0)
+        })
     }
 
     fn remember(&mut self, response: &Response) {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{Signal, kill};
@@ -140,13 +140,12 @@ fn a_wrong_bind_address_is_named() {
     assert_contains(&refused(&["-dev", "-bind=nowhere"]), &["bind_addr", "nowhere", "-bind"]);
 }
 
-/// Checks that an agent responds in time.
+/// Checks that an agent responds before it would close idle connections.
 fn assert_answers(address: LoopbackAddress) {
-    let started = Instant::now();
     let response =
-        http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"").expect("an answer");
+        http::request_within(RESPONSE_TIMEOUT, address.port(8500), "GET", "/v1/agent/self", b"")
+            .expect("an answer");
     assert_eq!(response.status, 200, "{}", response.text());
-    assert!(started.elapsed() < RESPONSE_TIMEOUT, "an answer took {:?}", started.elapsed());
 }
 
 #[test]

@@ -23,8 +23,10 @@ pub(super) struct Running {
 
 pub(super) fn start(router: Router, per_client_max: usize, waits: Timeouts) -> Running {
     // Each server has its own address, so that no other test takes its port after it stops.
+    // Tests run in threads of one process, or each in a separate process.
     static NEXT: AtomicU8 = AtomicU8::new(1);
-    let address = format!("127.0.80.{}:0", NEXT.fetch_add(1, Ordering::Relaxed));
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let address = format!("127.{}.{high}.{low}:0", NEXT.fetch_add(1, Ordering::Relaxed));
     let listeners = bind(&[address.parse().expect("an address")], None).expect("a free port");
     let address = listeners[0].local_addr().expect("bound");
     let stop = CancellationToken::new();

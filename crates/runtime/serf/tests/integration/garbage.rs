@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
@@ -12,6 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
+/// Time after which a step counts as hanging.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
 async fn pool(name: &str) -> Pool {
     let bind: SocketAddr = "127.0.0.1:0".parse().unwrap();
     let config = PoolConfig {
@@ -19,7 +22,8 @@ async fn pool(name: &str) -> Pool {
         bind,
         advertise: bind,
         tags: BTreeMap::new(),
-        timing: Timing::local(),
+        // No stream times out during the test, so a join cannot succeed by waiting for that.
+        timing: Timing { stream_timeout: Duration::from_secs(3600), ..Timing::local() },
         seed: 3,
         snapshot: None,
         rejoins_after_leave: false,
@@ -39,12 +43,11 @@ fn cpu() -> Duration {
 }
 
 /// Checks that a join does not wait for the streams that are held open.
-async fn valid_join_is_quick(target: &Pool, name: &str) {
+async fn valid_join_succeeds(target: &Pool, name: &str) {
     let valid = pool(name).await;
-    let started = Instant::now();
-    let (contacted, errors) = valid.join(&[target.local().addr]).await;
+    let (contacted, errors) =
+        timeout(TIMEOUT, valid.join(&[target.local().addr])).await.expect("the join hangs");
     assert_eq!(contacted, 1, "{errors:?}");
-    assert!(started.elapsed() < Timing::local().stream_timeout, "took {:?}", started.elapsed());
     assert!(target.members().iter().any(|m| *m.name == *name));
     valid.shutdown().await;
 }
@@ -65,7 +68,7 @@ async fn garbage_does_not_stop_the_pool() {
     for _ in 0..400 {
         open.push(TcpStream::connect(addr).await.unwrap());
     }
-    valid_join_is_quick(&target, "first").await;
+    valid_join_succeeds(&target, "first").await;
 
     // Send prefixes of a push/pull with a large declared size, keep the streams open, and send
     // various datagrams.
@@ -92,7 +95,7 @@ async fn garbage_does_not_stop_the_pool() {
         udp.send_to(&[byte, 1, 0, 0], addr).await.unwrap();
         udp.send_to(&[byte; 1400], addr).await.unwrap();
     }
-    valid_join_is_quick(&target, "second").await;
+    valid_join_succeeds(&target, "second").await;
 
     // The pool must be idle while all these streams are open.
     let before = cpu();
@@ -106,7 +109,7 @@ async fn garbage_does_not_stop_the_pool() {
     let mut wrong = TcpStream::connect(addr).await.unwrap();
     wrong.write_all(&[99]).await.unwrap();
     let mut response = Vec::new();
-    let ended = timeout(Duration::from_secs(5), wrong.read_to_end(&mut response)).await;
+    let ended = timeout(TIMEOUT, wrong.read_to_end(&mut response)).await;
     assert!(ended.is_ok() && response.is_empty(), "{ended:?} {response:?}");
     target.shutdown().await;
 }

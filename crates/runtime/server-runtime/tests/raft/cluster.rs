@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raft::membership::Rules;
 use raft::node::ProposeError;
-use raft::settings::{MULTIPLIER_MAX, raft_times};
+use raft::settings::MULTIPLIER_MAX;
 use rpc::directory::KnownServer;
 use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Write};
 use server_runtime::membership::MembershipManager;
@@ -198,19 +198,19 @@ async fn all_servers_come_back_at_other_addresses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_over_without_waiting_for_an_election() {
-    let cluster = TestCluster::start(stable()).await;
+    // An election after a timeout begins with a pre-vote, so only a transfer works without them.
+    let has_leader = Arc::new(AtomicBool::new(false));
+    let is_lossy = Arc::clone(&has_leader);
+    let loses = move |method| {
+        method == rpc::message::Method::PreVote as u8 && is_lossy.load(Ordering::SeqCst)
+    };
+    let cluster = TestCluster::start(Options { loses: Some(Arc::new(loses)), ..stable() }).await;
     let old = cluster.leader().await;
     put(&cluster.servers[old].backend, "a", "1").await.unwrap();
-    let begun = Instant::now();
+    has_leader.store(true, Ordering::SeqCst);
     cluster.servers[old].raft.transfer_leader(None).await.unwrap();
     let follower = &cluster.servers[old];
     put(&follower.backend, "b", "1").await.unwrap();
-    let [_, _, (_, lease)] = raft_times(MULTIPLIER_MAX);
-    assert!(
-        begun.elapsed() < lease,
-        "no follower starts an election within {lease:?}, but it took {:?}",
-        begun.elapsed()
-    );
     assert_ne!(cluster.leader().await, old);
     let not_leader = follower.raft.transfer_leader(None).await;
     assert!(matches!(not_leader, Err(ProposeError::NotLeader)));
