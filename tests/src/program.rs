@@ -1,6 +1,9 @@
 //! The tested programs: Concord, and the real Consul 1.8.7 for comparison.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use anyhow::{Context as _, Result, ensure};
 
 /// A `consul` program.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,10 +18,11 @@ impl Program {
     /// test.
     ///
     /// # Panics
-    /// Panics when the file does not exist; the message explains how to build it.
+    /// Panics when the file does not exist, or when the debug build is older than its sources. The
+    /// message explains how to build it.
     #[must_use]
     pub fn ours() -> Self {
-        let path = std::env::var_os("CONCORD_BIN").map_or_else(next_to_test_program, PathBuf::from);
+        let path = std::env::var_os("CONCORD_BIN").map_or_else(current_build, PathBuf::from);
         assert!(
             path.is_file(),
             "{} does not exist; run `cargo build --bin consul` or set CONCORD_BIN",
@@ -66,4 +70,60 @@ fn next_to_test_program() -> PathBuf {
     let test = std::env::current_exe().unwrap_or_default();
     let dir = test.parent().and_then(Path::parent).unwrap_or(Path::new("."));
     dir.join("consul")
+}
+
+/// Returns the debug build. `cargo test` does not rebuild it, so it could contain old code.
+fn current_build() -> PathBuf {
+    static CHECKED: OnceLock<Result<()>> = OnceLock::new();
+    let path = next_to_test_program();
+    if let Err(error) = CHECKED.get_or_init(|| check_current(&path)) {
+        panic!("{error:#}; run `cargo build --bin consul`, or set CONCORD_BIN to test any program");
+    }
+    path
+}
+
+/// Fails unless a program is newer than the sources that Cargo lists in `PROGRAM.d`.
+fn check_current(program: &Path) -> Result<()> {
+    let unreadable = |path: &Path| format!("cannot read {}", path.display());
+    let modified = |path: &Path| {
+        path.metadata().and_then(|it| it.modified()).with_context(|| unreadable(path))
+    };
+    let (built, list) = (modified(program)?, program.with_extension("d"));
+    let rule = std::fs::read_to_string(&list).with_context(|| unreadable(&list))?;
+    // The format is `PROGRAM: SOURCE SOURCE`, with a backslash before each space in a path.
+    for source in rule.replace("\\ ", "\0").split_whitespace().skip(1) {
+        let source = source.replace('\0', " ");
+        ensure!(
+            modified(Path::new(&source))? <= built,
+            "{} is older than {source}",
+            program.display()
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    #[test]
+    fn a_program_is_refused_unless_it_is_newer_than_its_sources() {
+        let dir = tempfile::tempdir().unwrap();
+        let (program, source) = (dir.path().join("consul"), dir.path().join("a b.rs"));
+        let touch = |path, seconds| {
+            let file = std::fs::File::create(path).unwrap();
+            file.set_modified(UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+        };
+        touch(&program, 20);
+        assert!(check_current(&program).is_err(), "the sources are unknown");
+        let rule = format!("consul: {}\n", source.display().to_string().replace(' ', "\\ "));
+        std::fs::write(program.with_extension("d"), rule).unwrap();
+        assert!(check_current(&program).is_err(), "a source was removed");
+        touch(&source, 10);
+        check_current(&program).unwrap();
+        touch(&source, 30);
+        assert!(check_current(&program).unwrap_err().to_string().ends_with("a b.rs"));
+    }
 }
