@@ -21,6 +21,8 @@ pub mod jwt;
 pub mod kv_clients;
 pub mod linearizability;
 pub mod machines;
+#[cfg(any(feature = "kubernetes", feature = "operator"))]
+pub mod ordered;
 pub mod pki;
 pub mod pods;
 mod program;

@@ -25,12 +25,11 @@ mod mesh_cost;
 mod mesh_paths;
 mod mesh_services;
 mod migration;
-mod refusals;
 mod resources;
 mod sidecar;
 
 use std::process::ExitCode;
-use std::time::Instant;
+use std::sync::Arc;
 
 use anyhow::Result;
 
@@ -49,8 +48,6 @@ const CASES: &[Case] = &[
         discovery::write_and_read_across_nodes,
     ),
     ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve),
-    ("invalid_clusters_are_refused_by_field", refusals::invalid_clusters),
-    ("a_foreign_object_is_never_taken_over", refusals::foreign_object),
     ("a_changed_child_is_put_right", cluster::repairs_drift),
     ("deleting_the_leader_loses_nothing", failures::leader_deleted),
     ("killing_the_leader_loses_nothing", failures::leader_killed),
@@ -102,7 +99,7 @@ fn main() -> ExitCode {
         return result.map_or_else(fail, |()| ExitCode::SUCCESS);
     }
     Environment::from_variables()
-        .and_then(|environment| run(&environment, &words))
+        .and_then(|environment| run(&Arc::new(environment), &arguments))
         .unwrap_or_else(fail)
 }
 
@@ -113,30 +110,13 @@ fn fail(error: anyhow::Error) -> ExitCode {
 }
 
 /// Runs the tests whose names contain one of the words, or all tests.
-fn run(environment: &Environment, words: &[&str]) -> Result<ExitCode> {
-    let (mut passed, mut failed) = (0, 0);
-    let is_named = |name: &str| words.iter().any(|word| name.contains(word));
-    let measurements = MEASUREMENTS.iter().filter(|(name, _)| is_named(name));
-    for (name, case) in
-        CASES.iter().filter(|(name, _)| words.is_empty() || is_named(name)).chain(measurements)
-    {
-        let start = Instant::now();
-        let result = case(environment);
-        let seconds = start.elapsed().as_secs_f64();
-        match result {
-            Ok(()) => {
-                passed += 1;
-                println!("test {name} ... ok ({seconds:.1} s)");
-            }
-            Err(error) => {
-                failed += 1;
-                println!("test {name} ... FAILED ({seconds:.1} s)\n{error:#}\n");
-                environment.print_state();
-            }
-        }
-    }
+fn run(environment: &Arc<Environment>, words: &[String]) -> Result<ExitCode> {
+    let on_request = if words.is_empty() { &[] } else { MEASUREMENTS };
+    let cases = CASES.iter().chain(on_request).map(|(name, case)| {
+        let environment = Arc::clone(environment);
+        (*name, move || case(&environment).inspect_err(|_| environment.print_state()))
+    });
+    let conclusion = tests::ordered::run(cases, words);
     environment.measurements.print()?;
-    let verdict = if failed == 0 { "ok" } else { "FAILED" };
-    println!("test result: {verdict}. {passed} passed; {failed} failed");
-    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(conclusion.exit_code())
 }

@@ -1,8 +1,8 @@
 //! Table of the measured values of Concord and the real Consul.
 
-use std::cell::RefCell;
 use std::fmt::Write;
 use std::path::PathBuf;
+use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 
@@ -11,14 +11,14 @@ type Row = (String, Option<String>, Option<String>);
 
 /// Measured values in the order in which they were added.
 pub struct Measurements {
-    rows: RefCell<Vec<Row>>,
+    rows: Mutex<Vec<Row>>,
     file: Option<PathBuf>,
 }
 
 impl Measurements {
     /// Creates an empty table. If `file` is set, the table is also written to it.
     pub fn new(file: Option<PathBuf>) -> Self {
-        Self { rows: RefCell::new(Vec::new()), file }
+        Self { rows: Mutex::new(Vec::new()), file }
     }
 
     /// Adds a value of Concord.
@@ -32,7 +32,7 @@ impl Measurements {
     }
 
     fn row(&self, what: &str, set: impl FnOnce(&mut Row)) {
-        let mut rows = self.rows.borrow_mut();
+        let mut rows = self.rows.lock().expect("nobody panicked with it");
         let index = rows.iter().position(|row| row.0 == what).unwrap_or_else(|| {
             rows.push((what.to_owned(), None, None));
             rows.len() - 1
@@ -44,7 +44,7 @@ impl Measurements {
     pub fn print(&self) -> Result<()> {
         let mut table =
             format!("  {:<52}{:>16}{:>20}\n", "on this Kubernetes", "Concord", "Consul 1.8.7");
-        for (what, ours, consul) in self.rows.borrow().iter() {
+        for (what, ours, consul) in self.rows.lock().expect("nobody panicked with it").iter() {
             let cell = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
             writeln!(table, "  {what:<52}{:>16}{:>20}", cell(ours), cell(consul))?;
         }

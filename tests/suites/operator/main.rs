@@ -15,12 +15,13 @@ mod leader_election;
 mod mesh_access;
 mod operations;
 mod problems;
+mod refusals;
 mod tenants;
 mod world;
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
-use std::time::Instant;
+use std::sync::Arc;
 
 use self::world::World;
 
@@ -44,6 +45,8 @@ const CASES: &[Case] = &[
     ("services_of_consul_are_in_kubernetes", catalog::to_kubernetes),
     ("every_spelling_is_applied_once", applying::spellings),
     ("servers_are_upgraded_before_agents_and_proxies", applying::upgrade_order),
+    ("invalid_clusters_are_refused_by_field", refusals::invalid_clusters),
+    ("a_foreign_object_is_never_taken_over", refusals::foreign_object),
     ("what_the_api_server_refuses_is_in_the_status", problems::refused_clusters),
     ("a_refused_change_does_not_stop_the_rest", problems::refused_change),
     ("client_agents_keep_their_data_where_they_may", problems::client_data),
@@ -74,27 +77,19 @@ fn main() -> ExitCode {
         return enter();
     }
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let world = World::start();
-    let (mut passed, mut failed) = (0, 0);
-    for (name, case) in CASES
-        .iter()
-        .filter(|(name, _)| words.is_empty() || words.iter().any(|it| name.contains(&**it)))
-    {
-        let start = Instant::now();
-        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| case(&world)));
-        let (verdict, count) =
-            if result.is_ok() { ("ok", &mut passed) } else { ("FAILED", &mut failed) };
-        *count += 1;
-        println!("test {name} ... {verdict} ({:.1} s)", start.elapsed().as_secs_f64());
-    }
-    if failed > 0 {
+    let world = Arc::new(World::start());
+    let cases = CASES.iter().map(|(name, case)| {
+        let world = Arc::clone(&world);
+        (*name, move || {
+            case(&world);
+            Ok(())
+        })
+    });
+    let conclusion = tests::ordered::run(cases, &words);
+    if conclusion.has_failed() {
         world.print_logs();
     }
-    println!(
-        "test result: {}. {passed} passed; {failed} failed",
-        if failed == 0 { "ok" } else { "FAILED" }
-    );
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    conclusion.exit_code()
 }
 
 /// Runs this program again in new namespaces, which end all its processes with it.

@@ -6,7 +6,7 @@ use tests::eventually;
 use super::world::{TIMEOUT, World};
 
 /// Creates a cluster with one server and without client agents, and with `spec`. Returns its path.
-fn cluster(world: &World, namespace: &str, name: &str, spec: &Value) -> String {
+pub fn cluster(world: &World, namespace: &str, name: &str, spec: &Value) -> String {
     let mut all = json!({"server": {"replicas": 1}, "client": {"enabled": false}});
     for (part, content) in spec.as_object().into_iter().flatten() {
         match (all[part].as_object_mut(), content.as_object()) {
@@ -23,7 +23,13 @@ fn cluster(world: &World, namespace: &str, name: &str, spec: &Value) -> String {
 }
 
 /// Waits until a condition has this state and its message contains the text.
-fn wait_for_condition(world: &World, path: &str, type_: &str, state: &str, text: &str) -> Value {
+pub fn wait_for_condition(
+    world: &World,
+    path: &str,
+    type_: &str,
+    state: &str,
+    text: &str,
+) -> Value {
     eventually(&format!("{path}: {type_}={state}: {text}"), TIMEOUT, || {
         let object = world.call("GET", path, None)?;
         let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
