@@ -13,16 +13,13 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   fast:
-    name: Format, lints and unit tests, without root
+    name: Checks and tests without root
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
-      - run: cargo fmt --all --check
-      - run: cargo clippy --workspace --all-targets -- -D warnings
-      - run: cargo xtask tidy
-      - run: cargo test --workspace --tests
+      - run: cargo xtask test
   suite:
     name: Whole suite
     needs: fast

@@ -1,7 +1,7 @@
 //! Tests of DNS resolvers in front of the agent: each forwards the zone `consul` and must return
 //! the agent's responses.
 //!
-//! The stage `tools` installs the programs. If one is missing, its test fails.
+//! The stage `tools` fetches the programs. If one is missing, its test fails.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl Resolver {
             .stderr(output)
             .spawn()
             .unwrap_or_else(|error| {
-                panic!("cannot start {program}: {error}; `cargo xtask test tools` installs it")
+                panic!("cannot start {program}: {error}; `cargo xtask test tools` fetches it")
             });
         Self { child, address, log, _dir: dir }
     }
@@ -123,7 +123,7 @@ fn write(dir: &Path, name: &str, text: &str) -> String {
 }
 
 fn unbound(zone: &str) -> Resolver {
-    Resolver::start("/usr/sbin/unbound", |dir, address| {
+    Resolver::start("unbound", |dir, address| {
         let (ip, port, dir_text) = (address.ip(), address.port(), dir.display());
         let text = format!(
             "server:\n interface: {ip}\n port: {port}\n do-daemonize: no\n chroot: \"\"\n username: \"\"\n \
@@ -153,7 +153,7 @@ fn unbound_forwards_the_zone() {
 #[test]
 fn bind_forwards_the_zone() {
     let agent = start_agent();
-    let resolver = Resolver::start("/usr/sbin/named", |dir, address| {
+    let resolver = Resolver::start("named", |dir, address| {
         let (ip, port, dir_text) = (address.ip(), address.port(), dir.display());
         let text = format!(
             "options {{ directory \"{dir_text}\"; listen-on port {port} {{ {ip}; }}; listen-on-v6 {{ none; }};\n\
@@ -170,7 +170,7 @@ fn bind_forwards_the_zone() {
 #[test]
 fn dnsmasq_forwards_the_zone() {
     let agent = start_agent();
-    let resolver = Resolver::start("/usr/sbin/dnsmasq", |dir, address| {
+    let resolver = Resolver::start("dnsmasq", |dir, address| {
         vec![
             "--keep-in-foreground".to_owned(),
             format!("--conf-file={}", write(dir, "dnsmasq.conf", "")),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 
 use crate::shell::{command, run};
-use crate::tools;
+use crate::{debian, tools};
 
 /// Processor architecture. It is displayed with its name in Debian and in container images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Architecture {
     fn install_cross_compiler(self, target: &str) -> Result<String> {
         let system = format!("{}-linux-gnu", self.machine());
         let compiler = format!("{system}-gcc");
-        tools::install_packages(&[
+        debian::install(&[
             (&compiler, &format!("gcc-{}", system.replace('_', "-"))),
             (&format!("/usr/{system}/lib/libc.a"), &format!("libc6-dev-{self}-cross")),
         ])?;

@@ -11,14 +11,10 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::architecture::Architecture;
 use crate::stage::Log;
-use crate::{go, image, mesh, tools};
+use crate::{debian, go, image, mesh, standalone, tools};
 
 /// Debian packages of the compared programs and of the tools that draw the chart, by program.
-const PROGRAMS: &[(&str, &str)] = &[
-    ("/usr/sbin/unbound", "unbound"),
-    ("rsvg-convert", "librsvg2-bin"),
-    ("taskset", "util-linux"),
-];
+const PROGRAMS: &[(&str, &str)] = &[("rsvg-convert", "librsvg2-bin"), ("taskset", "util-linux")];
 /// Markers around the table in the page.
 const MARKS: [&str; 2] = ["<!-- results -->\n", "<!-- end of results -->\n"];
 /// Rows of the table that the page shows.
@@ -64,8 +60,9 @@ pub fn run(arguments: &[String]) -> Result<()> {
         );
         return Ok(());
     }
-    tools::install_packages(PROGRAMS)?;
-    let (oracle, etcd) = (tools::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
+    debian::install(PROGRAMS)?;
+    standalone::UNBOUND.unpack()?;
+    let (oracle, etcd) = (debian::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
     go::build(
         &tools::root().join("bench/tools/etcd"),
         "go.etcd.io/etcd/server/v3",
@@ -89,7 +86,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
         .arg(format!("--concord={}", concord.display()))
         .arg(format!("--consul={}", oracle.display()))
         .arg(format!("--etcd={}", etcd.display()))
-        .arg("--unbound=/usr/sbin/unbound")
+        .arg(format!("--unbound={}", debian::server_program("unbound")?.display()))
         .args(arguments);
     if keep {
         suite.arg(format!("--out={}", results.display()));

@@ -9,8 +9,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+use crate::debian::{self, Server};
+use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{go, tools};
+use crate::{go, runner, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
@@ -22,7 +24,7 @@ const PYTHON: &[(&str, &str)] =
 const NODE: (&str, &str) = ("node-consul-2.0.1", "consul@2.0.1");
 /// Debian packages that the tests need, by program.
 const PROGRAMS: &[(&str, &str)] = &[
-    ("haproxy", "haproxy"),
+    ("openssl", "openssl"),
     ("javac", "default-jdk-headless"),
     ("mvn", "maven"),
     ("python3", "python3"),
@@ -42,27 +44,40 @@ const GO_PROGRAMS: &[(&str, &str, &[&str])] = &[
     ("versitygw", "github.com/versity/versitygw/cmd/versitygw", &[]),
 ];
 
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs {
+    tools: PROGRAMS,
+    servers: &[Server { package: "haproxy", programs: &["haproxy"], version_flag: "-v" }],
+    downloads: &[
+        ("Prometheus", |_| program("prometheus").map(drop)),
+        ("consul-template", |_| program("consul-template").map(drop)),
+        ("versitygw", |_| program("versitygw").map(drop)),
+        ("clients for Java, Node.js and Python (installs python3-venv if needed)", fetch_libraries),
+    ],
+};
+
 /// Runs the stage.
 ///
 /// # Errors
-/// Fails when a program cannot be fetched or a test fails.
+/// Fails when a test fails.
 pub fn run(log: &Log) -> Result<()> {
-    tools::install_packages(PROGRAMS)?;
-    let dir = tools::cache()?.join("bin").join(DIR);
+    log.run(&mut tools::build_agent())?;
+    log.run(runner::tests("--test=clients", 2)?.env("CONCORD_CLIENTS", dir()?))
+}
+
+fn dir() -> Result<PathBuf> {
+    Ok(tools::cache()?.join("bin").join(DIR))
+}
+
+fn fetch_libraries(log: &Log) -> Result<()> {
+    let dir = dir()?;
     std::fs::create_dir_all(&dir)?;
-    for (name, ..) in GO_PROGRAMS {
-        program(name)?;
-    }
     for (name, package) in PYTHON {
         fetch_python(log, &dir.join(name), package)
             .with_context(|| format!("fetching {package}"))?;
     }
     fetch_node(log, &dir).context("fetching the Node.js client")?;
-    fetch_java(log, &dir).context("fetching the Java client")?;
-    log.run(&mut tools::build_agent())?;
-    let mut command = tools::test_programs(&["clients"]);
-    command.env("CONCORD_CLIENTS", &dir);
-    log.run(command.args(["--", "--nocapture", "--test-threads", "2"]))
+    fetch_java(log, &dir).context("fetching the Java client")
 }
 
 /// Returns the path of a Go program. Builds it if it is not cached.
@@ -72,7 +87,7 @@ pub fn run(log: &Log) -> Result<()> {
 pub fn program(name: &str) -> Result<PathBuf> {
     let (_, package, flags) =
         GO_PROGRAMS.iter().find(|(known, ..)| *known == name).context("no such program")?;
-    let target = tools::cache()?.join("bin").join(DIR).join(name);
+    let target = dir()?.join(name);
     go::build(
         &tools::root().join("tests/suites/clients/tools").join(name),
         package,
@@ -90,7 +105,7 @@ fn fetch_python(log: &Log, target: &Path, package: &str) -> Result<()> {
         return Ok(());
     }
     if tools::run(Command::new("python3").args(["-c", "import ensurepip"])).is_err() {
-        tools::install_packages(&[("python3-has-venv", "python3-venv")])?;
+        debian::install(&[("python3-has-venv", "python3-venv")])?;
     }
     log.run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(target))?;
     log.run(Command::new(target.join("bin/pip")).args(["install", "--quiet", package]))?;
@@ -120,7 +135,7 @@ fn fetch_java(log: &Log, dir: &Path) -> Result<()> {
     }
     let partial = dir.join("java.partial");
     let mut maven = Command::new("mvn");
-    maven.args(["-q", "-B", "dependency:copy-dependencies"]);
+    maven.args(["-q", "-B", "--strict-checksums", "dependency:copy-dependencies"]);
     maven.arg(format!("-DoutputDirectory={}", partial.display()));
     log.run(maven.arg("-f").arg(tools::root().join("tests/suites/clients/tools/pom.xml")))?;
     Ok(std::fs::rename(partial, target)?)

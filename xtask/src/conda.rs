@@ -12,8 +12,12 @@ const FROM_SOURCE: &str = "CONCORD_FROM_SOURCE";
 
 /// Reports whether micromamba is installed and downloads are enabled.
 pub fn is_enabled() -> bool {
-    tools::has_program("micromamba")
-        && std::env::var_os(FROM_SOURCE).is_none_or(|value| value.is_empty())
+    tools::has_program("micromamba") && !is_from_source()
+}
+
+/// Reports whether packaged builds are disabled.
+pub fn is_from_source() -> bool {
+    std::env::var_os(FROM_SOURCE).is_some_and(|value| !value.is_empty())
 }
 
 /// Downloads packages (`NAME=VERSION`) without their dependencies, and creates the directory

@@ -6,15 +6,24 @@ use anyhow::Result;
 use crate::kubernetes::layout::{Layout, Purpose};
 use crate::kubernetes::{mounts, stop};
 use crate::progress::step;
-use crate::{kind, tools};
+use crate::{kind, local, tools};
 
 /// Stops the clusters, if any are running.
 pub fn run() -> Result<()> {
+    local::down()?;
+    local::stop_test_cluster()?;
     kind::down()?;
-    step("stop Kubernetes", || {
-        Purpose::ALL.into_iter().try_for_each(|purpose| stop(&Layout::new(purpose)?))
-    })?;
-    mounts::remove_directories();
-    println!("Built components stay in {} for the next `up`.", tools::cache()?.display());
+    // Only root can have started these clusters.
+    if tools::is_root() {
+        step("stop Kubernetes", || {
+            Purpose::ALL.into_iter().try_for_each(|purpose| stop(&Layout::new(purpose)?))
+        })?;
+        mounts::remove_directories();
+    }
+    println!(
+        "No cluster runs. Builds stay in {}, downloads in {}.",
+        tools::target_dir().display(),
+        tools::cache()?.display()
+    );
     Ok(())
 }

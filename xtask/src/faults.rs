@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{parallel, stage::Log, tools};
+use crate::{debian, parallel, stage::Log, tools};
 
 const USAGE: &str = "\
 Usage: cargo xtask faults [OPTIONS]
@@ -97,7 +97,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 /// Builds the agent and a test program that runs it in network namespaces. Returns the path of the
 /// test program.
 pub fn build(test: &str) -> Result<PathBuf> {
-    tools::install_packages(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
+    debian::install(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
     Log::create(test)?.run(&mut tools::build_agent())?;
     tools::test_program(tools::test_programs(&[test]).arg("--no-run"), test)
 }
@@ -110,8 +110,8 @@ pub fn command(program: &Path, test: &str, dir: &Path) -> Result<Command> {
     command
         .args([test, "--exact", "--nocapture"])
         .env("TMPDIR", dir)
-        .env("CONCORD_ORACLE", tools::oracle()?);
-    command.env("CONCORD_BIN", tools::target_dir().join("debug/consul"));
+        .env("CONCORD_ORACLE", debian::oracle()?);
+    command.env("CONCORD_BIN", tools::agent());
     Ok(command)
 }
 

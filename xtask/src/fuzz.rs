@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{parallel, tools};
+use crate::{debian, parallel, tools};
 
 const USAGE: &str = "\
 Usage: cargo xtask fuzz [OPTIONS] [PARSER...]
@@ -79,7 +79,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 /// Builds the decoders with cargo-fuzz, which is installed if necessary. Returns the path of the
 /// program.
 fn build() -> Result<PathBuf> {
-    tools::install_packages(&[("c++", "g++")])?;
+    debian::install(&[("c++", "g++")])?;
     let cargo_fuzz = tools::cargo_plugin("cargo-fuzz", CARGO_FUZZ)?;
     let target = tools::target_dir().join("fuzz");
     let mut build = Command::new(cargo_fuzz);

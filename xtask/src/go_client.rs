@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 
+use crate::fetch::Needs;
 use crate::stage::Log;
 use crate::{go, tools};
 
@@ -63,6 +64,17 @@ const REPETITIONS_MAX: usize = 3;
 /// exceptions.
 const ONLY: &str = "GO_CLIENT_TEST";
 
+/// Maximum number of lines that are repeated for a failed test.
+const LINES_MAX: usize = 40;
+
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs {
+    downloads: &[("HashiCorp's Go client", |_| {
+        CLIENTS.iter().try_for_each(|it| it.build().map(drop))
+    })],
+    ..Needs::NOTHING
+};
+
 /// Runs the stage.
 ///
 /// # Errors
@@ -70,7 +82,7 @@ const ONLY: &str = "GO_CLIENT_TEST";
 pub fn run(log: &Log) -> Result<()> {
     let programs: Vec<Vec<PathBuf>> = CLIENTS.iter().map(Client::build).collect::<Result<_>>()?;
     log.run(&mut tools::build_agent())?;
-    let consul = tools::target_dir().join("debug/consul");
+    let consul = tools::agent();
     let only = std::env::var(ONLY).ok().filter(|only| !only.is_empty());
     let verdicts: Vec<Result<Verdict>> = std::thread::scope(|scope| {
         let run = |client: &'static Client, programs| {
@@ -83,14 +95,17 @@ pub fn run(log: &Log) -> Result<()> {
             .map(|run| run.join().unwrap_or_else(|_| Err(anyhow!("the run panicked"))))
             .collect()
     });
-    let mut failed = 0;
+    let (output, mut failed) = (log.text(), Vec::new());
     for (client, verdict) in CLIENTS.iter().zip(verdicts) {
         let verdict =
             verdict.with_context(|| format!("tests of the Go client {}", client.version))?;
         log.note(&format!("Go client {}\n{}", client.version, verdict.text))?;
-        failed += verdict.failed;
+        failed.extend(verdict.failed);
     }
-    if failed > 0 { bail!("{failed} tests of the Go client fail") } else { Ok(()) }
+    for name in &failed {
+        log.note(&format!("failures: {name}\n{}", logged_by(&output, name).join("\n")))?;
+    }
+    if failed.is_empty() { Ok(()) } else { bail!("these tests fail: {}", failed.join(", ")) }
 }
 
 impl Client {
@@ -216,6 +231,38 @@ fn reports_late_response(test: &str, line: &str) -> bool {
     })
 }
 
+/// Returns the last lines that a test logged. Tests run concurrently, and `=== WORD NAME` precedes
+/// the lines of each.
+fn logged_by<'a>(log: &'a str, test: &str) -> Vec<&'a str> {
+    let is_test =
+        |name: Option<&str>| name.is_some_and(|name| name.split('/').next() == Some(test));
+    let (mut lines, mut failed, mut is_own) = (Vec::new(), Vec::new(), false);
+    for line in log.lines() {
+        if line.starts_with("=== ") {
+            is_own = is_test(line.split_whitespace().nth(2));
+        } else if line.starts_with("--- ") {
+            // Two versions of the client have tests with the same name.
+            if is_test(line.split_whitespace().nth(2)) {
+                let own = std::mem::take(&mut lines);
+                failed = if line.starts_with("--- FAIL") { own } else { failed };
+            }
+            is_own = false;
+        } else if is_own
+            && (line.starts_with("    ") || line.starts_with("panic: "))
+            && !is_agent_log(line)
+        {
+            lines.push(line);
+        }
+    }
+    // A test that hung or panicked has no result.
+    let mut lines = if failed.is_empty() { lines } else { failed };
+    lines.split_off(lines.len().saturating_sub(LINES_MAX))
+}
+
+fn is_agent_log(line: &str) -> bool {
+    ["[TRACE]", "[DEBUG]", "[INFO]", "[WARN]", "[ERROR]"].iter().any(|level| line.contains(level))
+}
+
 /// Reads `exceptions.txt`. Returns the reason for each test.
 fn read_exceptions(path: &Path) -> Result<BTreeMap<String, String>> {
     let text =
@@ -234,7 +281,7 @@ fn read_exceptions(path: &Path) -> Result<BTreeMap<String, String>> {
 /// Result in the output format of the other stages.
 struct Verdict {
     text: String,
-    failed: usize,
+    failed: Vec<String>,
 }
 
 fn check_results(
@@ -246,18 +293,18 @@ fn check_results(
         bail!("exceptions.txt contains {gone}, which is not a test of the client");
     }
     let mut text = String::new();
-    let mut failed = 0;
+    let mut failed = Vec::new();
     for name in known.difference(passed) {
         match exceptions.get(name) {
             Some(reason) => writeln!(text, "not asked: {name}: {reason}")?,
             None => {
-                failed += 1;
+                failed.push(name.clone());
                 writeln!(text, "test {name} ... FAILED")?;
             }
         }
     }
-    let result = if failed == 0 { "ok" } else { "FAILED" };
-    writeln!(text, "test result: {result}. {} passed; {failed} failed", passed.len())?;
+    let result = if failed.is_empty() { "ok" } else { "FAILED" };
+    writeln!(text, "test result: {result}. {} passed; {} failed", passed.len(), failed.len())?;
     Ok(Verdict { text, failed })
 }
 
@@ -267,6 +314,14 @@ mod tests {
 
     fn names(names: &[&str]) -> BTreeSet<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    #[test]
+    fn separates_concurrent_go_tests() {
+        let log = "=== CONT  TestA\n    a_test.go:1: 2026 [INFO] agent\n=== CONT  TestAB\n    b_test.go:2: other\n\
+                   === NAME  TestA/sub\n    a_test.go:3: err: 500\n--- FAIL: TestA (1s)\n--- PASS: TestAB (1s)\n\
+                   === RUN   TestA\n    a_test.go:4: other version\n--- PASS: TestA (1s)\n";
+        assert_eq!(logged_by(log, "TestA"), ["    a_test.go:3: err: 500"]);
     }
 
     #[test]
@@ -302,7 +357,7 @@ mod tests {
         let verdict =
             check_results(&names(&["TestA", "TestB", "TestC"]), &names(&["TestA"]), &exceptions)
                 .unwrap();
-        assert_eq!(verdict.failed, 1);
+        assert_eq!(verdict.failed, ["TestB"]);
         assert!(
             verdict.text.contains("test TestB ... FAILED")
                 && verdict.text.contains("not asked: TestC"),

@@ -24,13 +24,7 @@ pub fn name() -> String {
 
 /// Returns a name of the image that depends on its contents, such as `concord:5f1c2a90b7de`.
 pub fn name_of_contents(archive: &Path) -> Result<String> {
-    Ok(format!("{REPOSITORY}:{}", &sha256(archive)?[..12]))
-}
-
-/// Returns the SHA-256 digest of a file as hexadecimal digits.
-fn sha256(path: &Path) -> Result<String> {
-    let printed = run(command("sha256sum", ["-b"]).arg(path))?;
-    printed.split_whitespace().next().map(str::to_owned).context("sha256sum printed nothing")
+    Ok(format!("{REPOSITORY}:{}", &tools::sha256(archive)?[..12]))
 }
 
 /// Returns the path of the archive that [`build`] writes.
@@ -139,7 +133,7 @@ fn compare() -> Result<()> {
     for name_of_try in ["one.tar", "two.tar"] {
         let archive = dir.path().join(name_of_try);
         build_image(&context(&dist_dir())?, &name(), &archive)?;
-        sums.push(sha256(&archive)?);
+        sums.push(tools::sha256(&archive)?);
     }
     if sums[0] != sums[1] {
         bail!("two images of the same programs differ: {} and {}", sums[0], sums[1]);

@@ -6,10 +6,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::tools;
+use crate::{debian, tools};
 
-const PROGRAMS: &[(&str, &str)] = &[("valgrind", "valgrind")];
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs { tools: &[("valgrind", "valgrind")], ..Needs::NOTHING };
 /// Numbers of requests in the two measured runs. Their difference excludes the cost of the setup.
 const CALLS: [u64; 2] = [20, 120];
 /// Maximum increase over the recorded count, in percent.
@@ -17,7 +19,7 @@ const GROWTH_MAX: u64 = 20;
 
 /// Runs the stage of `cargo xtask test`.
 pub fn stage(log: &Log) -> Result<()> {
-    log.run(tools::cargo().args(["build", "--workspace", "--bin", "paths"]))?;
+    log.run(tools::cargo().args(["build", "--workspace", tools::TEST_FEATURES, "--bin=paths"]))?;
     compare(&measure("debug")?)
 }
 
@@ -50,7 +52,7 @@ fn file() -> PathBuf {
 
 /// Returns the instructions per request of each path.
 fn measure(dir: &str) -> Result<Vec<(String, u64)>> {
-    tools::install_packages(PROGRAMS)?;
+    debian::install(NEEDS.tools)?;
     let program = tools::target_dir().join(dir).join("paths");
     let names = tools::run(&mut Command::new(&program))?;
     let mut counts = Vec::new();

@@ -9,9 +9,10 @@ mod clients;
 mod conda;
 mod costs;
 mod crds;
+mod debian;
 mod down;
-mod failures;
 mod faults;
+mod fetch;
 mod fields;
 mod fuzz;
 mod go;
@@ -20,20 +21,22 @@ mod image;
 mod instructions;
 mod kind;
 mod kubernetes;
+mod local;
 mod mesh;
 mod mutants;
 mod operator;
 mod parallel;
+mod processes;
 mod programs;
 mod progress;
 mod reference;
 mod release;
+mod runner;
 mod shell;
 mod simulate;
 mod site;
 mod soak;
 mod stage;
-mod stage_times;
 mod standalone;
 mod supply_chain;
 mod test;
@@ -41,6 +44,7 @@ mod tidy;
 mod tools;
 mod ui;
 mod up;
+mod wait;
 
 use std::process::ExitCode;
 
@@ -48,13 +52,15 @@ const USAGE: &str = "\
 Usage: cargo xtask COMMAND
 
 Commands:
-  up                Start a three-node Kubernetes cluster, install Concord and demonstrate it
-                      --kubeconfig FILE --image REPOSITORY:TAG  use an existing cluster (default: $KUBECONFIG)
+  up                Start a cluster and demonstrate it: on Kubernetes if possible, or else as local processes
+                      --local    always use local processes
+                      --kubeconfig FILE --image REPOSITORY:TAG  use an existing cluster
                       --release  use the optimized programs of `image`, which take much longer to build
                       --no-kind  do not use kind, even if it is installed and Docker runs
                       --bare     only start Kubernetes
   down              Remove the cluster of `up` and the remains of an interrupted `test`
-  test [STAGE...]   Run all checks and tests, or only the named stages
+  test [STAGE...]   Run the checks and tests that need only Rust, or the named stages; see --help
+                      --all      run all tests; needs root and installs packages
   tidy              Check dependencies between crates, size limits, unused files, names and wording
   image             Build the container image
                       --dist-only     only build the static programs, into dist/
@@ -95,6 +101,7 @@ fn main() -> ExitCode {
     let result = match command.as_str() {
         "up" => up::run_command(&rest),
         "down" => down::run(),
+        local::SERVICE_COMMAND => local::serve(&rest),
         "image" => image::run_command(&rest),
         "release" => release::run_command(&rest),
         "site" => site::build().map(|dir| println!("  {}", dir.join("index.html").display())),
@@ -103,7 +110,10 @@ fn main() -> ExitCode {
         "crds" => crds::run_command(&rest),
         "programs" => programs::run_command(&rest),
         "reference" => reference::run_command(&rest),
-        "test" => test::run(&rest),
+        "test" => match test::run(&rest) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         "bench" => bench::run(&rest),
         "compare" => kubernetes::stage::compare(&rest),
         "faults" => faults::run_command(&rest),

@@ -2,15 +2,26 @@
 
 use anyhow::Result;
 
+use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{clients, kubernetes, tools};
+use crate::{clients, kubernetes, runner, tools};
+
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs {
+    tools: &[("ip", "iproute2"), ("unshare", "util-linux")],
+    servers: &[],
+    downloads: &[
+        ("etcd", |_| kubernetes::component("etcd").map(drop)),
+        ("Kubernetes", |_| kubernetes::component("kube-apiserver").map(drop)),
+        ("versitygw", |_| clients::program("versitygw").map(drop)),
+    ],
+};
 
 /// Runs the stage.
 ///
 /// # Errors
 /// Fails when a program is not available or a test fails.
 pub fn run(log: &Log) -> Result<()> {
-    tools::install_packages(&[("ip", "iproute2"), ("unshare", "util-linux")])?;
     let etcd = kubernetes::component("etcd")?;
     let api_server = kubernetes::component("kube-apiserver")?;
     let store = clients::program("versitygw")?;
@@ -21,5 +32,5 @@ pub fn run(log: &Log) -> Result<()> {
         .env("CONCORD_ETCD", etcd)
         .env("CONCORD_KUBE_APISERVER", api_server)
         .env("CONCORD_S3", store);
-    log.run(&mut command)
+    log.run(command.arg("--").args(runner::filter()))
 }

@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::stage::{self, Log};
-use crate::{conda, go, mesh, tools};
+use crate::{conda, debian, go, mesh, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
@@ -45,15 +45,11 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     if !arguments.is_empty() {
         bail!("usage: cargo xtask programs");
     }
-    if stage::run("programs", run)?.is_ok {
-        Ok(())
-    } else {
-        bail!("the tests of some programs failed")
-    }
+    stage::run_alone("programs", run)
 }
 
 fn run(log: &Log) -> Result<()> {
-    tools::install_packages(PACKAGES)?;
+    debian::install(PACKAGES)?;
     let dir = tools::cache()?.join("bin").join(DIR);
     std::fs::create_dir_all(&dir)?;
     build_spring(log, &dir).context("building the Spring Boot application with Maven")?;

@@ -12,7 +12,10 @@ use anyhow::{Context as _, Result, bail};
 /// Maximum number of log lines that are printed after a failure.
 const PRINTED_LINES: usize = 200;
 /// Prefixes of the log lines that are always printed.
-const PRINTED_NOTES: [&str; 3] = ["measured: ", "repeated: ", "skipped: "];
+const PRINTED_NOTES: [&str; 2] = ["measured: ", "repeated: "];
+/// Headings after which libtest, nextest and Node.js list the failures.
+const FAILURE_HEADINGS: [&str; 3] = ["failures:", NEXTEST_SUMMARY, "✖ failing tests:"];
+const NEXTEST_SUMMARY: &str = "Summary [";
 
 /// Test counts of the finished stages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,15 +29,18 @@ pub struct Outcome {
     pub name: &'static str,
     pub is_ok: bool,
     pub count: Count,
-    pub seconds: f64,
-    pub failed_tests: Vec<FailedTest>,
+    /// Part of the log with the failures, followed by the error. Empty after a success.
+    failure: String,
 }
 
-/// Test that failed.
-pub struct FailedTest {
-    pub name: String,
-    /// First lines of its message.
-    pub message: Vec<String>,
+impl Outcome {
+    /// Prints the reason if the stage failed.
+    pub fn print_failure(&self) {
+        if !self.is_ok {
+            println!("FAIL  {}", self.name);
+            self.failure.lines().for_each(|line| println!("    {line}"));
+        }
+    }
 }
 
 /// The log of a running stage.
@@ -75,7 +81,8 @@ impl Log {
         Ok(())
     }
 
-    fn text(&self) -> String {
+    /// Returns the contents of the log.
+    pub fn text(&self) -> String {
         std::fs::read(&self.path)
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .unwrap_or_default()
@@ -84,14 +91,15 @@ impl Log {
 
 /// Returns the number of requests that the harness has retried, and the sum of their retries.
 fn count_retries(log: &str) -> (u64, u64) {
-    let retries =
-        |line: &str| line.strip_prefix("retries: ")?.split(' ').next()?.parse::<u64>().ok();
+    let retries = |line: &str| {
+        line.trim_start().strip_prefix("retries: ")?.split(' ').next()?.parse::<u64>().ok()
+    };
     log.lines()
         .filter_map(retries)
         .fold((0, 0), |(requests, sum), count| (requests + 1, sum + count))
 }
 
-/// Runs a stage and prints its result. After a failure, it also prints the end of the log.
+/// Runs a stage and prints its result.
 pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<Outcome> {
     let started = Instant::now();
     let log = Log::create(name)?;
@@ -105,7 +113,7 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
         String::new()
     };
     let _output = crate::progress::lock_output();
-    let lines = text.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
+    let lines = text.lines().map(str::trim_start);
     for line in lines.filter(|line| PRINTED_NOTES.iter().any(|prefix| line.starts_with(prefix))) {
         println!("    {line}");
     }
@@ -114,52 +122,52 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
             "    retried after elections or lost servers: {requests} requests, {retries} retries"
         );
     }
-    match &result {
-        Ok(()) => {
-            println!("ok    {name:<14} {seconds:7.1} s{note}");
-        }
-        Err(error) => {
-            let lines: Vec<&str> = text.lines().collect();
-            for line in lines.iter().skip(lines.len().saturating_sub(PRINTED_LINES)) {
-                println!("    {line}");
-            }
-            println!(
-                "FAIL  {name:<14} {seconds:7.1} s{note}\n      {error:#}\n      whole log: {}",
-                log.path.display()
-            );
-        }
-    }
-    let with_message = |name: String| {
-        let message =
-            crate::failures::message(&text, &name).into_iter().map(str::to_owned).collect();
-        FailedTest { name, message }
-    };
-    let failed_tests = failed_tests(&text).into_iter().map(with_message).collect();
-    Ok(Outcome { name, is_ok: result.is_ok(), count, seconds, failed_tests })
-}
-
-/// Returns the names of the failed tests in the output of Cargo, and of Node.js in TAP format.
-fn failed_tests(log: &str) -> Vec<String> {
-    let names = log.lines().filter_map(|line| match line.trim_start().strip_prefix("not ok ") {
-        Some(result) => Some(result.split_once(" - ")?.1),
-        None => Some(line.strip_prefix("test ")?.split_once(" ... FAILED")?.0),
+    let is_ok = result.is_ok();
+    println!("{:<5} {name:<14} {seconds:7.1} s{note}", if is_ok { "ok" } else { "FAIL" });
+    let failure = result.err().map(|error| {
+        println!("      whole log: {}", log.path.display());
+        format!("{}\n{error:#}", excerpt(&text))
     });
-    names.map(str::to_owned).collect()
+    Ok(Outcome { name, is_ok, count, failure: failure.unwrap_or_default() })
 }
 
-/// Adds up the summary lines of the test runners: those of Cargo, and those of Node.js in TAP
-/// format.
+/// Runs a stage as a separate command.
+pub fn run_alone(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<()> {
+    let outcome = run(name, body)?;
+    outcome.print_failure();
+    if outcome.is_ok { Ok(()) } else { bail!("{name} failed") }
+}
+
+/// Returns the beginning of the list of failures in a log, or else the end of the log. Panics and
+/// their messages are also included if they come later.
+fn excerpt(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().collect();
+    let is_heading =
+        |line: &&str| FAILURE_HEADINGS.iter().any(|it| line.trim_start().starts_with(it));
+    let start =
+        lines.iter().position(is_heading).unwrap_or(lines.len().saturating_sub(PRINTED_LINES));
+    let (first, rest) = lines[start..].split_at(PRINTED_LINES.min(lines.len() - start));
+    let panics = rest.windows(2).filter(|pair| pair[0].contains(" panicked at ")).flatten();
+    first.iter().chain(panics.take(PRINTED_LINES)).copied().collect::<Vec<_>>().join("\n")
+}
+
+/// Adds up the summary lines of nextest, libtest and Node.js.
 fn count_tests(log: &str) -> Count {
-    let mut count = Count::default();
-    for line in log.lines().filter(|line| line.starts_with("test result: ")) {
-        count.passed += number_before(line, " passed");
-        count.failed += number_before(line, " failed");
+    // The log of nextest also contains a summary of libtest for each test.
+    if let Some(line) = log.lines().rfind(|line| line.trim_start().starts_with(NEXTEST_SUMMARY)) {
+        let passed = number_before(line, " passed");
+        return Count { passed, failed: number_before(line, " test").saturating_sub(passed) };
     }
+    let mut count = Count::default();
     for line in log.lines() {
+        if line.starts_with("test result: ") {
+            count.passed += number_before(line, " passed");
+            count.failed += number_before(line, " failed");
+        }
         let after =
             |word: &str| line.strip_prefix(word).and_then(|digits| digits.parse::<u64>().ok());
-        count.passed += after("# pass ").unwrap_or(0);
-        count.failed += after("# fail ").unwrap_or(0);
+        count.passed += after("ℹ pass ").unwrap_or(0);
+        count.failed += after("ℹ fail ").unwrap_or(0);
     }
     count
 }
@@ -183,15 +191,25 @@ mod tests {
     #[test]
     fn counts_the_closing_lines_of_cargo_test() {
         let log = "running 2 tests\ntest result: ok. 2 passed; 0 failed; 0 ignored\n\
-                   test result: FAILED. 5 passed; 1 failed; 0 ignored\n# pass 3\n# fail 0\n";
+                   test result: FAILED. 5 passed; 1 failed; 0 ignored\nℹ pass 3\nℹ fail 0\n";
         let count = count_tests(log);
         assert_eq!((count.passed, count.failed), (10, 1));
     }
 
     #[test]
-    fn names_the_failed_tests() {
-        let log = "test kv::put ... ok\ntest kv::get ... FAILED\ntest result: FAILED. 1 passed; 1 failed\n\
-                   ok 1 - lists keys\n    not ok 2 - edits a key - twice\ntest drain ... FAILED (1.0 s)\n";
-        assert_eq!(failed_tests(log), ["kv::get", "edits a key - twice", "drain"]);
+    fn a_timeout_in_nextest_is_a_failure() {
+        let log = "test result: ok. 1 passed; 0 failed\n  Summary [ 9.1s] 7 tests run: 5 passed (1 slow), 1 failed, 1 timed out, 3 skipped\n";
+        let count = count_tests(log);
+        assert_eq!((count.passed, count.failed), (5, 2));
+    }
+
+    #[test]
+    fn long_output_does_not_hide_a_failure() {
+        let noise = "noise\n".repeat(PRINTED_LINES);
+        let text = excerpt(&format!(
+            "{noise}failures:\na\n{noise}thread 'b' panicked at b.rs:1:\nno leader\n{noise}"
+        ));
+        assert!(text.starts_with("failures:\na\n") && text.ends_with("no leader"), "{text}");
+        assert!(excerpt(&format!("{noise}error")).ends_with("error"));
     }
 }

@@ -1,30 +1,33 @@
-//! The stage `tools`: tests unmodified third-party programs with an agent, with one test program
-//! per group.
+//! The stage `tools`: tests unmodified DNS resolvers in front of an agent.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
+use crate::debian::Server;
+use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::{kubernetes, tools};
+use crate::{kubernetes, runner, tools};
 
-/// Debian packages that the tests need, by program.
-const PROGRAMS: &[(&str, &str)] = &[
-    ("/usr/sbin/unbound", "unbound"),
-    ("/usr/sbin/named", "bind9"),
-    ("/usr/sbin/dnsmasq", "dnsmasq-base"),
-];
+/// Unbound, which the benchmarks also use.
+pub const UNBOUND: Server =
+    Server { package: "unbound", programs: &["unbound"], version_flag: "-V" };
 
-/// Test programs of the `tests` crate.
-const TESTS: &[&str] = &["resolvers"];
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs {
+    tools: &[],
+    servers: &[
+        UNBOUND,
+        Server { package: "bind9", programs: &["named"], version_flag: "-v" },
+        Server { package: "dnsmasq-base", programs: &["dnsmasq"], version_flag: "--version" },
+    ],
+    downloads: &[("CoreDNS", |_| kubernetes::component("coredns").map(drop))],
+};
 
 /// Runs the stage.
 ///
 /// # Errors
 /// Fails when a program is not available or a test fails.
 pub fn run(log: &Log) -> Result<()> {
-    tools::install_packages(PROGRAMS)?;
-    let coredns = kubernetes::component("coredns").context("building CoreDNS with Go")?;
+    let coredns = kubernetes::component("coredns")?;
     log.run(&mut tools::build_agent())?;
-    let mut command = tools::test_programs(TESTS);
-    command.env("CONCORD_COREDNS", coredns);
-    log.run(command.args(["--", "--nocapture", "--test-threads", "2"]))
+    log.run(runner::tests("--test=resolvers", 2)?.env("CONCORD_COREDNS", coredns))
 }

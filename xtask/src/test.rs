@@ -1,119 +1,234 @@
-//! `cargo xtask test`: runs all checks and tests in stages, and prints one line per stage with its
-//! duration.
+//! `cargo xtask test`: runs checks and tests in stages, and prints one line per stage with its
+//! duration. Without `--all`, it needs no root and installs nothing.
 
+use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::stage::{self, FailedTest, Log, Outcome};
+use crate::debian::{self, Server};
+use crate::fetch::{self, Needs};
+use crate::stage::{self, Log, Outcome};
 use crate::{
-    clients, crds, go_client, instructions, kubernetes, mesh, operator, reference, standalone,
-    supply_chain, ui,
+    clients, crds, go_client, instructions, kubernetes, local, mesh, operator, parallel, reference,
+    runner, standalone, supply_chain, tidy, tools, ui,
 };
-use crate::{parallel, stage_times, tidy, tools};
 
-/// Name and function of a stage.
-type Stage = (&'static str, fn(&Log) -> Result<()>);
+const USAGE: &str = "\
+Usage: cargo xtask test [--all] [STAGE...]
 
-/// Stages that keep all cores busy, or need timely responses: `conformance` compares response times
-/// with those of Consul, and the tests of `go-client` have fixed time limits. They run first, one
-/// after the other.
-const ALONE: &[Stage] = &[
-    ("format", format),
-    ("clippy", clippy),
-    ("tidy", |_| tidy::run()),
-    ("build", build),
-    ("generated", generated),
-    ("supply-chain", supply_chain::stage),
-    ("unit", unit),
-    ("instructions", instructions::stage),
-    ("conformance", conformance),
-    ("go-client", go_client::run),
-];
+Without arguments, it runs the stages that need only Rust and a C compiler, and installs nothing.
+--all runs all tests. It needs root and Go on Debian; the stage `fetch` only fetches its programs.
+TEST_FILTER=WORD,WORD selects the Rust tests whose names contain one of the words.
+";
 
-/// Stages that use the loopback interface of this machine, and wait most of the time.
-const ON_LOOPBACK: &[Stage] = &[
-    ("cluster", cluster),
-    ("mesh", mesh::run),
-    ("clients", clients::run),
-    ("tools", standalone::run),
-    ("ui", ui::stage),
-];
+/// Name of the stage that fetches the programs of the others.
+const FETCH: &str = "fetch";
+/// Number of concurrent tests. It exceeds two cores, because many tests mostly wait.
+const TESTS_AT_ONCE: usize = 4;
+/// Limit on open files for the tests. Some open more than the usual limit of a shell allows.
+const OPEN_FILES: u64 = 65_536;
 
-/// Stages in their own network namespaces. They run beside those of [`ON_LOOPBACK`].
-const IN_NAMESPACES: &[Stage] =
-    &[("kubernetes", kubernetes::stage::run), ("operator", operator::run)];
+type Body = fn(&Log) -> Result<()>;
 
-/// Test programs of the `tests` crate that the stages run.
-const TEST_PROGRAMS: &[&str] =
-    &["clients", "cluster", "conformance", "kubernetes", "mesh", "operator", "resolvers"];
-
-/// Number of concurrent tests that start processes. It exceeds the number of cores, because these
-/// tests mostly wait.
-const PROCESS_TESTS_AT_ONCE: &str = "4";
-
-/// Debian packages that the stages need, by program.
-const PROGRAMS: &[(&str, &str)] = &[
-    ("serf", "serf"),
-    ("ip", "iproute2"),
-    ("cc", "gcc"),
-    ("iptables", "iptables"),
-    ("nft", "nftables"),
-    // The commands in docs/ use these.
-    ("curl", "curl"),
-    ("dig", "bind9-dnsutils"),
-    ("jq", "jq"),
-    ("openssl", "openssl"),
-    ("python3", "python3"),
-];
-
-/// Runs the named stages, or all.
-pub fn run(names: &[String]) -> Result<()> {
-    let known: Vec<&str> =
-        [ALONE, ON_LOOPBACK, IN_NAMESPACES].concat().iter().map(|(name, _)| *name).collect();
-    if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
-        bail!("unknown stage {unknown:?}; the stages are {}", known.join(", "));
-    }
-    let started = Instant::now();
-    if names.is_empty() {
-        println!(
-            "running {} stages, which takes 35 minutes or more on two cores: {}",
-            known.len(),
-            known.join(", ")
-        );
-    }
-    tools::install_packages(PROGRAMS)?;
-    let mut outcomes = run_stages(ALONE, names)?;
-    let (first, second) =
-        parallel::join(|| run_stages(ON_LOOPBACK, names), || run_stages(IN_NAMESPACES, names));
-    outcomes.extend(first?.into_iter().chain(second?));
-    let failed: Vec<&str> =
-        outcomes.iter().filter(|outcome| !outcome.is_ok).map(|outcome| outcome.name).collect();
-    if names.is_empty() && failed.is_empty() {
-        stage_times::compare_and_store(&outcomes)?;
-    }
-    for outcome in &outcomes {
-        for FailedTest { name, message } in &outcome.failed_tests {
-            println!("FAIL  {:<14} {name}", outcome.name);
-            message.iter().for_each(|line| println!("      {line}"));
-        }
-    }
-    let total = |count: fn(&Outcome) -> u64| outcomes.iter().map(count).sum::<u64>();
-    println!("{:.0} s in all", started.elapsed().as_secs_f64());
-    println!(
-        "{} passed, {} failed",
-        total(|outcome| outcome.count.passed),
-        total(|outcome| outcome.count.failed)
-    );
-    if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
+/// Time at which a stage runs.
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    /// First. A failure ends the run.
+    Build,
+    /// Next, one after the other. These stages keep all cores busy or need timely responses.
+    Alone,
+    /// Last. It takes about as long as all stages of [`Self::BesideKubernetes`].
+    Kubernetes,
+    /// Last, one after the other. These stages wait most of the time.
+    BesideKubernetes,
 }
 
-/// Runs the named stages of a list in order, or all.
-fn run_stages(stages: &[Stage], names: &[String]) -> Result<Vec<Outcome>> {
-    let selected = stages
-        .iter()
-        .filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name));
-    selected.map(|(name, body)| stage::run(name, body)).collect()
+struct Stage {
+    name: &'static str,
+    phase: Phase,
+    /// Form that runs without `--all`.
+    short: Option<Body>,
+    /// Form that runs with `--all` instead.
+    full: Option<Full>,
+}
+
+struct Full {
+    /// Description of the tests that only this form runs.
+    adds: &'static str,
+    needs: &'static Needs,
+    body: Body,
+}
+
+impl Stage {
+    const fn new(name: &'static str, phase: Phase) -> Self {
+        Self { name, phase, short: None, full: None }
+    }
+
+    const fn short(self, body: Body) -> Self {
+        Self { short: Some(body), ..self }
+    }
+
+    const fn full(self, adds: &'static str, needs: &'static Needs, body: Body) -> Self {
+        Self { full: Some(Full { adds, needs, body }), ..self }
+    }
+}
+
+#[rustfmt::skip]
+const STAGES: &[Stage] = &[
+    Stage::new("format", Phase::Build).short(format),
+    Stage::new("clippy", Phase::Build).short(clippy),
+    Stage::new("build", Phase::Build).short(build),
+    Stage::new("tidy", Phase::Alone).short(|_| tidy::run()),
+    Stage::new("generated", Phase::Alone).short(generated),
+    Stage::new("supply-chain", Phase::Alone).short(supply_chain::stage),
+    Stage::new("unit", Phase::Alone).short(unit),
+    Stage::new("local", Phase::Alone).short(local::stage),
+    Stage::new("instructions", Phase::Alone)
+        .full("instruction counts of hot paths", &instructions::NEEDS, instructions::stage),
+    Stage::new("conformance", Phase::Alone)
+        .short(|log| short_suite(log, "conformance"))
+        .full("comparisons with Consul and Serf", &SUITES, |log| full_suite(log, "conformance")),
+    Stage::new("go-client", Phase::Alone)
+        .full("the tests of HashiCorp's Go client", &go_client::NEEDS, go_client::run),
+    Stage::new("kubernetes", Phase::Kubernetes)
+        .full("a three-node Kubernetes cluster", &kubernetes::stage::NEEDS, kubernetes::stage::run),
+    Stage::new("cluster", Phase::BesideKubernetes)
+        .short(|log| short_suite(log, "cluster"))
+        .full("node proxy, disk and link faults, guides, OpenSSL, Consul", &SUITES, |log| {
+            full_suite(log, "cluster")
+        }),
+    Stage::new("mesh", Phase::BesideKubernetes)
+        .full("Envoy", &mesh::NEEDS, mesh::run),
+    Stage::new("clients", Phase::BesideKubernetes)
+        .full("third-party programs and libraries", &clients::NEEDS, clients::run),
+    Stage::new("tools", Phase::BesideKubernetes)
+        .full("DNS resolvers", &standalone::NEEDS, standalone::run),
+    Stage::new("ui", Phase::BesideKubernetes)
+        .full("the web UI in a browser", &ui::NEEDS, ui::stage),
+    Stage::new("operator", Phase::BesideKubernetes)
+        .full("the operator with an API server", &operator::NEEDS, operator::run),
+];
+
+/// Programs for the ignored tests of `conformance` and `cluster`.
+const SUITES: Needs = Needs {
+    tools: &[
+        ("ip", "iproute2"),
+        ("iptables", "iptables"),
+        ("nft", "nftables"),
+        // The commands in docs/ use these.
+        ("curl", "curl"),
+        ("dig", "bind9-dnsutils"),
+        ("jq", "jq"),
+        ("openssl", "openssl"),
+        ("python3", "python3"),
+    ],
+    servers: &[Server { package: "serf", programs: &["serf"], version_flag: "version" }],
+    downloads: &[("Consul 1.8.7", |_| debian::oracle().map(drop)), runner::DOWNLOAD],
+};
+
+/// Selected stages, with their programs.
+#[derive(Default)]
+struct Plan {
+    stages: Vec<(&'static Stage, Body)>,
+    needs: Vec<&'static Needs>,
+    /// Names and descriptions of the stages to which `--all` would add tests.
+    omitted: Vec<(&'static str, &'static str)>,
+}
+
+impl Plan {
+    /// Selects the named stages, or all. A named stage without a short form needs no `--all`.
+    fn new(is_all: bool, names: &[&str]) -> Result<Self> {
+        let is_known = |name: &str| name == FETCH || STAGES.iter().any(|it| it.name == name);
+        if let Some(unknown) = names.iter().find(|name| !is_known(name)) {
+            bail!("unknown stage {unknown:?}; `cargo xtask test help` lists the stages");
+        }
+        let mut plan = Self::default();
+        for stage in STAGES.iter().filter(|it| names.is_empty() || names.contains(&it.name)) {
+            match &stage.full {
+                Some(full) if is_all || (stage.short.is_none() && !names.is_empty()) => {
+                    plan.stages.push((stage, full.body));
+                    plan.needs.push(full.needs);
+                }
+                full => {
+                    plan.stages.extend(stage.short.map(|body| (stage, body)));
+                    plan.omitted.extend(full.as_ref().map(|full| (stage.name, full.adds)));
+                }
+            }
+        }
+        if names.contains(&FETCH) {
+            plan.needs = Self::new(true, &[])?.needs;
+        }
+        Ok(plan)
+    }
+
+    /// Returns an iterator that runs the stages of a phase.
+    fn run_phase(&self, phase: Phase) -> impl Iterator<Item = Result<Outcome>> {
+        let stages = self.stages.iter().filter(move |(stage, _)| stage.phase == phase);
+        stages.map(|(stage, body)| stage::run(stage.name, body))
+    }
+
+    fn run(&self) -> Result<Vec<Outcome>> {
+        let mut outcomes = Vec::new();
+        let fetched =
+            (!self.needs.is_empty()).then(|| stage::run(FETCH, |log| fetch::run(log, &self.needs)));
+        for outcome in fetched.into_iter().chain(self.run_phase(Phase::Build)) {
+            outcomes.push(outcome?);
+            if outcomes.iter().any(|outcome| !outcome.is_ok) {
+                println!("later stages do not run after this failure");
+                return Ok(outcomes);
+            }
+        }
+        let run = |phase| self.run_phase(phase).collect::<Result<Vec<_>>>();
+        outcomes.extend(run(Phase::Alone)?);
+        let (first, second) =
+            parallel::join(|| run(Phase::BesideKubernetes), || run(Phase::Kubernetes));
+        outcomes.extend(first?.into_iter().chain(second?));
+        Ok(outcomes)
+    }
+
+    fn print_omitted(&self) {
+        if !self.omitted.is_empty() {
+            println!("Only `cargo xtask test --all` runs:");
+        }
+        self.omitted.iter().for_each(|(name, adds)| println!("      {name:<14} {adds}"));
+    }
+}
+
+/// Runs the command. Its last line has the numbers of passed and failed tests.
+pub fn run(arguments: &[String]) -> Result<ExitCode> {
+    let (flags, names): (Vec<&str>, Vec<&str>) =
+        arguments.iter().map(String::as_str).partition(|argument| *argument == "--all");
+    if names.iter().any(|name| ["help", "--help", "-h"].contains(name)) {
+        return help().map(|()| ExitCode::SUCCESS);
+    }
+    let is_all = !flags.is_empty();
+    ensure!(
+        !is_all || !names.is_empty() || tools::is_root(),
+        "--all needs root; run it in a virtual machine, or run `cargo xtask test` without it"
+    );
+    let plan = Plan::new(is_all, &names)?;
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, soft.max(OPEN_FILES.min(hard)), hard)?;
+    let started = Instant::now();
+    let outcomes = plan.run()?;
+    plan.print_omitted();
+    outcomes.iter().for_each(Outcome::print_failure);
+    let passed: u64 = outcomes.iter().map(|outcome| outcome.count.passed).sum();
+    // A stage that fails without a failed test counts as one.
+    let failed: u64 = outcomes.iter().map(|it| it.count.failed.max(u64::from(!it.is_ok))).sum();
+    println!("{:.0} s in all\n{passed} passed, {failed} failed", started.elapsed().as_secs_f64());
+    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn help() -> Result<()> {
+    let short = Plan::new(false, &[])?;
+    let names: Vec<&str> = short.stages.iter().map(|(stage, _)| stage.name).collect();
+    println!("{USAGE}\nStages: {}", names.join(", "));
+    short.print_omitted();
+    println!("\nOn this machine, --all needs the following.");
+    fetch::list(&Plan::new(true, &[])?.needs)
 }
 
 fn format(log: &Log) -> Result<()> {
@@ -123,27 +238,17 @@ fn format(log: &Log) -> Result<()> {
 fn clippy(log: &Log) -> Result<()> {
     // `--all-targets` omits the test programs that only run on request.
     ["--all-targets", "--test=*"].into_iter().try_for_each(|targets| {
-        log.run(tools::cargo().args([
-            "clippy",
-            "--workspace",
-            tools::TEST_FEATURES,
-            targets,
-            "--",
-            "-D",
-            "warnings",
-        ]))
+        let mut cargo = tools::cargo();
+        cargo.args(["clippy", "--workspace", tools::TEST_FEATURES, targets]);
+        log.run(cargo.args(["--", "-D", "warnings"]))
     })
 }
 
-/// Builds everything once, so that the times of the other stages are those of their tests.
+/// Builds the programs of the short stages. The other stages add one small test program each.
 fn build(log: &Log) -> Result<()> {
-    log.run(tools::build_agent().args([
-        tools::TEST_FEATURES,
-        "--bin=consul-operator",
-        "--bin=paths",
-    ]))?;
+    log.run(tools::build_agent().arg("--bin=consul-operator"))?;
     log.run(tools::test_programs(&[]).args(["--tests", "--no-run"]))?;
-    log.run(tools::test_programs(TEST_PROGRAMS).arg("--no-run"))
+    log.run(tools::test_programs(&["cluster", "conformance"]).arg("--no-run"))
 }
 
 fn generated(_: &Log) -> Result<()> {
@@ -152,34 +257,42 @@ fn generated(_: &Log) -> Result<()> {
 }
 
 fn unit(log: &Log) -> Result<()> {
+    let cores = std::thread::available_parallelism()?.get();
     // Documentation tests are excluded: there are none, and looking for them would compile every
     // crate again.
-    log.run(tools::test_programs(&[]).arg("--tests"))
+    log.run(&mut runner::tests("--tests", cores.max(TESTS_AT_ONCE))?)
 }
 
-fn conformance(log: &Log) -> Result<()> {
-    process_tests(log, "conformance")
-}
-
-fn cluster(log: &Log) -> Result<()> {
-    process_tests(log, "cluster")
-}
-
-/// Runs a test program of the `tests` crate with this agent and the real Consul.
-fn process_tests(log: &Log, program: &str) -> Result<()> {
+/// Runs the tests of a test program that need only the agent.
+fn short_suite(log: &Log, program: &str) -> Result<()> {
     log.run(&mut tools::build_agent())?;
-    let mut command = tools::test_programs(&[program]);
-    command.env("CONCORD_ORACLE", tools::oracle()?);
-    command.args([
-        "--",
-        "--include-ignored",
-        "--show-output",
-        "--test-threads",
-        PROCESS_TESTS_AT_ONCE,
-    ]);
-    if program == "conformance" && !std::path::Path::new("/usr/bin/serf").exists() {
-        log.note("skipped: the tests of gossip with Serf need /usr/bin/serf")?;
-        command.args(["--skip", "gossip_interop::serf_"]);
+    log.run(&mut runner::tests(&format!("--test={program}"), TESTS_AT_ONCE)?)
+}
+
+/// Runs all tests of a test program, also with the real Consul.
+fn full_suite(log: &Log, program: &str) -> Result<()> {
+    log.run(&mut tools::build_agent())?;
+    let mut command = runner::tests(&format!("--test={program}"), TESTS_AT_ONCE)?;
+    log.run(command.env("CONCORD_ORACLE", debian::oracle()?).arg("--include-ignored"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_short_command_fetches_nothing_and_all_omits_nothing() {
+        let (short, all) = (Plan::new(false, &[]).unwrap(), Plan::new(true, &[]).unwrap());
+        assert!(short.needs.is_empty() && all.omitted.is_empty());
+        assert_eq!((all.stages.len(), all.needs.len()), (STAGES.len(), short.omitted.len()));
     }
-    log.run(&mut command)
+
+    #[test]
+    fn each_stage_runs_by_its_name() {
+        for stage in STAGES {
+            let plan = Plan::new(false, &[stage.name]).unwrap();
+            assert_eq!((plan.stages.len(), plan.needs.is_empty()), (1, stage.short.is_some()));
+        }
+        assert!(Plan::new(false, &["--al"]).is_err());
+    }
 }

@@ -1,10 +1,11 @@
-//! Paths, child processes, and tools that the tests need in addition to Rust and Go.
+//! Paths, child processes and commands of Cargo.
 
+use std::ffi::OsStr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 /// Features of all builds of the tests. With different ones, Cargo would build the `tests` crate
 /// again.
@@ -47,11 +48,16 @@ pub fn cache() -> Result<PathBuf> {
 }
 
 /// Returns a command for the Cargo that started this program.
+pub fn cargo() -> Command {
+    like_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// Returns a command for Cargo or one of its plug-ins.
 ///
 /// It removes Cargo's environment variables about this package. Some build scripts depend on them
 /// and would run again whenever Cargo is called directly.
-pub fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+pub fn like_cargo(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
@@ -87,11 +93,16 @@ pub fn build_agent() -> Command {
     command
 }
 
+/// Returns the path of the program that [`build_agent`] builds.
+pub fn agent() -> PathBuf {
+    target_dir().join("debug/consul")
+}
+
 /// Returns a Cargo command that runs test programs of the `tests` crate. It selects the whole
 /// workspace for the same reason as [`build_agent`].
 pub fn test_programs(names: &[&str]) -> Command {
     let mut command = cargo();
-    command.env("CONCORD_BIN", target_dir().join("debug/consul"));
+    command.env("CONCORD_BIN", agent());
     command.args(["test", "--workspace", "--no-fail-fast", TEST_FEATURES]);
     for name in names {
         command.args(["--test", name]);
@@ -150,93 +161,39 @@ pub fn has_program(name: &str) -> bool {
     std::env::split_paths(&path).any(|dir| dir.join(name).is_file())
 }
 
-/// Installs the Debian packages whose programs are missing. Each entry is (program, package).
-///
-/// # Errors
-/// Fails when the system is not Debian or when apt fails, usually because it requires root.
-pub fn install_packages(wanted: &[(&str, &str)]) -> Result<()> {
-    // Stages run at the same time, but apt does not.
-    static APT: Mutex<()> = Mutex::new(());
-    let _only_one = APT.lock();
-    let missing: Vec<&str> = wanted
-        .iter()
-        .filter(|(program, _)| !has_program(program))
-        .map(|(_, package)| *package)
-        .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    if !has_program("apt-get") {
-        bail!("these packages are missing, install them first: {}", missing.join(" "));
-    }
-    println!("    installing the Debian packages {}", missing.join(" "));
-    run(Command::new("apt-get").args(["update", "-qq"]))
-        .context("apt-get update (are you root?)")?;
-    let mut install = Command::new("apt-get");
-    // Waits for the package lock, because a machine that has just started may be installing
-    // updates.
-    install.env("DEBIAN_FRONTEND", "noninteractive").args(["-o", "DPkg::Lock::Timeout=300"]);
-    install.args(["install", "-y", "-qq", "--no-install-recommends"]);
-    run(install.args(missing)).context("apt-get install")?;
+/// Reports whether this program runs as root.
+pub fn is_root() -> bool {
+    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
+}
+
+/// Returns the SHA-256 digest of a file as hexadecimal digits.
+pub fn sha256(path: &Path) -> Result<String> {
+    let printed = run(Command::new("sha256sum").arg("-b").arg(path))?;
+    printed.split_whitespace().next().map(str::to_owned).context("sha256sum printed nothing")
+}
+
+/// Fails unless a downloaded file has one of the SHA-256 digests.
+pub fn verify(path: &Path, digests: &[&str]) -> Result<()> {
+    let found = sha256(path)?;
+    ensure!(
+        digests.contains(&found.as_str()),
+        "{} has the SHA-256 digest {found} instead of {}; check the mirror",
+        path.display(),
+        digests.join(" or ")
+    );
     Ok(())
 }
 
-/// Returns the path of the real Consul 1.8.7, which the conformance tests use for comparison. It is
-/// the last free version that Debian packaged, and is downloaded once through apt.
-pub fn oracle() -> Result<PathBuf> {
-    let dir = cache()?.join("oracle-1.8.7");
-    let program = dir.join("consul");
-    if program.is_file() {
-        return Ok(program);
-    }
-    println!("    fetching Consul 1.8.7 for comparison");
-    let work = tempfile::tempdir()?;
-    std::fs::create_dir_all(work.path().join("lists/partial"))?;
-    std::fs::create_dir_all(work.path().join("cache/archives/partial"))?;
-    let sources = work.path().join("sources.list");
-    std::fs::write(&sources, format!("deb [trusted=yes] {} bullseye main\n", debian_mirror()?))?;
-    let apt = |verb: &[&str]| -> Result<String> {
-        let mut command = Command::new("apt-get");
-        command.current_dir(work.path());
-        for (key, value) in [
-            ("Dir::Etc::sourcelist", sources.display().to_string()),
-            ("Dir::Etc::sourceparts", "-".to_owned()),
-            ("Dir::State::lists", work.path().join("lists").display().to_string()),
-            ("Dir::Cache", work.path().join("cache").display().to_string()),
-            ("APT::Sandbox::User", "root".to_owned()),
-        ] {
-            command.arg("-o").arg(format!("{key}={value}"));
-        }
-        run(command.args(verb))
-    };
-    apt(&["update", "-qq"])?;
-    apt(&["download", "-qq", "consul"])?;
-    let package = std::fs::read_dir(work.path())?
-        .filter_map(std::result::Result::ok)
-        .map(|entry| entry.path())
-        .find(|path| path.extension().is_some_and(|ending| ending == "deb"))
-        .context("apt-get download produced no package")?;
-    run(Command::new("dpkg").arg("-x").arg(&package).arg(work.path().join("root")))?;
-    std::fs::create_dir_all(&dir)?;
-    let partial = dir.join("consul.partial");
-    std::fs::copy(work.path().join("root/usr/bin/consul"), &partial)?;
-    std::fs::rename(&partial, &program)?;
-    Ok(program)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns the mirror in `DEBIAN_MIRROR`, or else the one that apt uses on this machine.
-fn debian_mirror() -> Result<String> {
-    if let Some(mirror) = std::env::var("DEBIAN_MIRROR").ok().filter(|mirror| !mirror.is_empty()) {
-        return Ok(mirror);
+    #[test]
+    fn a_changed_download_is_refused() {
+        const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        verify(file.path(), &[EMPTY]).unwrap();
+        std::fs::write(&file, "changed").unwrap();
+        assert!(verify(file.path(), &[EMPTY]).is_err());
     }
-    let mut texts = vec![std::fs::read_to_string("/etc/apt/sources.list").unwrap_or_default()];
-    if let Ok(entries) = std::fs::read_dir("/etc/apt/sources.list.d") {
-        texts.extend(entries.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok()));
-    }
-    texts
-        .iter()
-        .flat_map(|text| text.split_whitespace())
-        .find(|word| word.starts_with("http") && word.trim_end_matches('/').ends_with("/debian"))
-        .map(str::to_owned)
-        .context("apt's sources contain no Debian mirror, so Consul 1.8.7 cannot be fetched; set DEBIAN_MIRROR")
 }

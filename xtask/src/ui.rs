@@ -9,8 +9,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::fetch::Needs;
 use crate::stage::Log;
-use crate::tools;
+use crate::{debian, tools};
 
 /// Debian packages that the stage needs, by program.
 const PROGRAMS: &[(&str, &str)] = &[
@@ -25,6 +26,13 @@ const FONT: &[(&str, &str)] =
 const SOURCES: &[&str] =
     &["package.json", "package-lock.json", ".npmrc", "tsconfig.json", "build.mjs", "src", "tests"];
 
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs {
+    tools: PROGRAMS,
+    servers: &[],
+    downloads: &[("npm packages of the web UI", |log| prepare(log).map(drop))],
+};
+
 /// Runs the stage.
 ///
 /// # Errors
@@ -37,8 +45,8 @@ pub fn stage(log: &Log) -> Result<()> {
     log.run(&mut tools::build_agent())?;
     let mut test = Command::new("node");
     test.current_dir(&work)
-        .env("CONCORD_BIN", tools::target_dir().join("debug/consul"))
-        .args(["--test", "--test-reporter=tap"]);
+        .env("CONCORD_BIN", tools::agent())
+        .args(["--test", "--test-reporter=spec"]);
     log.run(test.args(tests(&work)?))
 }
 
@@ -53,14 +61,12 @@ pub fn build() -> Result<()> {
     log.run(node(&work, "node_modules/.bin/tsc").arg("--noEmit"))?;
     log.run(node(&work, "build.mjs").arg(source().join("dist")))?;
     log.run(&mut tools::build_agent())?;
-    tools::install_packages(FONT)?;
+    debian::install(FONT)?;
     let screenshots = tools::root().join("docs/ui");
     std::fs::create_dir_all(&screenshots)?;
     let mut test = Command::new("node");
-    test.current_dir(&work)
-        .env("CONCORD_BIN", tools::target_dir().join("debug/consul"))
-        .env("SCREENSHOTS", &screenshots);
-    log.run(test.args(["--test", "--test-reporter=tap"]).args(tests(&work)?))?;
+    test.current_dir(&work).env("CONCORD_BIN", tools::agent()).env("SCREENSHOTS", &screenshots);
+    log.run(test.args(["--test", "--test-reporter=spec"]).args(tests(&work)?))?;
     println!("the web UI is in ui/dist, the screenshots in docs/ui");
     Ok(())
 }
@@ -71,7 +77,7 @@ fn source() -> PathBuf {
 
 /// Copies the sources out of the repository and installs their packages there.
 fn prepare(log: &Log) -> Result<PathBuf> {
-    tools::install_packages(PROGRAMS)?;
+    debian::install(PROGRAMS)?;
     let work = tools::target_dir().join("ui");
     std::fs::create_dir_all(&work)?;
     for name in SOURCES {

@@ -1,21 +1,26 @@
 //! `cargo xtask up`: installs the operator and a cluster in a real Kubernetes, and shows the
-//! cluster from inside a pod.
+//! cluster from inside a pod. Without Kubernetes, it starts local processes instead.
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::image;
-use crate::kubernetes::{self, Cluster, images, wait_until};
+use crate::kubernetes::{self, Cluster, images};
 use crate::progress::{seconds, step};
 use crate::shell::{command, run, run_with_input};
-use crate::{kind, parallel, tools};
+use crate::wait::wait_until;
+use crate::{debian, kind, local, parallel, tools};
 
 /// Timeout for cluster DNS to serve the new domain: its configuration is mounted and reloaded with
 /// delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
+
+const USAGE: &str = "usage: cargo xtask up [--bare | [--release] [--local | --no-kind] | --kubeconfig FILE --image REPOSITORY:TAG]";
+/// Program that builds the image for kind.
+const BUILDAH: &[debian::Tool] = &[("buildah", "buildah")];
 
 /// Target of the installation: the test cluster on this machine, a cluster of kind, or an existing
 /// cluster of the user.
@@ -34,12 +39,24 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     let (flags, options): (Vec<&str>, Vec<&str>) = arguments
         .iter()
         .map(String::as_str)
-        .partition(|argument| ["--release", "--no-kind"].contains(argument));
+        .partition(|argument| ["--release", "--no-kind", "--local"].contains(argument));
     let is_release = flags.contains(&"--release");
-    let target = match given(&options)? {
-        Some(target) => target,
-        None if !flags.contains(&"--no-kind") && kind::is_available() => start_kind(is_release)?,
-        None => start_own(is_release)?,
+    if flags.contains(&"--local") {
+        ensure!(options.is_empty(), "--local cannot be combined with {}; {USAGE}", options[0]);
+        println!("Starting local processes, without Kubernetes.");
+        return local::up(is_release);
+    }
+    let target = if let Some(target) = given(&options)? {
+        target
+    } else if !flags.contains(&"--no-kind") && kind::is_available() && debian::can_install(BUILDAH)
+    {
+        start_kind(is_release)?
+    } else if let Err(reason) = kubernetes::check_machine() {
+        println!("Starting local processes instead of Kubernetes: {reason}.");
+        println!("The alternatives are --kubeconfig, or kind with Docker, kubectl and buildah.");
+        return local::up(is_release);
+    } else {
+        start_own(is_release)?
     };
     step("kubectl apply -f operator.yaml: operator ready", || install(&target))?;
     let applied = Instant::now();
@@ -73,24 +90,27 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the user's cluster, if the environment or the arguments name one.
+/// Returns the user's cluster, if the arguments name one. `KUBECONFIG` is ignored, because it
+/// often names a cluster that must not be changed.
 fn given(arguments: &[&str]) -> Result<Option<Target>> {
-    let mut kubeconfig =
-        std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty()).map(PathBuf::from);
-    let mut image = std::env::var("CONCORD_IMAGE").ok();
+    let (mut kubeconfig, mut image) = (None, None);
     let mut arguments = arguments.iter().copied();
     while let Some(argument) = arguments.next() {
         let value = arguments.next().with_context(|| format!("{argument} needs a value"));
         match argument {
             "--kubeconfig" => kubeconfig = Some(PathBuf::from(value?)),
             "--image" => image = Some(value?.to_owned()),
-            other => bail!(
-                "unknown option {other}; usage: cargo xtask up [--bare | [--release] [--no-kind] | --kubeconfig FILE --image REPOSITORY:TAG]"
-            ),
+            other => bail!("unknown option {other}; {USAGE}"),
         }
     }
-    let Some(kubeconfig) = kubeconfig else { return Ok(None) };
-    let image = image.context(
+    let Some(kubeconfig) = kubeconfig else {
+        ensure!(image.is_none(), "--image needs --kubeconfig; {USAGE}");
+        if std::env::var_os("KUBECONFIG").is_some() {
+            println!("KUBECONFIG is ignored; pass --kubeconfig to install into that cluster.");
+        }
+        return Ok(None);
+    };
+    let image = image.or_else(|| std::env::var("CONCORD_IMAGE").ok()).context(
         "your cluster must be able to pull the image: build it with `cargo xtask image`, push it, and give it with --image",
     )?;
     if !tools::has_program("kubectl") {
@@ -113,7 +133,7 @@ fn start_own(is_release: bool) -> Result<Target> {
 
 /// Creates a cluster with kind and builds the image at the same time.
 fn start_kind(is_release: bool) -> Result<Target> {
-    tools::install_packages(&[("buildah", "buildah")])?;
+    debian::install(BUILDAH)?;
     let (built, kubeconfig) = parallel::join(|| build_image(is_release), kind::up);
     let (kubeconfig, (archive, image)) = (kubeconfig?, built?);
     step("load the image on every node", || kind::load_image(&archive, &image::name(), &image))?;

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -99,13 +100,10 @@ impl Configured {
 
     /// Asserts that the agent listens only on the addresses that were chosen for it.
     fn assert_isolated(&self) {
-        let sockets = Command::new("ss").arg("-Hltnp").output().expect("ss is installed");
-        let sockets = self.with_placeholders(String::from_utf8(sockets.stdout).unwrap());
-        let process = format!("pid={},", self.process.0.id());
-        let own = sockets.lines().filter(|line| line.contains(&process));
+        let sockets = self.with_placeholders(listeners(self.process.0.id()).join("\n"));
         let (chosen, shared): (Vec<_>, Vec<_>) =
-            own.partition(|line| line.contains("ADDRESS") || line.contains("SECOND"));
-        assert!(!chosen.is_empty(), "ss does not list the agent:\n{sockets}");
+            sockets.lines().partition(|line| line.contains("ADDRESS") || line.contains("SECOND"));
+        assert!(!chosen.is_empty(), "the agent has no listener:\n{sockets}");
         assert!(shared.is_empty(), "{} needs client_addr: {shared:?}", self.file.display());
     }
 
@@ -206,6 +204,31 @@ fn rows() -> Vec<(String, String)> {
         (file.unwrap().to_owned(), path.unwrap().to_owned())
     })
     .collect()
+}
+
+/// Returns the addresses on which a process listens for TCP connections.
+fn listeners(pid: u32) -> Vec<String> {
+    const LISTENING: &str = "0A";
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).expect("the agent runs").flatten();
+    let own: Vec<PathBuf> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| tests::text_of(Path::new(path)));
+    let listener = |row: &str| {
+        let columns: Vec<&str> = row.split_whitespace().collect();
+        if columns[3] != LISTENING || !own.contains(&format!("socket:[{}]", columns[9]).into()) {
+            return None;
+        }
+        // The kernel prints an address as 32-bit words in the byte order of the machine.
+        let number = |digits| u32::from_str_radix(digits, 16).unwrap();
+        let (ip, port) = columns[1].split_once(':').unwrap();
+        let bytes: Vec<u8> =
+            (0..ip.len()).step_by(8).flat_map(|at| number(&ip[at..at + 8]).to_ne_bytes()).collect();
+        let ip = match <[u8; 4]>::try_from(bytes) {
+            Ok(bytes) => IpAddr::from(bytes),
+            Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).unwrap()),
+        };
+        Some(format!("{ip}:{}", number(port)))
+    };
+    tables.iter().flat_map(|table| table.lines()).filter_map(listener).collect()
 }
 
 #[test]

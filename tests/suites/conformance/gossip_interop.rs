@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
-const SERF: &str = "/usr/bin/serf";
+const SERF: &str = "serf";
 
 /// Returns a loopback port that is currently free for TCP and UDP.
 fn free_port() -> u16 {

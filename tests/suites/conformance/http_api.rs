@@ -8,7 +8,7 @@ use tests::Program;
 use tests::conformance::run_all;
 
 /// The programs run one after the other, because they update the same files and timings are more
-/// reliable with less load.
+/// reliable with less load. `.config/nextest.toml` does the same for separate processes.
 static TURN: Mutex<()> = Mutex::new(());
 
 fn check(program: &Program) {

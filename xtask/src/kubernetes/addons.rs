@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::images::COREDNS;
 use super::layout::{Layout, Node, Purpose};
-use super::wait::wait_until;
 use crate::shell::{run, run_with_input};
 use crate::tools;
+use crate::wait::wait_until;
 
 const DNS_READY_MAX: Duration = Duration::from_secs(90);
 const STORAGE_CLASS: &str = "local";

@@ -8,7 +8,8 @@ use anyhow::Result;
 use super::layout::{Layout, Node};
 use super::network::enter;
 use super::{components, mounts};
-use crate::shell::{command, spawn_detached};
+use crate::processes;
+use crate::shell::command;
 
 /// A running test cluster.
 #[derive(Debug, Clone)]
@@ -53,9 +54,6 @@ impl Cluster {
             .arg("--")
             .arg(program);
         args(&mut command);
-        let log = self.layout.log();
-        let pid = spawn_detached(&mut command, &log.join(format!("{name}.log")))?;
-        std::fs::write(log.join(format!("{name}.pid")), pid.to_string())?;
-        Ok(())
+        processes::start(&mut command, &self.layout.log(), name)
     }
 }

@@ -1,15 +1,16 @@
-//! The components of Kubernetes, built from their Go modules and cached.
+//! The components of Kubernetes, which are cached in `<cache>/bin/<version>/`.
 //!
-//! Each group has a `go.mod` and a `go.sum` in `tests/suites/kubernetes/tools`, which pin versions
-//! and checksums. The programs are cached in `<cache>/bin/<version>/`. With micromamba, Kubernetes
-//! itself is downloaded instead.
+//! Packaged builds are preferred: etcd from Debian, and with micromamba Kubernetes and Helm from
+//! conda-forge. The rest is built with Go. Each group has a `go.mod` and a `go.sum` in
+//! `tests/suites/kubernetes/tools`, which pin versions and checksums.
 
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 
 use anyhow::Result;
 
+use crate::debian::Pinned;
 use crate::progress::{long_step, step};
+use crate::shell::{command, run};
 use crate::{conda, go, tools};
 
 /// Programs that are built from one Go module with the same flags.
@@ -60,20 +61,81 @@ const GROUPS: &[Group] = &[
 /// Package of Helm, which only the tests use.
 const HELM: &str = "helm.sh/helm/v3/cmd/helm";
 
-/// Packages of conda-forge with the same minor version of Kubernetes.
-const PACKAGES: &[&str] =
-    &["kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "kubernetes-client=1.34.3"];
-/// Components in [`PACKAGES`].
-const DOWNLOADED: &[&str] = &[
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-    "kubelet",
-    "kube-proxy",
-    "kubectl",
+/// Packaged build of components.
+struct Packaged {
+    /// Name of the cache directory.
+    version: &'static str,
+    programs: &'static [&'static str],
+    source: Source,
+}
+
+enum Source {
+    Conda(&'static [&'static str]),
+    Debian(Pinned),
+}
+
+const PACKAGED: &[Packaged] = &[
+    Packaged {
+        version: "kubernetes-v1.34.3-conda-forge",
+        programs: &[
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+            "kubelet",
+            "kube-proxy",
+            "kubectl",
+        ],
+        source: Source::Conda(&[
+            "kubernetes-server=1.34.3",
+            "kubernetes-node=1.34.3",
+            "kubernetes-client=1.34.3",
+        ]),
+    },
+    Packaged {
+        version: "helm-v3.19.0-conda-forge",
+        programs: &["helm"],
+        source: Source::Conda(&["kubernetes-helm=3.19.0"]),
+    },
+    Packaged {
+        version: "etcd-v3.5.16-debian",
+        programs: &["etcd"],
+        source: Source::Debian(Pinned {
+            file: "pool/main/e/etcd/etcd-server_3.5.16-4",
+            amd64: "0875921bb0d023f2af9b8e15cdfbe417a03e65731345fb832c40f9c2dd72967b",
+            arm64: "5e21469a4f59f1cb2ed7af9c6eb9dda7d9734809c011cfa8a39b34f82a161a32",
+        }),
+    },
 ];
-/// Directory of the downloaded components, relative to the cache.
-const DOWNLOAD_DIR: &str = "bin/kubernetes-v1.34.3-conda-forge";
+
+impl Packaged {
+    /// Returns the packaged build of a component, if this machine can download one.
+    fn of(name: &str) -> Option<&'static Self> {
+        PACKAGED.iter().find(|it| it.programs.contains(&name)).filter(|it| match it.source {
+            Source::Conda(_) => conda::is_enabled(),
+            Source::Debian(_) => !conda::is_from_source(),
+        })
+    }
+
+    fn dir(&self, cache: &Path) -> PathBuf {
+        cache.join("bin").join(self.version)
+    }
+
+    fn download(&self, cache: &Path, name: &str) -> Result<()> {
+        let dir = self.dir(cache);
+        match &self.source {
+            Source::Conda(packages) => conda::download(packages, self.programs, &dir),
+            Source::Debian(package) => {
+                package.download(&dir.join(name))?;
+                // The C library of this machine may be too old for it.
+                let started = run(&mut command(dir.join(name), ["--version"]));
+                if started.is_err() {
+                    std::fs::remove_dir_all(dir)?;
+                }
+                started.map(drop)
+            }
+        }
+    }
+}
 
 /// Returns the group and the build time of a component.
 ///
@@ -92,28 +154,9 @@ fn find(name: &str) -> (&'static Group, &'static str, Minutes) {
 
 /// Returns the path of a component in the cache.
 pub fn program(cache: &Path, name: &str) -> PathBuf {
-    let downloaded = cache.join(DOWNLOAD_DIR).join(name);
-    if downloaded.exists() && conda::is_enabled() {
-        return downloaded;
-    }
-    cache.join("bin").join(find(name).0.version).join(name)
-}
-
-/// Downloads Kubernetes unless it is cached. A failure is only reported, because the components can
-/// be built instead.
-fn try_download(cache: &Path) {
-    static ATTEMPT: Once = Once::new();
-    ATTEMPT.call_once(|| {
-        let target = cache.join(DOWNLOAD_DIR);
-        if target.exists() || !conda::is_enabled() {
-            return;
-        }
-        if let Err(error) = step("download Kubernetes from conda-forge", || {
-            conda::download(PACKAGES, DOWNLOADED, &target)
-        }) {
-            println!("  {error:#}\n  Kubernetes is built from source instead.");
-        }
-    });
+    let downloaded = Packaged::of(name).map(|it| it.dir(cache).join(name));
+    let built = || cache.join("bin").join(find(name).0.version).join(name);
+    downloaded.filter(|path| path.exists()).unwrap_or_else(built)
 }
 
 /// Builds the components of a cluster that are not cached.
@@ -128,8 +171,12 @@ pub fn build_all(cache: &Path) -> Result<()> {
 /// # Errors
 /// Fails when the component cannot be built.
 pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
-    if DOWNLOADED.contains(&name) {
-        try_download(cache);
+    if !program(cache, name).exists()
+        && let Some(packaged) = Packaged::of(name)
+        && let Err(error) =
+            step(&format!("download {}", packaged.version), || packaged.download(cache, name))
+    {
+        println!("  {error:#}\n  {name} is built from source instead.");
     }
     let target = program(cache, name);
     let (group, package, minutes) = find(name);

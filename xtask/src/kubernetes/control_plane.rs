@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 
 use super::cluster::Cluster;
 use super::layout::Family;
-use super::wait::wait_until;
 use crate::shell::run;
+use crate::wait::wait_until;
 
 const API_READY_MAX: Duration = Duration::from_secs(90);
 

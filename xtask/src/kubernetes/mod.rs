@@ -18,22 +18,21 @@ mod packages;
 mod pki;
 pub mod stage;
 mod stop;
-mod wait;
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use self::layout::{Layout, NODES, Node, Purpose};
 use crate::progress::step;
-use crate::shell::run;
-use crate::{parallel, tools};
+use crate::shell::{command, run};
+use crate::wait::wait_until;
+use crate::{debian, parallel, processes, tools};
 
 pub use self::cluster::Cluster;
 pub use self::stop::stop;
-pub use self::wait::wait_until;
 
 const NODES_READY_MAX: Duration = Duration::from_secs(120);
 /// Lines of each kubelet's log in an error.
@@ -51,11 +50,7 @@ impl Cluster {
 
     /// Removes the remains of an earlier cluster and starts a new one.
     pub fn start_new(self) -> Result<Self> {
-        if !is_root() {
-            bail!(
-                "starting Kubernetes nodes requires root; set KUBECONFIG to use an existing cluster"
-            );
-        }
+        check_machine()?;
         install_packages()?;
         components::build_all(&self.layout.cache)?;
         images::build_all(&self.layout.cache)?;
@@ -92,7 +87,11 @@ impl Cluster {
     /// Reports whether the cluster started completely and all its processes still run.
     fn is_running(&self) -> bool {
         let expected = 4 + 3 * NODES;
-        stop::pids(&self.layout).iter().filter(|pid| stop::is_alive(**pid)).count() >= expected
+        processes::recorded(&self.layout.log())
+            .iter()
+            .filter(|pid| processes::is_alive(**pid))
+            .count()
+            >= expected
             && self.nodes_are_ready().unwrap_or(false)
     }
 
@@ -146,13 +145,23 @@ impl Cluster {
     }
 }
 
-/// Installs the Debian packages that the nodes need.
+/// Installs the Debian packages that the nodes need, and unpacks containerd.
 pub fn install_packages() -> Result<()> {
-    tools::install_packages(packages::NEEDED)
+    debian::install(packages::NEEDED)?;
+    packages::CONTAINERD.unpack()
 }
 
-fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
+/// Fails with the reason if this user cannot start nodes on this machine.
+pub fn check_machine() -> Result<()> {
+    ensure!(tools::is_root(), "Kubernetes nodes on this machine need root");
+    ensure!(debian::can_install(packages::NEEDED), "Kubernetes nodes need packages from apt");
+    ensure!(
+        tools::has_program("go") || components::program(&tools::cache()?, "coredns").exists(),
+        "building the DNS server of Kubernetes needs Go"
+    );
+    run(&mut command("unshare", ["--net", "--mount", "true"]))
+        .context("Kubernetes nodes need the permission to create namespaces")?;
+    Ok(())
 }
 
 /// Starts the control plane and containerd on all nodes in parallel.

@@ -10,8 +10,9 @@ use super::components::program;
 use super::images::{self, BUSYBOX, COREDNS, PAUSE};
 use super::layout::{Family, Layout, Node};
 use super::mounts;
-use super::wait::wait_until;
+use crate::debian::server_program;
 use crate::shell::{command, run};
+use crate::wait::wait_until;
 
 const CONTAINERD_READY_MAX: Duration = Duration::from_secs(30);
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -35,13 +36,14 @@ pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.start_program(
         node,
         &format!("containerd-{}", node.name()),
-        Path::new("containerd"),
+        &server_program("containerd")?,
         |containerd| {
             containerd.arg("-c").arg(&config);
         },
     )?;
     wait_until("containerd", CONTAINERD_READY_MAX, || {
-        run(command("ctr", ["-a"]).arg(node.containerd()).arg("version")).map(|_| true)
+        run(command(server_program("ctr")?, ["-a"]).arg(node.containerd()).arg("version"))
+            .map(|_| true)
     })?;
     load(node, &images::archive(&cluster.layout.cache, PAUSE))?;
     load(node, &images::archive(&cluster.layout.cache, BUSYBOX))?;
@@ -54,7 +56,7 @@ pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
 
 /// Imports an image archive into a node's containerd.
 pub fn load(node: &Node, archive: &Path) -> Result<()> {
-    run(command("ctr", ["-a"])
+    run(command(server_program("ctr")?, ["-a"])
         .arg(node.containerd())
         .args(["-n", "k8s.io", "image", "import"])
         .arg(archive))
@@ -65,7 +67,7 @@ pub fn load(node: &Node, archive: &Path) -> Result<()> {
 /// Gives an imported image another name, which replaces an earlier image of that name.
 pub fn tag(node: &Node, from: &str, to: &str) -> Result<()> {
     let names = [from, to].map(super::images::qualified_name);
-    run(command("ctr", ["-a"])
+    run(command(server_program("ctr")?, ["-a"])
         .arg(node.containerd())
         .args(["-n", "k8s.io", "image", "tag", "--force"])
         .args(names))

@@ -1,13 +1,19 @@
 //! Debian packages that a node needs.
 
+use crate::debian::Server;
+
+/// Container runtime.
+pub const CONTAINERD: Server =
+    Server { package: "containerd", programs: &["containerd", "ctr"], version_flag: "--version" };
+
 /// Programs, and the packages that contain them.
 pub const NEEDED: &[(&str, &str)] = &[
-    ("containerd", "containerd"),
     ("runc", "runc"),
     ("/usr/lib/cni/bridge", "containernetworking-plugins"),
     ("buildah", "buildah"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
+    ("nft", "nftables"),
     ("conntrack", "conntrack"),
     ("socat", "socat"),
     ("ipset", "ipset"),

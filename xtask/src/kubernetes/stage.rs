@@ -9,10 +9,10 @@ use anyhow::{Context, Result, bail};
 
 use super::cluster::Cluster;
 use super::layout::{Layout, Purpose};
-use super::{component, images, stop};
+use super::{component, components, images, packages, stop};
+use crate::fetch::Needs;
 use crate::stage::{self, Log};
-use crate::tools;
-use crate::{image, mesh};
+use crate::{debian, image, mesh, runner, tools};
 
 /// Image of Envoy.
 const ENVOY_IMAGE: &str = "concord-test/envoy:1";
@@ -41,13 +41,22 @@ const MESH: &[&str] = &[
 const MIGRATION: &[&str] =
     &["helm_install_with_its_cluster_works_the_first_time", "a_running_consul_is_moved"];
 
-/// Environment variable that selects tests: parts of their names, separated by commas.
-const SELECTION: &str = "KUBERNETES_TEST";
+/// Programs of the stage.
+pub const NEEDS: Needs = Needs {
+    tools: packages::NEEDED,
+    servers: &[packages::CONTAINERD],
+    downloads: &[
+        ("Kubernetes", |_| components::build_all(&tools::cache()?)),
+        ("Helm", |_| component("helm").map(drop)),
+        ("base images", |_| images::build_all(&tools::cache()?)),
+        ("Envoy", |log| envoy_image(log).map(drop)),
+    ],
+};
 
-/// Runs the tests, or those selected by [`SELECTION`].
+/// Runs the stage.
 pub fn run(log: &Log) -> Result<()> {
-    let selected = std::env::var(SELECTION).unwrap_or_default();
-    let cases: Vec<&str> = selected.split(',').filter(|name| !name.is_empty()).collect();
+    let selected = runner::filter();
+    let cases: Vec<&str> = selected.iter().map(String::as_str).collect();
     on_new_cluster(|cluster| test(cluster, log, &image::build_for_tests(log)?, &cases))
 }
 
@@ -60,7 +69,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
         [only] if only == "migration" => MIGRATION,
         _ => bail!("usage: cargo xtask compare [mesh|migration]"),
     };
-    let outcome = stage::run("compare", |log| {
+    stage::run_alone("compare", |log| {
         if cases == MESH {
             let image = image::build_for_measurements(log)?;
             return on_new_cluster(|cluster| test(cluster, log, &image, MESH));
@@ -69,8 +78,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
             cluster.load_image(&oracle_image()?)?;
             test(cluster, log, &image::build_for_tests(log)?, cases)
         })
-    })?;
-    if outcome.is_ok { Ok(()) } else { bail!("the comparison failed") }
+    })
 }
 
 /// Runs a function on a new cluster, which is removed afterwards. The cluster of `cargo xtask up`
@@ -141,6 +149,6 @@ fn oracle_image() -> Result<PathBuf> {
         return Ok(archive);
     }
     let settings = "ENV PATH=/bin\nUSER 65532:65532\nENTRYPOINT [\"/bin/consul\"]";
-    images::image_from_programs(&[tools::oracle()?], settings, ORACLE_IMAGE, &archive)?;
+    images::image_from_programs(&[debian::oracle()?], settings, ORACLE_IMAGE, &archive)?;
     Ok(archive)
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crate::architecture::Architecture;
 use crate::progress::step;
 use crate::shell::{command, run};
-use crate::{image, supply_chain, tools};
+use crate::{debian, image, supply_chain, tools};
 
 const USAGE: &str = "\
 Usage: cargo xtask release [OPTION...]
@@ -80,7 +80,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         allows_dirty || changes.is_empty(),
         "commit these changes, or pass --allow-dirty:\n{changes}"
     );
-    tools::install_packages(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("buildah", "buildah")])?;
+    debian::install(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("buildah", "buildah")])?;
     for architecture in &release.architectures {
         let dir = release.programs(*architecture);
         if compiles {

@@ -73,12 +73,16 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
     if !text.starts_with("//!") && !text.starts_with("#!") {
         violations.push(format!("{path}: starts without a `//!` that says what it is"));
     }
-    // `cargo xtask test` runs the tests that are ignored for these reasons.
-    let unexcused = ["Consul in CONCORD_ORACLE", "root", "openssl", "serf"]
-        .iter()
-        .fold(text.to_owned(), |text, need| {
-            text.replace(&format!("ignore = \"needs {need}\""), "")
-        });
+    // `cargo xtask test --all` runs the tests that are ignored for these reasons.
+    let unexcused = [
+        "Consul in CONCORD_ORACLE",
+        "root",
+        "openssl",
+        "serf",
+        "curl, dig, jq and user namespaces",
+    ]
+    .iter()
+    .fold(text.to_owned(), |text, need| text.replace(&format!("ignore = \"needs {need}\""), ""));
     for (head, tail, reason) in BANNED {
         if unexcused.contains(&format!("{head}{tail}")) {
             violations.push(format!("{path}: `{head}{tail}`: {reason}"));

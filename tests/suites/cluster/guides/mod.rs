@@ -30,6 +30,7 @@ macro_rules! pages {
     ($($name:ident $path:literal)*) => {
         const PAGES: &[&str] = &[$($path),*];
         $(#[test]
+        #[ignore = "needs curl, dig, jq and user namespaces"]
         fn $name() {
             run($path);
         })*
