@@ -97,6 +97,7 @@ pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> 
         resolver: Resolver::new(config.ports.serf_lan),
         wan_resolver: Resolver::new(config.ports.serf_wan.unwrap_or(WAN_PORT)),
         control,
+        leader_reported: Default::default(),
         identity: Identity {
             datacenter: config.datacenter.clone(),
             node_name: config.node_name.clone(),

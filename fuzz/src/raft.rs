@@ -30,7 +30,13 @@ pub(super) fn rpc(bytes: &[u8]) {
         let payload = frame.payload;
         let _ = message::decode_response(&payload);
         match Method::from_byte(frame.method) {
-            Some(Method::Request | Method::Forwarded | Method::Across | Method::ToPrimary) => {
+            Some(
+                Method::Request
+                | Method::Forwarded
+                | Method::Relayed
+                | Method::Across
+                | Method::ToPrimary,
+            ) => {
                 if let Ok((request, _trace)) = message::decode_request(&payload) {
                     let again = message::encode(&request);
                     assert!(message::decode::<Request>(&again).is_ok(), "a request can be sent on");
@@ -39,8 +45,8 @@ pub(super) fn rpc(bytes: &[u8]) {
             }
             Some(Method::Offer) => drop(message::decode::<Offer>(&payload)),
             Some(Method::Append) => {
-                if let Ok(request) = get_append(payload) {
-                    let again = get_append(put_append(&request))
+                if let Ok((request, overdue)) = get_append(payload) {
+                    let (again, _) = get_append(put_append(&request, overdue))
                         .expect("what was read can be written and read again");
                     assert_eq!(again.entries, request.entries);
                 }

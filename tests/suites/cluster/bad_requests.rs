@@ -24,6 +24,7 @@ const TAKES_ANYTHING: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/agent/service/deregister/", "no body"),
     ("PUT", "/v1/agent/service/maintenance/", "no body"),
     ("PUT", "/v1/agent/maintenance", "no body"),
+    ("PUT", "/v1/agent/cut-off", "no body"),
     ("PUT", "/v1/agent/reload", "no body"),
     ("PUT", "/v1/agent/join/", "no body"),
     ("PUT", "/v1/agent/force-leave/", "no body"),

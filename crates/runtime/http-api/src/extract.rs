@@ -502,6 +502,7 @@ pub fn unexpected(response: &Response) -> Failure {
         Response::Written(_) => "a write",
         Response::Txn(_) => "a transaction",
         Response::Leader(_) => "a leader",
+        Response::Availability(_) => "an availability",
         Response::Names(_) => "names",
         Response::RaftConfiguration(_) => "a Raft configuration",
         Response::Done => "a confirmation",

@@ -296,6 +296,7 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
         "/v1/agent/connect/proxies" => { GET Objects => mesh::proxies::list }
         "/v1/agent/connect/proxy/" => { GET Objects => mesh::proxies::configuration }
         "/v1/agent/ready" => { GET Nothing => status::ready }
+        "/v1/agent/cut-off" => { PUT Agent(Write) => status::cut_off }
         "/v1/agent/self" => { GET Agent(Read) => agent::self_view }
         "/v1/agent/version" => { GET Nothing => agent::version }
         "/v1/agent/members" => { GET Objects => agent::members }

@@ -54,6 +54,7 @@ impl StandaloneAgent {
             xds_tls_port: -1,
         };
         let context = AgentContext {
+            leader_reported: Default::default(),
             events: Events::new(lan.clone(), local.clone()),
             local,
             resolver: Resolver::new(lan.local().addr.port()),

@@ -1,10 +1,16 @@
 //! `/v1/status`, and the readiness endpoint of this agent.
 
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
 use http::StatusCode;
-use server::request::{Action, Cluster, Response};
+use server::request::{Action, Availability, Cluster, Response};
 
 use super::extract::{Call, unexpected};
 use super::reply::{HttpResult, Reply};
+
+/// Time for which a report of [`cut_off`] is valid.
+const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Returns the address of the leader, or an empty string if there is none.
 pub async fn leader(call: &mut Call<'_>) -> HttpResult {
@@ -26,13 +32,40 @@ pub async fn peers(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns 200 if this agent knows a leader, otherwise 503 with the reason. For readiness probes;
 /// not in Consul.
+///
+/// With `?stale`, an agent that answers stale reads is also ready, unless it is known to be cut off
+/// from a working majority.
 pub async fn ready(call: &mut Call<'_>) -> HttpResult {
-    let unready = |reason: String| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason);
-    Ok(match call.send_to("", Action::Cluster(Cluster::Leader)).await {
-        Ok(Response::Leader(address)) if !address.is_empty() => {
-            Reply::text(StatusCode::OK, "ready")
-        }
-        Ok(_) => unready("no leader is known".to_owned()),
-        Err(failure) => unready(format!("no server responded: {}", failure.message())),
+    let mut response = call.send_to("", Action::Cluster(Cluster::Leader)).await;
+    if call.query.has("stale") && response.is_ok() {
+        // Servers of earlier versions do not know this request.
+        response = call.send_to("", Action::Cluster(Cluster::Availability)).await.or(response);
+    }
+    let reported = *call.state.agent.leader_reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let leader_exists = reported.is_some_and(|at| at.elapsed() < REPORT_LIFETIME);
+    let ready = |text| Reply::text(StatusCode::OK, text);
+    let unready = |reason: &str| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned());
+    Ok(match response {
+        Ok(Response::Leader(address)) if !address.is_empty() => ready("ready"),
+        Ok(Response::Availability(availability)) => match availability {
+            Availability::Full => ready("ready"),
+            Availability::Stale if !leader_exists => {
+                ready("ready for stale reads: no leader is known")
+            }
+            Availability::Stale | Availability::CutOff => {
+                unready("the server is cut off from the leader, or has not caught up")
+            }
+            Availability::Empty => unready("no leader is known, and the server has no data"),
+        },
+        Ok(_) => unready("no leader is known"),
+        Err(failure) => unready(&format!("no server responded: {}", failure.message())),
     })
+}
+
+/// Records that the cluster has a leader; not in Consul. A server that reaches no other one cannot
+/// know whether it is cut off or the last one, but an observer such as the operator can.
+pub async fn cut_off(call: &mut Call<'_>) -> HttpResult {
+    *call.state.agent.leader_reported.lock().unwrap_or_else(PoisonError::into_inner) =
+        Some(Instant::now());
+    Ok(Reply::empty(StatusCode::OK))
 }

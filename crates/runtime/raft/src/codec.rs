@@ -5,6 +5,8 @@
 //! membership) and the payload. An append request consists of a MessagePack envelope and the
 //! entries, each with its length. All numbers are little-endian.
 
+use std::time::Duration;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -85,15 +87,18 @@ struct Envelope {
     vote: Vote,
     prev_log_id: Option<LogId>,
     leader_commit: Option<LogId>,
+    #[serde(default)]
+    overdue_ms: u32,
 }
 
-/// Encodes an append request.
+/// Encodes an append request. `overdue` is the time since the leader's lease has ended.
 #[must_use]
-pub fn put_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
+pub fn put_append(request: &AppendEntriesRequest<TypeConfig>, overdue: Duration) -> Bytes {
     let envelope = message::encode(&Envelope {
         vote: request.vote,
         prev_log_id: request.prev_log_id,
         leader_commit: request.leader_commit,
+        overdue_ms: u32::try_from(overdue.as_millis()).unwrap_or(u32::MAX),
     });
     let size: usize = request.entries.iter().map(entry_size).sum();
     let mut out = BytesMut::with_capacity(8 + envelope.len() + size);
@@ -110,11 +115,13 @@ pub fn put_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
     out.freeze()
 }
 
-/// Decodes an append request.
+/// Decodes the arguments of [`put_append`].
 ///
 /// # Errors
 /// See [`CodecError`].
-pub fn get_append(mut bytes: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, CodecError> {
+pub fn get_append(
+    mut bytes: Bytes,
+) -> Result<(AppendEntriesRequest<TypeConfig>, Duration), CodecError> {
     let envelope = take(&mut bytes)?;
     let envelope: Envelope =
         message::decode(&envelope).map_err(|error| CodecError::Message(error.to_string()))?;
@@ -128,8 +135,9 @@ pub fn get_append(mut bytes: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, 
     for _ in 0..count {
         entries.push(get_entry(take(&mut bytes)?)?);
     }
-    let Envelope { vote, prev_log_id, leader_commit } = envelope;
-    Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
+    let Envelope { vote, prev_log_id, leader_commit, overdue_ms } = envelope;
+    let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+    Ok((request, Duration::from_millis(overdue_ms.into())))
 }
 
 /// Removes a length-prefixed part from the front.
@@ -168,7 +176,8 @@ mod tests {
             ],
             leader_commit: None,
         };
-        let back = get_append(put_append(&request)).unwrap();
+        let (back, overdue) = get_append(put_append(&request, Duration::from_secs(2))).unwrap();
+        assert_eq!(overdue.as_secs(), 2);
         assert_eq!(
             (back.vote, back.prev_log_id, back.entries, back.leader_commit),
             (request.vote, request.prev_log_id, request.entries, request.leader_commit)

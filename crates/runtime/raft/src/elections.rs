@@ -1,52 +1,53 @@
-//! Timer for elections and heartbeats. It replaces that of openraft, whose timeouts are constant
-//! and which wakes five times per heartbeat.
+//! Timer for elections. It replaces that of openraft, whose timeouts are constant and which wakes
+//! five times per heartbeat.
 //!
 //! On a quiet machine, a follower starts an election after 0.9 to 1.2 s without a leader. A server
-//! that has recently stalled itself, or has seen a slow leader return, waits longer. This only
-//! affects when an election starts, and never the leader lease, so it has no effect on safety.
+//! that has recently stalled itself, has a slow disk, or has seen a slow leader return, waits longer.
+//! So does one that has seen elections fail. This only affects when an election starts, and never
+//! the leader lease, so it has no effect on safety.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::{Raft, ServerState};
-use tokio::time::{Instant, sleep_until, timeout};
+use fault_injection::InjectedBug;
+use tokio::time::Instant;
 
-use super::inbound::LastContact;
-use super::log_store::LogStore;
 use super::settings::Timeouts;
-use super::state_machine::StateMachine;
-use super::storage::rejoin::Rejoin;
-use super::types::{TypeConfig, Vote};
+use super::types::Vote;
 
-/// Maximum time that is added to the election timeout. The sum is well below the time for which
+/// Maximum time that failed elections add to the election timeout.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum time that delays add to the election timeout. The sum is well below the time for which
 /// requests wait for a leader.
 const EXTRA_MAX: Duration = Duration::from_secs(3);
 
 /// Time in which the added time halves without new delays.
-const HALF_LIFE: Duration = Duration::from_secs(15);
+pub(crate) const HALF_LIFE: Duration = Duration::from_secs(15);
 
 /// Number of times that stalls of this server can postpone one election.
 const POSTPONEMENTS_MAX: u32 = 3;
 
-/// Interval of the warnings of a server that cannot fetch its state.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-
 /// State of the server at one check of the timer.
 #[derive(Clone, Copy)]
-struct Observation {
-    now: Instant,
+pub(crate) struct Observation {
+    pub now: Instant,
     /// Time by which the check is late.
-    late: Duration,
-    vote: Vote,
-    /// Time of the last message from a leader.
-    contact: Option<Instant>,
-    is_leader: bool,
-    is_candidate: bool,
+    pub late: Duration,
+    /// Duration of the longest disk write since the last check.
+    pub disk: Duration,
+    pub vote: Vote,
+    /// Time of the last accepted request of a leader or a candidate.
+    pub contact: Option<Instant>,
+    pub is_leader: bool,
+    pub is_candidate: bool,
+    /// True if the election of `vote` has led to a working leader.
+    pub is_established: bool,
 }
 
 /// Decision when to start an election.
-struct ElectionTimer {
+pub(crate) struct ElectionTimer {
+    /// Number of terms since the last one with a working leader.
+    attempts: u32,
     timeouts: Timeouts,
     /// Added time, and when it was set.
     extra: (Duration, Instant),
@@ -59,9 +60,10 @@ struct ElectionTimer {
 }
 
 impl ElectionTimer {
-    fn new(timeouts: Timeouts, now: Instant) -> Self {
+    pub fn new(timeouts: Timeouts, now: Instant) -> Self {
         let extra = (Duration::ZERO, now);
         Self {
+            attempts: 0,
             timeouts,
             extra,
             vote: None,
@@ -72,7 +74,22 @@ impl ElectionTimer {
         }
     }
 
-    fn extra(&self, now: Instant) -> Duration {
+    /// Returns the time of the next election.
+    pub fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Returns the time that delays and failed elections add to the timeouts.
+    pub fn added(&self, now: Instant) -> Duration {
+        if fault_injection::has(InjectedBug::FixedTimeouts) {
+            return Duration::ZERO;
+        }
+        let factor = 2_u32.saturating_pow(self.attempts.saturating_sub(1)) - 1;
+        self.extra(now) + self.timeouts.lease.saturating_mul(factor).min(BACKOFF_MAX)
+    }
+
+    /// Returns the time that delays add to the timeouts.
+    pub fn extra(&self, now: Instant) -> Duration {
         let (extra, since) = self.extra;
         extra.mul_f64(0.5_f64.powf(now.duration_since(since).div_duration_f64(HALF_LIFE)))
     }
@@ -87,10 +104,16 @@ impl ElectionTimer {
     }
 
     /// Returns whether an election must start now. `random` is between 0 and 1.
-    fn is_due(&mut self, seen: Observation, random: f64) -> bool {
+    pub fn is_due(&mut self, seen: Observation, random: f64) -> bool {
         let Observation { now, vote, contact, .. } = seen;
         let Timeouts { lease, election, .. } = self.timeouts;
         let has_stalled = self.note_delay(seen.late, now);
+        self.note_delay(seen.disk, now);
+        if seen.is_established {
+            self.attempts = 0;
+        } else if self.vote.is_some_and(|last| last.leader_id.term < vote.leader_id.term) {
+            self.attempts = self.attempts.saturating_add(1);
+        }
         let (is_new_vote, is_new_contact) = (self.vote != Some(vote), self.contact != contact);
         if is_new_vote {
             self.heard = None;
@@ -104,7 +127,10 @@ impl ElectionTimer {
         (self.vote, self.contact) = (Some(vote), contact);
         // A candidate waits until its requests for votes have timed out.
         let least = if seen.is_candidate { lease } else { election };
-        let timeout = least + election.mul_f64(random) + self.extra(now);
+        let added = self.added(now);
+        // Slow elections need a wider spread, so that they do not overlap.
+        let spread = if vote.committed { election } else { election.max(added / 2) };
+        let timeout = least + spread.mul_f64(random) + added;
         if is_new_vote || is_new_contact || seen.is_leader {
             let since = contact.filter(|_| is_new_contact && !has_stalled).unwrap_or(now);
             self.deadline = since + timeout + if vote.committed { lease } else { Duration::ZERO };
@@ -122,70 +148,6 @@ impl ElectionTimer {
         }
         self.deadline = now + timeout;
         true
-    }
-}
-
-/// Starts elections and sends heartbeats until Raft stops.
-pub(super) async fn run(
-    raft: Raft<TypeConfig, StateMachine>,
-    timeouts: Timeouts,
-    last_contact: Arc<LastContact>,
-    rejoin: Rejoin,
-    log: LogStore,
-) {
-    let mut wake = Instant::now();
-    let mut timer = ElectionTimer::new(timeouts, wake);
-    let mut reminded = wake;
-    let mut roles = raft.server_metrics();
-    loop {
-        // Changes after this point end the wait of a leader without other servers.
-        drop(roles.borrow_and_update());
-        let (now, contact) = (Instant::now(), last_contact.at());
-        let (seen, is_alone, has_others) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            if metrics.running_state.is_err() {
-                return;
-            }
-            let (is_leader, is_candidate) =
-                (metrics.state == ServerState::Leader, metrics.state == ServerState::Candidate);
-            let late = now.duration_since(wake);
-            let seen =
-                Observation { now, late, vote: metrics.vote, contact, is_leader, is_candidate };
-            let members = &metrics.membership_config;
-            (seen, members.voter_ids().eq([metrics.id]), members.nodes().count() > 1)
-        };
-        let is_rejoining = rejoin.is_active();
-        // openraft elects the only voter without a delay.
-        raft.runtime_config().elect(is_alone && !is_rejoining && !log.is_full());
-        raft.runtime_config().tick(is_alone && !seen.is_leader);
-        if seen.is_leader && has_others && raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-        let is_due = timer.is_due(seen, rand::random());
-        super::metrics::set_extra_election_timeout(timer.extra(now));
-        if is_due && is_rejoining && now.duration_since(reminded) >= REMINDER_INTERVAL {
-            reminded = now;
-            tracing::error!(
-                target: "agent::server",
-                "the Raft data of this server was damaged, and there is no leader to fetch the state from. Start the \
-                 other servers; if their data is lost too, stop this one and run `consul operator raft repair`"
-            );
-        }
-        let may_run = !is_rejoining && !is_alone && !log.is_full();
-        if is_due && may_run && raft.trigger().elect(true).await.is_err() {
-            return;
-        }
-        if seen.is_leader && !has_others {
-            // The timeout lets the metric of the added time decay.
-            if let Ok(Err(_)) = timeout(HALF_LIFE, roles.changed()).await {
-                return;
-            }
-            wake = Instant::now();
-        } else {
-            wake = timer.deadline.min(now + timeouts.heartbeat);
-            sleep_until(wake).await;
-        }
     }
 }
 
@@ -210,6 +172,8 @@ mod tests {
                 contact: None,
                 is_leader: false,
                 is_candidate: false,
+                disk: Duration::ZERO,
+                is_established: true,
             };
             let mut follower = Self { timer: ElectionTimer::new(Timeouts::new(1), now), seen };
             follower.hear_leader(10);
@@ -258,6 +222,21 @@ mod tests {
         assert_eq!(follower.failover_ms(), 2300);
         follower.hear_leader(1200);
         assert_eq!(follower.failover_ms(), 1000);
+    }
+
+    #[test]
+    fn failed_elections_lengthen_the_timeout_until_one_succeeds() {
+        let mut follower = Follower::new();
+        follower.seen.is_established = false;
+        let timeouts = [2, 3, 4, 5].map(|term| {
+            follower.seen.vote = Vote::new(term, PeerId::from(2));
+            assert!(!follower.check(0, false));
+            follower.failover_ms()
+        });
+        assert_eq!(timeouts, [300, 900, 2100, 4500]);
+        (follower.seen.vote.committed, follower.seen.is_established) = (true, true);
+        follower.hear_leader(1);
+        assert_eq!(follower.failover_ms(), 900);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use model::{
 };
 use openraft::{Instant as _, LogIdOptionExt};
 use rpc::directory::KnownServer;
+use rpc::limits::LAG_MAX;
 use tokio::time::Instant;
 
 use super::node::RaftNode;
@@ -24,6 +25,8 @@ pub struct HealthChange {
     pub at: Instant,
     /// Wall clock time, for API responses.
     time: SystemTime,
+    /// Last index of a server that lacks entries, and the time since which it is unchanged.
+    behind: Option<(u64, Instant)>,
 }
 
 /// The leader's record of each server's health. It is reset when the leader changes.
@@ -58,13 +61,21 @@ impl RaftNode {
                 if is_own { Some(Duration::ZERO) } else { contacted.map(|at| at.elapsed()) };
             let held = if is_own { metrics.last_applied } else { replicated };
             let index = if is_own { last } else { held.index().unwrap_or(0) };
+            let before =
+                memory.1.get(&member.id).and_then(|it| it.behind).filter(|(it, _)| *it == index);
+            let behind = (index < last).then(|| before.unwrap_or((index, Instant::now())));
+            // Heartbeats are no contact for a server that stores no entries.
+            let stuck = behind.map(|(_, since)| since.elapsed()).filter(|time| *time > LAG_MAX);
+            let contact = contact.map(|contact| contact.max(stuck.unwrap_or_default()));
             let is_alive =
                 is_own || known.is_some_and(|server| server.status == MemberStatus::Alive);
             let is_healthy = is_alive
                 && contact.is_some_and(|contact| contact <= contact_max)
                 && last.saturating_sub(index) <= config.max_trailing_logs;
-            let now = HealthChange { is_healthy, at: Instant::now(), time: SystemTime::now() };
+            let now =
+                HealthChange { is_healthy, at: Instant::now(), time: SystemTime::now(), behind };
             let since = memory.1.entry(member.id.clone()).or_insert(now);
+            since.behind = behind;
             if since.is_healthy != is_healthy {
                 *since = now;
             }
@@ -86,6 +97,13 @@ impl RaftNode {
             (health, *since)
         };
         members.iter().map(evaluate).collect()
+    }
+
+    /// Returns the time for which the leader of this term has seen a server as unhealthy.
+    pub(crate) fn unhealthy_for(&self, term: u64, id: &ServerId) -> Duration {
+        let memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let change = memory.1.get(id).filter(|change| memory.0 == term && !change.is_healthy);
+        change.map_or(Duration::ZERO, |change| change.at.elapsed())
     }
 
     /// Returns the health of all servers.

@@ -1,53 +1,37 @@
 //! Handler for Raft requests from other servers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fault_injection::InjectedBug;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::error::Fatal;
+use openraft::error::{Fatal, RaftError};
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest,
 };
 use rpc::message::{self, Method};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::cluster_id::{ClusterId, OtherCluster, OwnCluster};
 use super::codec::get_append;
+use super::contact::{Confirmation, Contact};
+use super::leadership::{Leadership, Route};
 use super::log_store::LogStore;
-use super::network::SnapshotPiece;
+use super::network::{Network, SnapshotPiece};
+use super::settings::READ_LEASE;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
+use super::storage::Storage;
 use super::storage::rejoin::Rejoin;
-use super::survey_state::Survey;
-use super::types::{TypeConfig, Vote};
+use super::survey_state::{Link, Status, Survey, lock};
+use super::types::{LogId, TypeConfig, Vote};
 use super::{blocking, metrics};
-
-/// Time of the last contact with a leader.
-#[derive(Debug, Default)]
-pub struct LastContact(Mutex<Option<tokio::time::Instant>>);
-
-impl LastContact {
-    fn note(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(tokio::time::Instant::now());
-    }
-
-    /// Returns the time of the last contact; `None` if there was none.
-    pub(super) fn at(&self) -> Option<tokio::time::Instant> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the milliseconds since the last contact; `None` if there was none.
-    #[must_use]
-    pub fn millis(&self) -> Option<u64> {
-        self.at().map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX))
-    }
-}
 
 /// Number of log entries that a server which started empty must apply before its state is that of
 /// the cluster.
@@ -81,61 +65,77 @@ const DISK_FULL: &str = "the disk of this server is full";
 const REJOINING: &str =
     "this server does not vote until it has fetched the state that it lost through damaged files";
 
+/// Response of a server that may have forgotten the lease of its leader.
+const JUST_STARTED: &str = "this server has just started, and does not vote yet";
+
+/// Time for which the response to a heartbeat waits for the disk.
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(20);
+
+/// Duration of one write after which the disk counts as stuck, and heartbeats wait for it.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(3);
+
 /// Handler for Raft requests from other servers. Clones share it.
 #[derive(Clone)]
 pub struct Inbound {
     raft: Raft<TypeConfig, StateMachine>,
     snapshots: SnapshotStore,
     receiving: Arc<tokio::sync::Mutex<Option<(u64, IncomingSnapshot)>>>,
-    pub(super) last_contact: Arc<LastContact>,
+    contact: Arc<Contact>,
+    leadership: Leadership,
+    started: Instant,
     rejoin: Rejoin,
     log: LogStore,
     survey: Arc<Survey>,
     pub(super) cluster: OwnCluster,
     /// Time of the last error in the log about another cluster.
-    other_cluster_logged: Arc<LastContact>,
+    other_cluster_logged: Arc<Mutex<Option<Instant>>>,
     pub(super) catch_up: Arc<CatchUp>,
-    /// Vote of the latest leader whose request was refused because the disk is full.
-    unstored: watch::Sender<Option<Vote>>,
+    /// Last entry that this server has acknowledged, with the vote of the leader that sent it.
+    acknowledged: Arc<Mutex<Option<(Vote, LogId)>>>,
 }
 
 impl Inbound {
     pub(super) fn new(
         raft: Raft<TypeConfig, StateMachine>,
-        snapshots: SnapshotStore,
+        Storage { log, snapshots }: Storage,
         rejoin: Rejoin,
-        log: LogStore,
         survey: Arc<Survey>,
-        cluster: OwnCluster,
+        network: &Network,
+        leadership: Leadership,
     ) -> Self {
+        let (cluster, contact) = (network.cluster.clone(), network.contact.clone());
         let catch_up =
             Arc::new(CatchUp(AtomicU64::new(if cluster.get().is_some() { 0 } else { u64::MAX })));
         Self {
             raft,
             snapshots,
             receiving: Arc::default(),
-            last_contact: Arc::default(),
+            contact,
+            leadership,
+            started: Instant::now(),
             rejoin,
             log,
             survey,
             cluster,
             other_cluster_logged: Arc::default(),
             catch_up,
-            unstored: watch::Sender::new(None),
+            acknowledged: Arc::default(),
         }
     }
 
-    /// Returns a receiver for the vote of a leader that Raft cannot accept until the disk has room.
-    /// Requests can be forwarded to that leader anyway.
-    pub(super) fn unstored_vote(&self) -> watch::Receiver<Option<Vote>> {
-        self.unstored.subscribe()
+    /// Returns whether a leader may still rely on a heartbeat that this server acknowledged before
+    /// it restarted. openraft does not store that promise.
+    pub(super) fn may_have_granted_lease(&self) -> bool {
+        self.started.elapsed() < READ_LEASE && !fault_injection::has(InjectedBug::ForgottenLease)
     }
 
     /// Handles a request. The argument and the response are encoded.
     pub async fn handle(&self, method: Method, mut payload: Bytes) -> Bytes {
-        if let Err(error) = self.check_cluster(method, ClusterId::detach(&mut payload)) {
-            if self.other_cluster_logged.at().is_none_or(|at| at.elapsed() >= OTHER_CLUSTER_PAUSE) {
-                self.other_cluster_logged.note();
+        let sender = ClusterId::detach(&mut payload);
+        if let Err(error) = self.check_cluster(method, sender) {
+            let mut logged = lock(&self.other_cluster_logged);
+            if logged.is_none_or(|at| at.elapsed() >= OTHER_CLUSTER_PAUSE) {
+                *logged = Some(Instant::now());
                 tracing::error!(target: "agent::server", "{error}");
             }
             return refuse(&error);
@@ -146,17 +146,20 @@ impl Inbound {
             {
                 refuse(&DISK_FULL)
             }
-            Method::Append => self.append(payload).await,
-            Method::Vote => match self.read_vote(&payload) {
+            Method::Append => self.append(payload, sender).await,
+            Method::Vote => match self.read_vote(&payload, sender) {
                 Ok(request) => {
                     let started = Instant::now();
                     let response = self.raft.vote(request).await;
                     metrics::VOTED.since(started);
+                    if response.as_ref().is_ok_and(|response| response.vote_granted) {
+                        self.contact.note_message();
+                    }
                     reply(response)
                 }
                 Err(refusal) => refusal,
             },
-            Method::PreVote => match self.read_vote(&payload) {
+            Method::PreVote => match self.read_vote(&payload, sender) {
                 Ok(request) => reply(self.raft.pre_vote(request).await),
                 Err(refusal) => refusal,
             },
@@ -169,9 +172,10 @@ impl Inbound {
                 Ok(piece) => reply(self.snapshot_piece(piece).await),
                 Err(refusal) => refusal,
             },
-            Method::Status => reply(Ok::<_, String>(self.survey.status())),
+            Method::Status => reply(Ok::<_, String>(self.status())),
             Method::Request
             | Method::Forwarded
+            | Method::Relayed
             | Method::Across
             | Method::ToPrimary
             | Method::Ping
@@ -193,34 +197,45 @@ impl Inbound {
         }
     }
 
-    async fn append(&self, payload: Bytes) -> Bytes {
-        let request = match get_append(payload) {
+    fn status(&self) -> Status {
+        let state = self.leadership.clone().current();
+        let link = match self.cluster.get() {
+            Some(cluster) if state.is_connected() => Link::Connected(cluster),
+            _ if state.leader.is_some() && state.route == Route::Blocked => Link::ReceiveOnly,
+            _ => Link::None,
+        };
+        let can_store = !self.log.is_full() && self.log.pending_write() < WRITE_TIME_MAX;
+        Status { link, can_store, ..self.survey.status() }
+    }
+
+    async fn append(&self, payload: Bytes, sender: ClusterId) -> Bytes {
+        let (request, overdue) = match get_append(payload) {
             Ok(request) => request,
             Err(error) => return refuse(&error),
         };
         let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
+        let (vote, committed) = (request.vote, request.leader_commit);
         if self.log.is_full() {
-            let is_new_leader = request.vote > self.raft.server_metrics().borrow_watched().vote;
-            if is_new_leader {
-                let vote = Some(request.vote);
-                self.unstored.send_if_modified(|known| {
-                    vote > *known && std::mem::replace(known, vote) != vote
-                });
+            let stored = self.raft.server_metrics().borrow_watched().vote;
+            if vote >= stored {
+                // Requests can be forwarded to this leader, although Raft cannot accept it.
+                self.note_leader(vote, committed, started, overdue);
             }
-            if is_new_leader || !is_heartbeat {
+            if vote > stored || !is_heartbeat {
                 return refuse(&DISK_FULL);
             }
         }
         // The previous entry of a heartbeat is one that this server has acknowledged, so it is
         // durable as well.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let completes = self.rejoin.is_completed_by(&request.vote, last, request.leader_commit);
-        let committed = request.leader_commit;
-        let response = self.raft.append_entries(request).await;
+        let completes =
+            self.rejoin.is_completed_by(&vote, last, committed) || self.rejoin.is_void_in(sender);
+        let response = self.store(request, last).await;
         (if is_heartbeat { &metrics::HEARTBEAT } else { &metrics::APPENDED }).since(started);
         if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
         {
-            self.last_contact.note();
+            self.contact.note_message();
+            self.note_leader(vote, committed, started, overdue);
         }
         if let (Some(committed), Ok(AppendEntriesResponse::Success)) = (committed, &response) {
             self.catch_up.lower_to(committed.index + 1);
@@ -233,15 +248,81 @@ impl Inbound {
         reply(response)
     }
 
-    /// Decodes a request for a vote, and refuses it if the candidate may lack entries that this
-    /// server has forgotten.
-    fn read_vote(&self, payload: &[u8]) -> Result<VoteRequest<TypeConfig>, Bytes> {
-        let request: VoteRequest<TypeConfig> = read(payload)?;
-        if self.rejoin.may_vote_for(request.last_log_id) {
-            Ok(request)
-        } else {
-            Err(refuse(&REJOINING))
+    /// Passes a request that ends at `last` to Raft.
+    ///
+    /// openraft responds to a heartbeat when all earlier entries are durable, so a slow disk would
+    /// cost the leader its lease. A heartbeat that only repeats an acknowledgment needs no more than
+    /// the check that the vote is unchanged.
+    async fn store(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        last: Option<LogId>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let vote = request.vote;
+        let covers = |known: Option<(Vote, LogId)>| {
+            known.is_some_and(|it| it.0 == vote && last <= Some(it.1))
+        };
+        let is_repeated = request.entries.is_empty() && covers(*lock(&self.acknowledged));
+        let mut stored = std::pin::pin!(self.raft.append_entries(request));
+        if is_repeated && self.log.pending_write() < WRITE_TIME_MAX {
+            if let Ok(response) = timeout(HEARTBEAT_WAIT, &mut stored).await {
+                return response;
+            }
+            // Raft handles this after the heartbeat, which has renewed the lease.
+            let is_unchanged = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
+            return tokio::select! {
+                biased;
+                response = stored => response,
+                Ok(true) = is_unchanged => Ok(AppendEntriesResponse::Success),
+            };
         }
+        let response = stored.await?;
+        let mut acknowledged = lock(&self.acknowledged);
+        if response.is_success() && !covers(*acknowledged) {
+            *acknowledged = last.map(|last| (vote, last));
+        }
+        Ok(response)
+    }
+
+    /// Records what a request says about its leader, whose lease has been over for `overdue`.
+    fn note_leader(
+        &self,
+        vote: Vote,
+        committed: Option<LogId>,
+        arrived: Instant,
+        overdue: Duration,
+    ) {
+        let Some(until) = tokio::time::Instant::from(arrived).checked_sub(overdue) else { return };
+        // Until a leader has committed an entry, it does not know what earlier ones have committed.
+        let committed = committed.filter(|it| it.leader_id.term == vote.leader_id.term);
+        let is_established = committed.is_some();
+        if let Some(committed) = committed {
+            let applied = self.raft.metrics().borrow_watched().last_applied;
+            self.contact.note_progress(committed, until, applied);
+        }
+        if self.contact.confirm(Confirmation { vote, until, is_established })
+            || !self.leadership.has_leader()
+        {
+            self.contact.news.notify_one();
+        }
+    }
+
+    /// Decodes a request for a vote, and refuses it if it could break a promise that this server has
+    /// forgotten.
+    fn read_vote(
+        &self,
+        payload: &[u8],
+        sender: ClusterId,
+    ) -> Result<VoteRequest<TypeConfig>, Bytes> {
+        let request: VoteRequest<TypeConfig> = read(payload)?;
+        let is_first_election = self.cluster.get().is_none() && request.vote.leader_id.term == 1;
+        if self.may_have_granted_lease() && !request.leadership_transfer && !is_first_election {
+            return Err(refuse(&JUST_STARTED));
+        }
+        if !self.rejoin.may_vote_for(request.last_log_id) && !self.rejoin.is_void_in(sender) {
+            return Err(refuse(&REJOINING));
+        }
+        Ok(request)
     }
 
     /// Starts an election when the leader transfers its leadership. A server that was removed in

@@ -53,8 +53,7 @@ impl Lease {
     }
 
     /// Returns whether this server is a leader that has not heard from a majority within the lease.
-    #[must_use]
-    pub fn is_cut_off(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
+    fn is_cut_off(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         let last_contact = metrics.last_quorum_acked;
         metrics.state == ServerState::Leader
             && !is_alone(metrics)

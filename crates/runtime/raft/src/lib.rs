@@ -9,9 +9,12 @@
 //! ms with 64 writers; 26 k (40 k), 6.8 ms with 256 writers.
 
 mod blocking;
+mod bootstrap;
+mod campaign;
 mod cluster_id;
 pub mod codec;
 pub mod compaction;
+mod contact;
 mod elections;
 mod group_commit;
 mod health;
@@ -24,20 +27,24 @@ pub mod membership;
 pub mod metrics;
 pub mod network;
 pub mod node;
+mod placement;
 mod private;
 mod proposals;
 pub mod recover;
 pub mod report;
 mod restore;
+mod routes;
 pub mod settings;
 pub mod snapshot;
 pub mod state_machine;
 pub mod storage;
 #[cfg(test)]
 mod store_tests;
+mod supervisor;
 pub mod survey;
 pub mod survey_state;
 pub mod types;
 pub mod wal;
 
+pub use cluster_id::ClusterId;
 pub use node::RaftNode;

@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::{Stream, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -62,6 +62,10 @@ struct LogIndex {
     /// Index of the first element of `positions` and of the first entry in the log.
     positions_first: u64,
     keeps_all: bool,
+    /// Start of the write that is in progress.
+    writing_since: Option<Instant>,
+    /// Longest write since this was last read.
+    longest_write: Duration,
 }
 
 impl LogIndex {
@@ -195,7 +199,7 @@ impl LogStore {
             tail: std::mem::take(&mut found.tail),
             positions: std::mem::take(&mut found.positions),
             positions_first: found.marks.first(),
-            keeps_all: false,
+            ..LogIndex::default()
         };
         let memory = Arc::new(Mutex::new(memory));
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS);
@@ -242,9 +246,19 @@ impl LogStore {
         self.disk.iter().for_each(|disk| disk.space.set_may_wait(false));
     }
 
-    /// Returns the index of the last entry.
-    pub(crate) fn last_index(&self) -> Option<u64> {
-        lock(&self.memory).last.index()
+    /// Returns the ID of the last entry.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        lock(&self.memory).last
+    }
+
+    /// Returns the time since the start of the write that is in progress; zero without one.
+    pub(crate) fn pending_write(&self) -> Duration {
+        lock(&self.memory).writing_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Returns the duration of the longest write that has ended since the last call.
+    pub(crate) fn take_longest_write(&self) -> Duration {
+        std::mem::take(&mut lock(&self.memory).longest_write)
     }
 
     /// Writes further entries to new files.
@@ -526,6 +540,7 @@ impl StartingWriter {
             self.writer = space.unless_full(Writer::open(&mut self.log))?;
         };
         while let Some(job) = log_writer.queue.recv().await {
+            lock(&log_writer.memory).writing_since = Some(Instant::now());
             wait_for_simulated_disk().await;
             while fault_injection::is_disk_full(dir.path()) {
                 space.set_full(Some(&"the simulated disk is full"));
@@ -569,7 +584,7 @@ impl LogWriter {
     /// Writes a job and those queued behind it, syncs once, and notifies all waiting callers.
     fn write_batch(&mut self, job: Job) -> ControlFlow<()> {
         let Self { writer, queue, memory, positions, waiters } = self;
-        let started = Instant::now();
+        let started = *lock(memory).writing_since.get_or_insert_with(Instant::now);
         let mut closing = None;
         let mut next = Some(job);
         let mut taken = 0;
@@ -591,6 +606,8 @@ impl LogWriter {
                 memory.add_position(index, position);
             }
             memory.evict();
+            memory.writing_since = None;
+            memory.longest_write = memory.longest_write.max(started.elapsed());
         }
         for waiter in waiters.drain(..) {
             waiter.notify(result.as_ref().copied());

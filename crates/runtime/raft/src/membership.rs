@@ -13,13 +13,17 @@
 //! than before: for example, if two of five servers have failed, or if a fourth server has replaced
 //! one of three. Consul removes failed servers in all cases. With three servers, this gains
 //! nothing, and the returning server has no vote for a while.
+//!
+//! A server counts as alive if both gossip and Raft reach it, and as failed if neither does. One
+//! that was pruned from gossip, or has returned as a client agent, is treated like one that has left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use fault_injection::InjectedBug;
 use model::{MemberStatus, ServerId};
-use openraft::LogIdOptionExt as _;
+use openraft::{Instant as _, LogIdOptionExt as _};
 use rpc::directory::KnownServer;
 use tokio::time::Instant;
 
@@ -46,6 +50,8 @@ pub struct Rules {
     /// Redundancy zones of servers (autopilot's `redundancy_zone_tag`). One server of each zone
     /// votes, and the others are on standby.
     pub zones: BTreeMap<ServerId, String>,
+    /// Servers that gossip has known, and knows no longer.
+    pub pruned: BTreeSet<ServerId>,
 }
 
 impl Default for Rules {
@@ -58,6 +64,7 @@ impl Default for Rules {
             forgotten_after: Duration::from_secs(72 * 3600),
             voters_min: 0,
             zones: BTreeMap::new(),
+            pruned: BTreeSet::new(),
         }
     }
 }
@@ -75,6 +82,8 @@ pub struct Member {
     pub is_voter: bool,
     /// Number of missing entries; `None` if the leader has not heard from the server.
     pub lag: Option<u64>,
+    /// Time for which the server has not responded to the leader; `None` if it responds.
+    pub silence: Option<Duration>,
 }
 
 /// Single membership change.
@@ -113,7 +122,9 @@ pub fn next_step(
     let servers: BTreeMap<&ServerId, &KnownServer> =
         servers.iter().map(|server| (&server.id, server)).collect();
     let is_alive = |id: &ServerId| {
-        id == own || servers.get(id).is_some_and(|it| it.status == MemberStatus::Alive)
+        let responds = members.iter().any(|it| it.id == *id && it.silence.is_none());
+        id == own
+            || (responds && servers.get(id).is_some_and(|it| it.status == MemberStatus::Alive))
     };
     let voters = members.iter().filter(|member| member.is_voter).count();
     let alive = members.iter().filter(|member| member.is_voter && is_alive(&member.id)).count();
@@ -129,13 +140,8 @@ pub fn next_step(
                 && (server.address != member.address || *server.name != *member.name)
         })
     });
-    let left = || {
-        members.iter().find(|member| {
-            member.id != *own
-                && of_member(member).is_some_and(|server| server.status == MemberStatus::Left)
-        })
-    };
-    let dead = || dead_member(rules, own, members, &servers, now);
+    let left = || members.iter().find(|it| it.id != *own && has_left(rules, it, members, &servers));
+    let dead = || dead_member(rules, alive, members, &servers, now);
     let has_voter = |zone: &String, but: &ServerId| {
         members.iter().any(|member| {
             member.is_voter
@@ -166,10 +172,9 @@ pub fn next_step(
             !member.is_voter
                 && !must_not_vote(member)
                 && member.lag.is_some_and(|lag| lag <= rules.trailing_max)
-                && of_member(member).is_some_and(|server| {
-                    server.status == MemberStatus::Alive
-                        && now.duration_since(server.since) >= rules.stable_after
-                })
+                && is_alive(&member.id)
+                && of_member(member)
+                    .is_some_and(|it| now.duration_since(it.since) >= rules.stable_after)
         })
     };
     let new = || {
@@ -186,9 +191,31 @@ pub fn next_step(
         .or_else(|| dead().map(Step::Remove))
 }
 
+/// Returns whether a member has left, or was pruned or replaced.
+fn has_left(
+    rules: &Rules,
+    member: &Member,
+    members: &[Member],
+    servers: &BTreeMap<&ServerId, &KnownServer>,
+) -> bool {
+    if let Some(server) = servers.get(&member.id) {
+        return server.status == MemberStatus::Left;
+    }
+    // Gossip knows one member per name. A voter stays until its successor votes, if that is meant to.
+    let is_gone = match servers.values().find(|it| *it.name == *member.name) {
+        Some(successor) => {
+            let votes = members.iter().any(|it| it.id == successor.id && it.is_voter);
+            votes || !member.is_voter || successor.is_non_voter
+        }
+        None => rules.pruned.contains(&member.id) && !fault_injection::has(InjectedBug::KeptVoter),
+    };
+    is_gone && member.silence.is_some()
+}
+
+/// Returns a failed member that should be removed. `alive` is the number of living voters.
 fn dead_member(
     rules: &Rules,
-    own: &ServerId,
+    alive: usize,
     members: &[Member],
     servers: &BTreeMap<&ServerId, &KnownServer>,
     now: Instant,
@@ -196,21 +223,12 @@ fn dead_member(
     if !rules.removes_dead {
         return None;
     }
-    let failed_for = |member: &Member| {
-        let time = match servers.get(&member.id) {
-            Some(server) => {
-                (server.status == MemberStatus::Failed).then(|| now.duration_since(server.since))?
-            }
-            // Gossip knows one member per name, so it never reports the failure of a server that
-            // another one replaced. Such a server is not restarting either.
-            None => {
-                let is_successor = |it: &&&KnownServer| {
-                    it.status == MemberStatus::Alive && *it.name == *member.name
-                };
-                now.duration_since(servers.values().find(is_successor)?.since).max(rules.dead_after)
-            }
-        };
-        (member.id != *own).then_some(time)
+    let failed_for = |member: &Member| match servers.get(&member.id) {
+        Some(server) => member
+            .silence
+            .and((server.status == MemberStatus::Failed).then(|| now.duration_since(server.since))),
+        // After a restart of all agents, gossip never hears of a server that does not return.
+        None => member.silence.filter(|_| !fault_injection::has(InjectedBug::KeptVoter)),
     };
     let dead: Vec<(&Member, Duration)> = members
         .iter()
@@ -219,29 +237,13 @@ fn dead_member(
         .collect();
     let voters = members.iter().filter(|member| member.is_voter).count();
     let dead_voters = dead.iter().filter(|(member, _)| member.is_voter).count();
-    let alive = members
-        .iter()
-        .filter(|member| {
-            member.is_voter
-                && (member.id == *own
-                    || servers.get(&member.id).is_some_and(|it| it.status == MemberStatus::Alive))
-        })
-        .count();
     let helps = tolerance(voters - dead_voters, alive) > tolerance(voters, alive);
     // The living voters must be a majority of the remaining ones, and at most a minority is
     // removed.
     let is_safe = dead_voters <= voters.saturating_sub(1) / 2 && voters > rules.voters_min.max(1);
-    // A server cannot return once another one votes under its name.
-    let is_replaced = |member: &Member| {
-        !servers.contains_key(&member.id)
-            && members
-                .iter()
-                .any(|it| it.is_voter && it.name == member.name && servers.contains_key(&it.id))
-    };
     dead.into_iter()
         .filter(|(member, time)| {
-            !member.is_voter
-                || (is_safe && (helps || is_replaced(member) || *time >= rules.forgotten_after))
+            !member.is_voter || (is_safe && (helps || *time >= rules.forgotten_after))
         })
         .map(|(member, _)| member.id.clone())
         .next()
@@ -273,8 +275,11 @@ pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) ->
             other.name, other.expect
         ));
     }
-    let mut ids: Vec<&ServerId> =
-        alive.iter().filter(|it| it.expect == expect).map(|server| &server.id).collect();
+    let mut ids: Vec<&ServerId> = alive
+        .iter()
+        .filter(|it| it.expect == expect && !it.is_non_voter)
+        .map(|server| &server.id)
+        .collect();
     if !ids.contains(&own) {
         // Gossip does not contain this server yet.
         if expect > 1 {
@@ -303,12 +308,23 @@ impl RaftNode {
             let replicated = metrics.replication.as_ref()?.get(id)?.index()?;
             Some(last.saturating_sub(replicated))
         };
+        let silence = |id: &crate::types::PeerId| {
+            let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
+            match heard {
+                _ if id.0 == self.settings.id => None,
+                Some(heard) => {
+                    Some(heard.elapsed()).filter(|it| *it > self.settings.election_time())
+                }
+                None => Some(self.unhealthy_for(metrics.current_term, &id.to_server_id())),
+            }
+        };
         let member = |(id, peer): (&crate::types::PeerId, &crate::types::Peer)| Member {
             id: id.to_server_id(),
             name: peer.name.clone(),
             address: peer.address,
             is_voter: voters.contains(id),
             lag: lag(id),
+            silence: silence(id),
         };
         configuration.nodes().map(member).collect()
     }
@@ -346,6 +362,7 @@ mod tests {
             address: address(id),
             is_voter: true,
             lag: Some(0),
+            silence: None,
         }
     }
 
@@ -359,7 +376,52 @@ mod tests {
             .iter()
             .map(|(id, status, seconds)| known(id, *status, Duration::from_secs(*seconds), now))
             .collect();
-        next_step(&Rules::default(), &"a".into(), members, &servers, now)
+        next_step(&Rules::default(), &"a".into(), &silenced(members, &servers), &servers, now)
+    }
+
+    /// Returns the members, of which those that are not alive have just stopped responding.
+    fn silenced(members: &[Member], servers: &[KnownServer]) -> Vec<Member> {
+        let silence = |it: &Member| {
+            let is_alive =
+                servers.iter().any(|server| server.id == it.id && server.status == Alive);
+            it.silence.or((!is_alive).then_some(Duration::ZERO))
+        };
+        members.iter().map(|it| Member { silence: silence(it), ..it.clone() }).collect()
+    }
+
+    fn silent(member: Member, seconds: u64) -> Member {
+        Member { silence: Some(Duration::from_secs(seconds)), ..member }
+    }
+
+    #[test]
+    fn a_server_that_gossip_never_knew_is_removed_like_a_failed_one() {
+        let alive = ["a", "b", "d"].map(|id| (id, Alive, 99));
+        let after = |seconds| [voter("a"), voter("b"), silent(voter("c"), seconds), voter("d")];
+        assert_eq!(step(&after(19), &alive), None);
+        assert_eq!(step(&after(20), &alive), Some(Step::Remove("c".into())));
+        assert_eq!(step(&after(20)[..3], &alive[..2]), None, "it has no replacement");
+    }
+
+    #[test]
+    fn a_pruned_server_loses_its_vote_with_any_settings_unless_it_responds() {
+        let now = Instant::now() + DAY;
+        let servers = ["a", "b"].map(|id| known(id, Alive, DAY, now));
+        let rules = Rules {
+            removes_dead: false,
+            voters_min: 3,
+            pruned: ["c".into()].into(),
+            ..Rules::default()
+        };
+        let with =
+            |third| next_step(&rules, &"a".into(), &[voter("a"), voter("b"), third], &servers, now);
+        assert_eq!(with(silent(voter("c"), 2)), Some(Step::Remove("c".into())));
+        assert_eq!(with(voter("c")), None);
+    }
+
+    #[test]
+    fn a_server_that_only_gossip_reaches_is_not_promoted() {
+        let members = [voter("a"), voter("b"), silent(learner("c", Some(0)), 60)];
+        assert_eq!(step(&members, &["a", "b", "c"].map(|id| (id, Alive, 99))), None);
     }
 
     #[test]
@@ -421,7 +483,7 @@ mod tests {
         let mut servers: Vec<_> =
             ["a", "b", "c", "d", "e", "f"].map(|id| known(id, Alive, DAY, now)).into();
         let step = |members: &[Member], servers: &[KnownServer]| {
-            next_step(&rules, &"a".into(), members, servers, now)
+            next_step(&rules, &"a".into(), &silenced(members, servers), servers, now)
         };
         let six = ["a", "b", "c", "d", "e", "f"].map(voter);
         assert_eq!(step(&six, &servers), Some(Step::Demote("f".into())));

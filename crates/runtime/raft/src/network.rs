@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster_id::OwnCluster;
 use super::codec::put_append;
+use super::contact::Contact;
 use super::snapshot::SnapshotData;
 use super::state_machine::Snapshot;
 use super::types::{LogId, Peer, PeerId, TypeConfig, Vote};
@@ -71,13 +72,34 @@ pub struct SnapshotPiece {
 pub struct Network {
     pool: ConnectionPool,
     directory: Directory,
-    cluster: OwnCluster,
+    pub(crate) cluster: OwnCluster,
+    pub(crate) contact: Arc<Contact>,
 }
 
 impl Network {
     /// Creates a network that uses the connections of a pool and the addresses from a directory.
-    pub(crate) fn new(pool: ConnectionPool, directory: Directory, cluster: OwnCluster) -> Self {
-        Self { pool, directory, cluster }
+    pub(crate) fn new(
+        pool: ConnectionPool,
+        directory: Directory,
+        cluster: OwnCluster,
+        contact: Arc<Contact>,
+    ) -> Self {
+        Self { pool, directory, cluster, contact }
+    }
+
+    /// Returns whether a server grants a vote or a pre-vote in time.
+    pub(crate) async fn is_granted(
+        &self,
+        target: PeerId,
+        peer: &Peer,
+        method: Method,
+        request: &VoteRequest<TypeConfig>,
+        limit: Duration,
+    ) -> bool {
+        let client = self.client(target, peer, ConnectionKind::Heartbeats);
+        let response =
+            client.call_on(client.connection_kind, method, message::encode(request), limit);
+        response.await.is_ok_and(|response: VoteResponse<TypeConfig>| response.vote_granted)
     }
 
     fn client(&self, target: PeerId, peer: &Peer, connection_kind: ConnectionKind) -> Client {
@@ -143,8 +165,8 @@ impl Client {
         limit: Duration,
     ) -> RpcResult<AppendResponse> {
         let started = Instant::now();
-        let response =
-            self.call_on(self.connection_kind, Method::Append, put_append(&request), limit).await;
+        let payload = put_append(&request, self.network.contact.overdue(request.vote));
+        let response = self.call_on(self.connection_kind, Method::Append, payload, limit).await;
         if response.is_ok() {
             metrics::replicated(self.target, request.entries.len(), started);
         }

@@ -9,9 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{NodeName, ServerId};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{
-    ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError,
-};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, LinearizableReadError, RaftError};
 use openraft::{ChangeMembers, LogIdOptionExt as _, Raft, RaftMetrics, ReadPolicy, ServerState};
 use rpc::directory::Directory;
 use rpc::limits;
@@ -25,22 +23,23 @@ use uuid::Uuid;
 
 use super::cluster_id::{ClusterId, OwnCluster};
 use super::compaction::Compaction;
+use super::contact::Contact;
 use super::health::HealthHistory;
-use super::inbound::{CatchUp, Inbound, LastContact};
-use super::leadership::{LeaderState, Leadership};
+use super::inbound::Inbound;
+use super::leadership::Leadership;
 use super::lease::Lease;
 use super::lock::DataDirLock;
 use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
 use super::proposals::Proposals;
-use super::settings::{RaftSettings, Timeouts};
+use super::settings::{READ_LEASE, RaftSettings};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
 use super::survey_state::Survey;
-use super::types::{Command, Peer, PeerId, TypeConfig, Vote};
+use super::types::{Command, Peer, PeerId, TypeConfig};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
 /// Timeout for membership changes.
@@ -53,9 +52,9 @@ const TRANSFER_ELECTIONS: u32 = 4;
 /// Interval at which a pending write checks the disk and the contact with a majority.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of checks in a row without a majority after which a pending write fails. Checks are
+/// Number of checks in a row without a leader after which a pending write fails. Checks are
 /// counted instead of time, so that a pause of this process fails no write.
-const CHECKS_WITHOUT_MAJORITY_MAX: u32 = 5;
+const CHECKS_WITHOUT_MAJORITY_MAX: u32 = 3;
 
 /// Error while starting the node.
 #[derive(Debug, thiserror::Error)]
@@ -103,7 +102,7 @@ pub struct NewServer {
 }
 
 impl NewServer {
-    fn entry(&self, cluster: ClusterId) -> (PeerId, Peer) {
+    pub(super) fn entry(&self, cluster: ClusterId) -> (PeerId, Peer) {
         (PeerId(self.id), Peer { name: self.name.to_string(), address: self.address, cluster })
     }
 }
@@ -117,7 +116,8 @@ pub struct RaftNode {
     pub(super) raft: Raft<TypeConfig, StateMachine>,
     pub(super) settings: Arc<RaftSettings>,
     pub(super) compaction: watch::Sender<Compaction>,
-    pub(super) last_contact: Arc<LastContact>,
+    pub(super) contact: Arc<Contact>,
+    pub(super) network: Network,
     pub(super) directory: Directory,
     pub(super) log: LogStore,
     pub(super) snapshots: SnapshotStore,
@@ -126,8 +126,8 @@ pub struct RaftNode {
     reader: Reader,
     leadership: Leadership,
     removals: Removals,
-    lease: Arc<Lease>,
-    rejoin: Rejoin,
+    pub(super) lease: Arc<Lease>,
+    pub(super) rejoin: Rejoin,
     pub(super) survey: Arc<Survey>,
     pub(super) memory: HealthHistory,
     /// Allows one restore at a time.
@@ -161,14 +161,15 @@ impl RaftNode {
                 .to_config()
                 .validate()
                 .map_err(|error| StartError::Raft(error.to_string()))?;
-            let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
+            let lease = Arc::new(Lease::new(READ_LEASE));
             let reader = store.reader();
             let survey = Survey::new(settings.level, pool.clone());
             let machine = StateMachine::new(store, snapshots.clone(), survey.clone());
             let cluster = OwnCluster::default();
-            let network = Network::new(pool, directory.clone(), cluster.clone());
+            let contact = Arc::<Contact>::default();
+            let network = Network::new(pool, directory.clone(), cluster.clone(), contact.clone());
             let id = PeerId(settings.id);
-            let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine)
+            let raft = Raft::new(id, Arc::new(config), network.clone(), log.clone(), machine)
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))?;
             let stored = raft.with_raft_state(|state| {
@@ -176,39 +177,25 @@ impl RaftNode {
             });
             if let Some(id) = stored.await.map_err(|error| StartError::Raft(error.to_string()))? {
                 cluster.join(id).map_err(|error| StartError::Raft(error.to_string()))?;
+                if rejoin.is_void_in(id) {
+                    rejoin.end().await;
+                }
             }
+            let (publisher, leadership) = Leadership::channel();
             let inbound = Inbound::new(
                 raft.clone(),
-                snapshots.clone(),
+                Storage { log: log.clone(), snapshots: snapshots.clone() },
                 rejoin.clone(),
-                log.clone(),
                 survey.clone(),
-                cluster,
+                &network,
+                leadership.clone(),
             );
-            let last_contact = inbound.last_contact.clone();
-            let (timeouts, contact) = (Timeouts::new(settings.multiplier), last_contact.clone());
-            tokio::spawn(super::elections::run(
-                raft.clone(),
-                timeouts,
-                contact,
-                rejoin.clone(),
-                log.clone(),
-            ));
-            let (sender, leadership) = Leadership::channel();
-            let removals = Removals::default();
-            tokio::spawn(follow_leadership(
-                raft.clone(),
-                directory.clone(),
-                sender,
-                removals.clone(),
-                inbound.unstored_vote(),
-                inbound.catch_up.clone(),
-            ));
             let node = Self {
                 compaction: super::compaction::start(raft.clone(), &settings),
                 raft,
                 settings: Arc::new(settings),
-                last_contact,
+                contact,
+                network,
                 directory,
                 log,
                 snapshots,
@@ -216,7 +203,7 @@ impl RaftNode {
                 inbound,
                 reader,
                 leadership,
-                removals,
+                removals: Removals::default(),
                 lease,
                 rejoin,
                 survey,
@@ -228,6 +215,7 @@ impl RaftNode {
             if let Some(dir) = &node.settings.data_dir {
                 node.start_upkeep(RaftFiles::new(dir));
             }
+            node.start_supervisor(publisher);
             node.start_surveys();
             Ok(node)
         })
@@ -263,13 +251,13 @@ impl RaftNode {
         self.leadership.clone()
     }
 
-    /// Returns whether this server considers itself the leader.
+    /// Returns whether this server is the leader, and has recently heard from a majority.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leadership.is_local()
     }
 
-    /// Returns whether a leader is known.
+    /// Returns whether this server knows a leader that a majority has recently confirmed.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.leadership.has_leader()
@@ -348,36 +336,6 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether this server belongs to a cluster, which is the case if it has log entries or
-    /// has voted.
-    ///
-    /// # Errors
-    /// Returns an error if Raft has stopped.
-    pub async fn is_initialized(&self) -> Result<bool, RequestError> {
-        let is_initialized = self.raft.is_initialized().await;
-        let is_initialized =
-            is_initialized.map_err(|error| RequestError::failed(error.to_string()))?;
-        Ok(is_initialized || self.is_rejoining())
-    }
-
-    /// Bootstraps a cluster with these servers. Only one of them may do this, because it chooses
-    /// the ID of the cluster. If this server already belongs to a cluster, nothing happens.
-    ///
-    /// # Errors
-    /// Returns an error if this server is not in the list or Raft has stopped.
-    pub async fn bootstrap(&self, servers: &[NewServer]) -> Result<(), RequestError> {
-        let cluster = ClusterId::random();
-        if self.is_rejoining() || self.inbound.cluster.join(cluster).is_err() {
-            return Ok(());
-        }
-        let members: BTreeMap<PeerId, Peer> =
-            servers.iter().map(|server| server.entry(cluster)).collect();
-        match self.raft.initialize(members).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(RequestError::failed(error.to_string())),
-        }
-    }
-
     /// Proposes a command and waits until it is applied on this server.
     ///
     /// # Errors
@@ -425,8 +383,7 @@ impl RaftNode {
                 Err(_) if Instant::now() < give_up => {}
                 written => break written,
             }
-            let is_cut_off = self.lease.is_cut_off(&self.raft.metrics().borrow_watched());
-            without_majority = if is_cut_off { without_majority + 1 } else { 0 };
+            without_majority = if self.has_leader() { 0 } else { without_majority + 1 };
             if without_majority == CHECKS_WITHOUT_MAJORITY_MAX {
                 let text = "leadership lost while committing log: a majority of the servers does \
                             not respond. This write may be applied when they return";
@@ -469,15 +426,16 @@ impl RaftNode {
         if self.is_ready_to_read(consistency) {
             return Ok(());
         }
-        let policy = match consistency {
-            Consistency::Consistent => ReadPolicy::ReadIndex,
-            Consistency::Default | Consistency::Stale => ReadPolicy::LeaseRead,
-        };
         let _span = (consistency == Consistency::Consistent).then(|| {
             metrics::VERIFIED.count();
             Span::part("raft.verify_leader", Kind::Internal)
         });
-        match timeout(limits::HOLD_TIMEOUT, Box::pin(self.raft.ensure_linearizable(policy))).await {
+        match timeout(
+            limits::HOLD_TIMEOUT,
+            Box::pin(self.raft.ensure_linearizable(ReadPolicy::ReadIndex)),
+        )
+        .await
+        {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(
                 LinearizableReadError::ForwardToLeader(_)
@@ -488,11 +446,39 @@ impl RaftNode {
         }
     }
 
-    /// Returns the milliseconds since the last contact with the leader; 0 if this server is the
-    /// leader, `None` if there was no contact.
+    /// Returns the milliseconds since the state of this server was last known to have all
+    /// acknowledged writes: 0 during its lease as the leader, and one year if no leader has
+    /// confirmed it since the server started.
     #[must_use]
-    pub fn last_contact_ms(&self) -> Option<u64> {
-        if self.leadership.is_local() { Some(0) } else { self.last_contact.millis() }
+    pub fn state_age_ms(&self) -> u64 {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if self.lease.holds(&metrics, Consistency::Default) {
+            return 0;
+        }
+        u64::try_from(self.contact.state_age(metrics.last_applied).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether this server is a follower whose state is several seconds old.
+    #[must_use]
+    pub fn is_lagging(&self) -> bool {
+        !self.is_leader() && Duration::from_millis(self.state_age_ms()) > limits::LAG_MAX
+    }
+
+    /// Completes a membership change that an earlier leader has interrupted, if any. Until then, the
+    /// cluster needs majorities of both the old and the new voters.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn complete_change(&self) -> Result<(), ProposeError> {
+        let role = self.raft.server_metrics().borrow_watched().clone();
+        let members = &role.membership_config;
+        let is_inherited =
+            members.log_id().is_some_and(|it| it.leader_id.term < role.vote.leader_id.term);
+        if is_inherited && members.get_joint_config().len() > 1 {
+            self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
+        }
+        Ok(())
     }
 
     /// Executes a membership change after the current one, if any. A new leader often has to
@@ -664,7 +650,11 @@ impl RaftNode {
             metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default();
         let others = remaining.into_iter().filter(|id| id.0 != self.settings.id);
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
-        targets.sort_by_key(|id| replication.get(id).copied().flatten());
+        // In an idle cluster, a failed server has all entries too.
+        let heard = metrics.heartbeat.unwrap_or_default();
+        targets.sort_by_key(|id| {
+            (replication.get(id).copied().flatten(), heard.get(id).copied().flatten())
+        });
         let give_up = Instant::now() + limit;
         let mut leadership = self.leadership();
         for target in targets.iter().rev().cycle() {
@@ -750,58 +740,6 @@ async fn open_storage(settings: &RaftSettings) -> Result<(Storage, Rejoin), Star
         storage.log.save_vote(&vote).await.map_err(StartError::DataDir)?;
     }
     Ok((storage, Rejoin::new(files, forgotten)))
-}
-
-/// Keeps [`LeaderState`] and the addresses from the configuration up to date until Raft stops.
-async fn follow_leadership(
-    raft: Raft<TypeConfig, StateMachine>,
-    directory: Directory,
-    leadership: watch::Sender<LeaderState>,
-    removals: Removals,
-    mut unstored: watch::Receiver<Option<Vote>>,
-    catch_up: Arc<CatchUp>,
-) {
-    let mut metrics = raft.server_metrics();
-    let mut moves = directory.changes();
-    let mut known = BTreeSet::new();
-    loop {
-        let now = metrics.borrow_and_update().clone();
-        let members = now.membership_config.membership();
-        let ids: BTreeSet<PeerId> = members.nodes().map(|(id, _)| *id).collect();
-        let removed = known.difference(&ids).map(|id| (id.0, Instant::now()));
-        removals.lock().unwrap_or_else(PoisonError::into_inner).extend(removed);
-        known = ids;
-        directory.update_from_configuration(
-            members.nodes().map(|(id, peer)| (id.to_server_id(), peer.address)),
-        );
-        let newer = unstored.borrow_and_update().filter(|vote| *vote > now.vote);
-        let current_leader = newer.map(|vote| vote.leader_id.voted_for).or(now.current_leader);
-        let leader = current_leader.and_then(|id| {
-            let server = id.to_server_id();
-            let configured = members.get_node(&id).map(|peer| peer.address);
-            let address = directory.address(&server).or(configured)?;
-            Some((server, address))
-        });
-        let is_local = now.state == ServerState::Leader && current_leader == Some(now.id);
-        if is_local {
-            catch_up.lower_to(0);
-        }
-        let state =
-            LeaderState { leader, is_local, term: newer.unwrap_or(now.vote).leader_id.term };
-        leadership.send_if_modified(|old| {
-            let is_new = *old != state;
-            *old = state;
-            is_new
-        });
-        let ended = tokio::select! {
-            changed = metrics.changed() => changed.is_err(),
-            changed = moves.changed() => changed.is_err(),
-            changed = unstored.changed() => changed.is_err(),
-        };
-        if ended || leadership.is_closed() {
-            return;
-        }
-    }
 }
 
 /// Returns whether a membership change was rejected because another one is in progress.

@@ -18,6 +18,7 @@ impl RaftNode {
         let metrics = self.metrics();
         let members = &metrics.membership_config;
         let voters: Vec<_> = members.voter_ids().collect();
+        let leader = self.leadership().current().leader.map(|(id, _)| id);
         let servers = members.nodes().map(|(id, peer)| {
             let server = id.to_server_id();
             let known = self.directory.server(&server).map(|known| known.name.to_string());
@@ -29,8 +30,8 @@ impl RaftNode {
             RaftServer {
                 node: own.or(known).unwrap_or_else(|| "(unknown)".to_owned()),
                 address: self.directory.address(&server).unwrap_or(peer.address).to_string(),
+                leader: leader.as_ref() == Some(&server),
                 id: server,
-                leader: metrics.current_leader == Some(*id),
                 protocol_version: "3".to_owned(),
                 voter: voters.contains(id),
                 last_index: last.unwrap_or(0),
@@ -66,15 +67,16 @@ impl RaftNode {
     pub fn stats(&self) -> BTreeMap<String, String> {
         let metrics = self.metrics();
         let configuration = self.configuration();
+        let is_leader = self.is_leader();
         let state = match metrics.state {
-            ServerState::Leader => "Leader",
+            ServerState::Leader if is_leader => "Leader",
             ServerState::Candidate => "Candidate",
-            ServerState::Follower | ServerState::Learner => "Follower",
+            ServerState::Leader | ServerState::Follower | ServerState::Learner => "Follower",
             ServerState::Shutdown => "Shutdown",
         };
-        let last_contact = match self.last_contact_ms() {
-            Some(0) if metrics.state == ServerState::Leader => "0".to_owned(),
-            Some(millis) => format!("{millis}ms"),
+        let last_contact = match self.contact.leader() {
+            Some(_) if is_leader => "0".to_owned(),
+            Some(leader) => format!("{}ms", leader.until.elapsed().as_millis()),
             None => "never".to_owned(),
         };
         let mut servers = String::from("[");

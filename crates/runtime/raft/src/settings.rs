@@ -17,6 +17,13 @@ const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MS_MIN: u64 = 300;
 const ELECTION_MS_MAX: u64 = 600;
 
+/// Timeout of a heartbeat at multiplier 1, in milliseconds: about the most that openraft accepts.
+const HEARTBEAT_TIMEOUT_MS: u64 = 450;
+
+/// Time after a heartbeat in which the leader answers reads alone. It is not multiplied, because
+/// the followers may have a smaller multiplier than the leader.
+pub(crate) const READ_LEASE: Duration = Duration::from_millis(ELECTION_MS_MAX);
+
 /// Maximum of `performance.raft_multiplier`, as in Consul. The default is 1 instead of Consul's 5,
 /// because heartbeats use their own connection and are answered without waiting for the disk.
 pub const MULTIPLIER_MAX: u32 = 10;
@@ -32,6 +39,8 @@ pub(crate) struct Timeouts {
     pub lease: Duration,
     /// Minimum election timeout, and the maximum of the random time that is added to it.
     pub election: Duration,
+    /// Time after its last confirmation until a leader is no longer reported, and steps down.
+    pub doubt: Duration,
 }
 
 impl Timeouts {
@@ -43,6 +52,7 @@ impl Timeouts {
             heartbeat: scaled(HEARTBEAT_MS),
             lease: scaled(ELECTION_MS_MAX),
             election: scaled(ELECTION_MS_MIN),
+            doubt: scaled(2 * ELECTION_MS_MAX),
         }
     }
 }
@@ -123,11 +133,12 @@ impl RaftSettings {
         let threshold = self.snapshot_threshold.max(1);
         Config {
             cluster_name: "concord".to_owned(),
-            heartbeat_interval: HEARTBEAT_MS * scale,
+            heartbeat_interval: HEARTBEAT_TIMEOUT_MS * scale,
             // Autopilot allows for two intervals between the contacts with a follower.
             heartbeat_min_interval: Some(HEARTBEAT_MS * scale / 2),
-            // `elections` starts the elections and heartbeats. For openraft, the minimum is then only the timeout
-            // of requests for votes and transfers, and the maximum is the lease.
+            // `supervisor` starts the elections and heartbeats. For openraft, the interval is then only the timeout of
+            // a heartbeat, the minimum that of requests for votes and transfers, and the maximum is the lease.
+            enable_tick: false,
             enable_elect: false,
             election_timeout_min: ELECTION_MS_MAX * scale - 1,
             election_timeout_max: ELECTION_MS_MAX * scale,

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::ServerId;
 use rpc::frame::ConnectionKind;
 use rpc::limits::{CALL_TIMEOUT, SURVEY_INTERVAL, SURVEY_TIMEOUT};
 use rpc::message::{self, Method};
@@ -18,11 +19,11 @@ use serde::de::IgnoredAny;
 use server::request::{ErrorKind, RequestError};
 use state::{Authorization, Command, Level};
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use crate::log_store::ENTRY;
 use crate::node::{ProposeError, RaftNode};
 use crate::survey_state::{Comparison, Digest, Status, lock};
-use crate::types::{Peer, PeerId};
 
 /// Delay before a new leader repeats a survey whose result it could not write yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -57,6 +58,7 @@ impl RaftNode {
                 _ = node.stopped() => {}
                 () = node.survey.compute_digests() => {}
                 () = node.survey_while_leading() => {}
+                () = node.place_leader() => {}
             }
         });
     }
@@ -137,7 +139,7 @@ impl RaftNode {
         let members = self.metrics().membership_config;
         let asked = members.nodes().map(|(id, peer)| async move {
             let name = if peer.name.is_empty() { id.to_string() } else { peer.name.clone() };
-            (name, self.ask(*id, peer).await)
+            (name, self.ask(&id.to_server_id()).await)
         });
         let all = futures::future::join_all(asked).await;
         let has_first = all
@@ -150,13 +152,15 @@ impl RaftNode {
         all
     }
 
-    async fn ask(&self, id: PeerId, peer: &Peer) -> Option<Status> {
-        if id.0 == self.settings.id {
+    /// Returns the status of a server; `None` if it does not respond in time.
+    pub(crate) async fn ask(&self, server: &ServerId) -> Option<Status> {
+        let id = Uuid::parse_str(server).ok()?;
+        if id == self.settings.id {
             return Some(self.survey.status());
         }
-        let address = self.directory.address(&id.to_server_id()).unwrap_or(peer.address);
+        let address = self.directory.address(server)?;
         let target =
-            Target { address, server: Some(id.0), connection_kind: ConnectionKind::Snapshots };
+            Target { address, server: Some(id), connection_kind: ConnectionKind::Heartbeats };
         let response = self
             .survey
             .pool
@@ -229,7 +233,7 @@ mod tests {
 
     fn status(version: &str, index: u64, hash: &str) -> Status {
         let digest = Some(Digest { index, hash: hash.to_owned() });
-        Status { level: Level::SUPPORTED, version: version.to_owned(), digest }
+        Status { level: Level::SUPPORTED, version: version.to_owned(), digest, ..Status::default() }
     }
 
     /// The first server is the leader.

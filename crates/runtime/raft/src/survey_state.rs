@@ -12,6 +12,8 @@ use state::Level;
 use tokio::sync::Notify;
 
 use crate::blocking::run_blocking;
+use crate::cluster_id::ClusterId;
+use crate::types::Vote;
 
 /// Response of a server to a survey.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,6 +24,31 @@ pub(crate) struct Status {
     /// Version of its program. Other versions may encode the same state differently.
     pub version: String,
     pub digest: Option<Digest>,
+    pub link: Link,
+    /// True if its disk accepts entries.
+    pub can_store: bool,
+    /// Its offer to lead, if it could.
+    pub reach: Option<Reach>,
+}
+
+/// Result of the last survey by a voter that keeps up with its leader.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Reach {
+    pub server: uuid::Uuid,
+    /// Number of members that responded, including itself.
+    pub members: usize,
+}
+
+/// Contact of a server with the leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Link {
+    /// It receives nothing from a leader, or its version does not say.
+    #[default]
+    None,
+    /// It receives the log, but has no route for requests.
+    ReceiveOnly,
+    /// It leads this cluster, or has contact with its leader in both directions.
+    Connected(ClusterId),
 }
 
 /// SHA-256 hash of the state at a checkpoint.
@@ -51,6 +78,9 @@ pub(crate) struct Survey {
     has_pending: Notify,
     digest: Mutex<Option<Digest>>,
     pub comparison: Mutex<Comparison>,
+    pub reach: Mutex<Option<Reach>>,
+    /// Vote with which this server leads, but cannot commit.
+    pub stuck: Mutex<Option<Vote>>,
     /// True if a member runs a program that knows no levels.
     pub has_first_level: AtomicBool,
 }
@@ -68,6 +98,8 @@ impl Survey {
             has_pending: Notify::new(),
             digest: Mutex::default(),
             comparison: Mutex::default(),
+            reach: Mutex::default(),
+            stuck: Mutex::default(),
             has_first_level: AtomicBool::new(false),
         })
     }
@@ -83,6 +115,9 @@ impl Survey {
             level: self.level,
             version: CONCORD_VERSION.to_owned(),
             digest: lock(&self.digest).clone(),
+            link: Link::None,
+            can_store: false,
+            reach: *lock(&self.reach),
         }
     }
 

@@ -44,6 +44,11 @@ pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub struct PeerId(pub Uuid);
 
 impl PeerId {
+    /// Returns an ID other than this one, for a vote that no server has requested.
+    pub(crate) fn nobody(self) -> Self {
+        Self(Uuid::from_u128(!self.0.as_u128()))
+    }
+
     /// Converts the ID to the type used by the rest of the agent.
     #[must_use]
     pub fn to_server_id(self) -> ServerId {

@@ -4,7 +4,7 @@
 //! A pod that restarts with another address keeps its server ID. Connections are therefore opened
 //! by ID, and this directory returns the address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -48,6 +48,8 @@ struct Table {
     /// True if the file has outdated addresses.
     is_unwritten: bool,
     configured: BTreeMap<ServerId, SocketAddr>,
+    /// Members of the configuration that gossip has known, and knows no longer.
+    pruned: BTreeSet<ServerId>,
 }
 
 impl Table {
@@ -116,6 +118,10 @@ impl Directory {
             let mut remembered = table.remembered.clone();
             remembered.extend(servers.values().map(|server| (server.id.clone(), server.address)));
             table.is_unwritten |= remembered != table.remembered;
+            table.pruned.extend(table.gossip.keys().cloned());
+            table
+                .pruned
+                .retain(|id| !servers.contains_key(id) && table.configured.contains_key(id));
             table.gossip = servers;
             table.remembered = remembered;
             Some(left)
@@ -178,6 +184,12 @@ impl Directory {
     #[must_use]
     pub fn servers(&self) -> Vec<KnownServer> {
         self.with_table(|table| table.gossip.values().cloned().collect())
+    }
+
+    /// Returns the members of the Raft configuration that gossip has known, and knows no longer.
+    #[must_use]
+    pub fn pruned(&self) -> BTreeSet<ServerId> {
+        self.with_table(|table| table.pruned.clone())
     }
 
     /// Returns a server known from gossip.

@@ -18,6 +18,7 @@ pub mod listener;
 pub mod message;
 pub mod pool;
 pub mod router;
+mod selection;
 pub mod tls;
 pub mod transfer;
 pub mod wire;

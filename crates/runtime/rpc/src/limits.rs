@@ -116,7 +116,7 @@ pub const HOLD_RETRY: Duration = Duration::from_millis(20);
 /// Interval of health checks of servers in other datacenters.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Timeout for probing and connecting to servers of other datacenters.
+/// Timeout for probing a server, and for connecting to one of another datacenter.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for failover requests of prepared queries to other datacenters.
@@ -131,6 +131,17 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which a server still waits for the response to a forwarded write after another server
 /// has become the leader.
 pub const FORMER_LEADER_WAIT: Duration = Duration::from_secs(3);
+
+/// Interval at which a server checks its route to the leader. A client agent checks its server
+/// after a request has taken this long, and at most this often.
+pub const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Age of its state above which a follower does not keep up.
+pub const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// Interval at which a client agent checks the servers that have its blocking queries, and those
+/// that it avoids.
+pub const SERVER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval at which the leader asks all servers for their feature levels and digests.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(5);

@@ -29,10 +29,12 @@ pub enum Method {
     /// Like `Request`, but sent to a server of the destination datacenter, which must not forward
     /// it to another datacenter.
     Across = 4,
-    /// Health check without argument and result.
+    /// Health check without an argument. Returns the `Availability` of the server.
     Ping = 5,
     /// Like `Across`, for requests that only the primary datacenter handles.
     ToPrimary = 6,
+    /// Like `Request`, but sent by a server that cannot reach the leader to one that can.
+    Relayed = 7,
     /// Raft `AppendEntries`.
     Append = 16,
     /// Raft `RequestVote`.
@@ -74,6 +76,7 @@ impl Method {
             TransferLeader,
             SnapshotPiece,
             Self::Status,
+            Self::Relayed,
             Pull,
             Push,
             AutoConfig,
@@ -95,6 +98,7 @@ impl Method {
             | Self::AutoConfig => false,
             Self::Offer
             | Self::Forwarded
+            | Self::Relayed
             | Self::Append
             | Self::Vote
             | Self::PreVote

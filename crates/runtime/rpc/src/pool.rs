@@ -10,11 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use server::request::Availability;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::connection::{CallError, Connection};
 use super::frame::{ConnectionKind, HandshakeRequest};
+use super::message::{self, Method};
 use crate::tls::AgentTls;
 
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
@@ -189,23 +191,23 @@ impl ConnectionPool {
         timeout(limit, self.connection(target)).await.map_err(late)?
     }
 
-    /// Measures the round-trip time of an empty call, without the connection setup. `limit` applies
-    /// to both separately.
+    /// Returns the round-trip time to a server, without the connection setup, and its availability.
+    /// `limit` applies to the setup and the call separately.
     ///
     /// # Errors
     /// See [`CallError`].
     pub async fn probe(
         &self,
         target: Target,
-        method: u8,
         limit: Duration,
-    ) -> Result<Duration, CallError> {
-        let connection = self.connection_within(target, limit).await?;
-        let started = Instant::now();
-        match timeout(limit, connection.call(method, Bytes::new())).await {
-            Ok(response) => response.map(|_| started.elapsed()),
-            Err(_) => Err(no_answer(target, limit)),
+    ) -> Result<(Duration, Availability), CallError> {
+        if self.transport.is_none() {
+            self.connection_within(target, limit).await?;
         }
+        let started = Instant::now();
+        let response = self.call(target, Method::Ping as u8, Bytes::new(), limit).await?;
+        // Earlier versions send an empty response.
+        Ok((started.elapsed(), message::decode(&response).unwrap_or(Availability::Full)))
     }
 
     /// Opens the connection to a target if there is none, so that the next call does not have to

@@ -1,46 +1,39 @@
 //! Routing of requests on client agents: server selection and retries.
 //!
-//! The router selects a random server, keeps it for two to three minutes, and switches to another
-//! one as soon as it does not respond. A write is only retried if it was certainly not executed. A
-//! read is also retried if its response was lost.
+//! A request goes to another server if its server does not respond, or has lost the leader while
+//! another one has not. A write is only retried if it was certainly not executed. A read is also
+//! retried if its response was lost.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use backend::rate_limit::Rates;
 use backend::transfer::{Piece, Pull, Push};
 use backend::{Pending, RequestHandler};
 use model::{MemberStatus, ServerId, Token};
-use rand::Rng;
-use rand::seq::IndexedRandom;
 use server::acl::Caller;
-use server::request::{ErrorKind, Request, RequestError, Response};
+use server::request::{Action, Availability, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{Kind, Span};
 use tokio::time::{Instant, sleep};
-use uuid::Uuid;
 
 use super::connection::CallError;
-use super::directory::{Directory, KnownServer};
+use super::directory::Directory;
 use super::frame::ConnectionKind;
 use super::limits;
 use super::message::{self, Method};
-use super::pool::{ConnectionPool, Target};
+use super::pool::ConnectionPool;
+use super::selection::{Selection, target};
 use super::transfer::{self, PIECE_TIMEOUT, push_timeout};
 
 /// Consul's error message if no server is known.
 pub const NO_SERVERS: &str = "No known Consul servers";
-
-struct PreferredServer {
-    server: ServerId,
-    until: Instant,
-}
 
 /// Router to the servers of one datacenter.
 pub struct Router {
     datacenter: String,
     pool: ConnectionPool,
     directory: Directory,
-    sticky: Mutex<Option<PreferredServer>>,
+    selection: Arc<Selection>,
     hold: Duration,
     rates: Arc<Rates>,
 }
@@ -49,8 +42,9 @@ impl Router {
     /// Creates a router to the servers in the directory.
     #[must_use]
     pub fn new(datacenter: impl Into<String>, pool: ConnectionPool, directory: Directory) -> Self {
-        let (sticky, hold, rates) = (Mutex::new(None), limits::HOLD_TIMEOUT, Arc::default());
-        Self { datacenter: datacenter.into(), pool, directory, sticky, hold, rates }
+        let selection = Selection::new(pool.clone(), directory.clone());
+        let (hold, rates) = (limits::HOLD_TIMEOUT, Arc::default());
+        Self { datacenter: datacenter.into(), pool, directory, selection, hold, rates }
     }
 
     /// Sets the time for which requests are retried (`performance.rpc_hold_timeout`).
@@ -63,35 +57,6 @@ impl Router {
     #[must_use]
     pub fn with_rates(self, rates: Arc<Rates>) -> Self {
         Self { rates, ..self }
-    }
-
-    /// Returns the available servers: those that are alive according to gossip or, if there are
-    /// none, all that have not left.
-    fn candidates(&self) -> Vec<KnownServer> {
-        let mut servers = self.directory.servers();
-        servers.retain(|server| server.status != MemberStatus::Left);
-        if servers.iter().any(|server| server.status == MemberStatus::Alive) {
-            servers.retain(|server| server.status == MemberStatus::Alive);
-        }
-        servers
-    }
-
-    /// Returns the current server. Servers that have just failed are skipped.
-    fn choose(&self, failed: &[ServerId]) -> Option<KnownServer> {
-        let mut candidates = self.candidates();
-        candidates.retain(|server| !failed.contains(&server.id));
-        let now = Instant::now();
-        let mut sticky = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(current) = sticky.as_ref().filter(|it| it.until > now)
-            && let Some(server) = candidates.iter().find(|server| server.id == current.server)
-        {
-            return Some(server.clone());
-        }
-        let mut random = rand::rng();
-        let server = candidates.choose(&mut random)?.clone();
-        let stay = Duration::from_secs(random.random_range(120..180));
-        *sticky = Some(PreferredServer { server: server.id.clone(), until: now + stay });
-        Some(server)
     }
 
     /// Sends a request to a server.
@@ -110,10 +75,12 @@ impl Router {
         let may_repeat = message::is_read(&request);
         let limit = message::time_limit(&request);
         let payload = message::encode_request(&request);
+        let is_blocking =
+            matches!(&request.action, Action::Read(options, _) if options.min_index > 0);
         let mut give_up = None;
         let mut failed = Vec::new();
         loop {
-            let Some(server) = self.choose(&failed) else {
+            let Some(server) = self.selection.choose(&failed) else {
                 if failed.is_empty() {
                     return Err(RequestError::failed(NO_SERVERS));
                 }
@@ -121,15 +88,12 @@ impl Router {
                 sleep(limits::HOLD_RETRY).await;
                 continue;
             };
-            let target = Target {
-                address: server.address,
-                server: Uuid::parse_str(&server.id).ok(),
-                connection_kind: ConnectionKind::Requests,
-            };
+            let target = target(&server, ConnectionKind::Requests);
             let reply = tokio::select! {
                 biased;
                 reply = self.pool.call(target, Method::Request as u8, payload.clone(), limit) => reply,
                 () = self.failure_of(&server.id) => Err(CallError::Lost(format!("the server {} has failed", server.name))),
+                () = self.selection.watch(&server.id, is_blocking, may_repeat) => Err(CallError::Lost(format!("the server {} is cut off", server.name))),
             };
             // Counted from the first failure, because a blocking query may have waited for minutes.
             let give_up = *give_up.get_or_insert_with(|| Instant::now() + self.hold);
@@ -143,11 +107,21 @@ impl Router {
                         sleep(limits::HOLD_RETRY).await;
                         continue;
                     }
+                    response if lacks_leader(&response) => {
+                        self.selection.doubt(&server.id);
+                        let is_avoided = self.selection.is_avoided(&server.id);
+                        if response.is_ok() || !is_avoided || Instant::now() >= give_up {
+                            return response;
+                        }
+                        failed.push(server.id);
+                        continue;
+                    }
                     response => return response,
                 },
                 Err(error) => error,
             };
             tracing::debug!(server = %server.name, %error, "request to a server failed");
+            self.selection.doubt(&server.id);
             let may_try_again = error.is_not_done() || may_repeat;
             if !may_try_again || Instant::now() >= give_up {
                 return Err(to_request_error(&error));
@@ -176,7 +150,7 @@ impl Router {
     /// # Errors
     /// Returns an error if no server is known.
     fn next_server(&self) -> Result<ServerId, RequestError> {
-        let server = self.choose(&[]).map(|server| server.id);
+        let server = self.selection.choose(&[]).map(|server| server.id);
         server.ok_or_else(|| RequestError::failed(NO_SERVERS))
     }
 
@@ -227,6 +201,19 @@ impl RequestHandler for Router {
 
     fn caller(&self, _: &Token) -> Option<Caller> {
         None
+    }
+}
+
+/// Returns whether a response shows that its server has no working contact with a leader.
+fn lacks_leader(response: &Result<Response, RequestError>) -> bool {
+    match response {
+        Ok(Response::Read(meta, _)) => {
+            !meta.known_leader || Duration::from_millis(meta.last_contact_ms) > limits::LAG_MAX
+        }
+        Ok(Response::Availability(availability)) => *availability != Availability::Full,
+        Ok(Response::Leader(address)) => address.is_empty(),
+        Ok(_) => false,
+        Err(error) => error.kind == ErrorKind::NoLeader,
     }
 }
 

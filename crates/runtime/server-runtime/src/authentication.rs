@@ -39,7 +39,7 @@ impl Server {
         let relayed =
             || leading_field::<RemoteTarget>(head, "elsewhere").map(|target| target.datacenter);
         let datacenter = leading_field(head, "datacenter").or_else(relayed).unwrap_or_default();
-        if !self.raft.has_leader() {
+        if self.raft.leadership().current().next_hop().is_none() {
             // The other calls of the connection must not wait for an election.
             return Verdict::Unknown;
         }

@@ -1,10 +1,13 @@
 //! Requests about the cluster: those that any server can answer, and those that need the leader.
 
 use model::{ServerId, SessionId, Token};
+use raft::leadership::Route;
 use raft::node::ProposeError;
 use server::acl::{self, table};
 use server::endpoint;
-use server::request::{Action, Cluster, Consistency, ReadOptions, Request, RequestError, Response};
+use server::request::{
+    Action, Availability, Cluster, Consistency, ReadOptions, Request, RequestError, Response,
+};
 use uuid::Uuid;
 
 use crate::metrics;
@@ -21,8 +24,7 @@ impl Server {
                 if self.is_behind(options) {
                     return None;
                 }
-                match Box::pin(self.read(&request.token, options, query, Consistency::Stale)).await
-                {
+                match Box::pin(self.read_stale(&request.token, options, query)).await? {
                     // The token may be newer than the state of this server, but the leader knows
                     // it.
                     Err(error)
@@ -42,6 +44,7 @@ impl Server {
                         leader.map(|(_, address)| address.to_string()).unwrap_or_default(),
                     )))
                 }
+                Cluster::Availability => Some(Ok(Response::Availability(self.availability()))),
                 Cluster::Peers => {
                     let servers =
                         self.raft.configuration().servers.into_iter().filter(|server| server.voter);
@@ -100,6 +103,18 @@ impl Server {
                 | Cluster::AcceptSource { .. }
                 | Cluster::RenewSession { .. } => None,
             },
+        }
+    }
+
+    /// Returns the requests that this server can handle now.
+    pub(super) fn availability(&self) -> Availability {
+        let state = self.raft.leadership().current();
+        match state.route {
+            _ if state.is_connected() && self.raft.is_lagging() => Availability::CutOff,
+            _ if state.is_connected() => Availability::Full,
+            Route::Through(_) => Availability::CutOff,
+            _ if self.is_behind(&ReadOptions::default()) => Availability::Empty,
+            Route::Direct | Route::Blocked => Availability::Stale,
         }
     }
 
@@ -181,6 +196,7 @@ impl Server {
                 self.begin_restore().map_err(ProposeError::Failed)
             }
             Cluster::Leader
+            | Cluster::Availability
             | Cluster::Peers
             | Cluster::Datacenters
             | Cluster::DatacenterCoordinates

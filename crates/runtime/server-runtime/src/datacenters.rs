@@ -128,19 +128,16 @@ impl RemoteDatacenter {
     /// Checks the health of a server. The connections to an unreachable server are closed, so that
     /// pending requests fail immediately.
     async fn probe(&self, server: KnownServer) {
-        let response = self
-            .pool
-            .probe(
-                target(&server, ConnectionKind::Probes),
-                Method::Ping as u8,
-                limits::PROBE_TIMEOUT,
-            )
-            .await;
+        let response =
+            self.pool.probe(target(&server, ConnectionKind::Probes), limits::PROBE_TIMEOUT).await;
         let is_out = self.with_state(|state| {
             let reached = state.servers.iter_mut().find(|it| it.server.id == server.id)?;
             let was_out = reached.reach.outage().is_some();
             match response {
-                Ok(round_trip) => reached.reach.answered(round_trip, Instant::now()),
+                Ok((round_trip, availability)) => {
+                    reached.reach.answered(round_trip, Instant::now());
+                    reached.reach.availability = Some(availability);
+                }
                 Err(error) => reached.reach.failed(error.to_string()),
             }
             Some(!was_out && reached.reach.outage().is_some())

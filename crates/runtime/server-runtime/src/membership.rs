@@ -18,7 +18,7 @@ use server::request::{Action, Cluster, Request, RequestError};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use crate::offer::{OFFER_TIMEOUT, Offer, OfferResponse};
+use crate::offer::{OFFER_TIMEOUT, Offer, OfferResponse, surviving_cluster};
 use crate::server::Server;
 
 /// Interval of checks without events, in which learners become stable and dead servers are removed.
@@ -44,6 +44,8 @@ pub struct MembershipManager {
     rules: Rules,
     /// Logs the first rejection of an offer by a member of a cluster.
     has_found_cluster: Once,
+    /// Logs the first wait for the servers of a former cluster.
+    has_waited: Once,
 }
 
 impl MembershipManager {
@@ -53,7 +55,16 @@ impl MembershipManager {
     pub fn new(local: Arc<Server>, expect: u32, rules: Rules) -> Self {
         let (raft, directory, pool) =
             (local.raft().clone(), local.directory().clone(), local.pool().clone());
-        Self { local, raft, directory, pool, expect, rules, has_found_cluster: Once::new() }
+        Self {
+            local,
+            raft,
+            directory,
+            pool,
+            expect,
+            rules,
+            has_found_cluster: Once::new(),
+            has_waited: Once::new(),
+        }
     }
 
     /// Runs until Raft stops or the future is dropped.
@@ -69,7 +80,7 @@ impl MembershipManager {
         let mut changes = self.directory.changes();
         let mut leadership = self.raft.leadership();
         let mut warned = String::new();
-        while !matches!(self.raft.is_initialized().await, Ok(true) | Err(_)) {
+        while self.raft.is_running() && !self.raft.is_initialized() {
             changes.mark_unchanged();
             match bootstrap_action(&self.raft.id(), self.expect, &self.directory.servers()) {
                 BootstrapAction::Offer(servers) => {
@@ -107,12 +118,20 @@ impl MembershipManager {
         let Some(servers) = servers else { return false };
         let offer =
             Offer { coordinator: own, servers: servers.iter().map(|server| server.id).collect() };
-        let asked = servers.iter().map(|server| self.send_offer(&offer, server.id, server.address));
+        // Any other server may have the data. `-bootstrap` on a new server overrides this.
+        let mut witnesses = servers.clone();
+        if self.expect > 1 || self.raft.former_cluster().is_some() {
+            let others =
+                known.iter().filter(|it| it.status == MemberStatus::Alive && !ids.contains(&it.id));
+            witnesses.extend(others.filter_map(|it| self.new_server(&it.id, &known)));
+        }
+        let asked =
+            witnesses.iter().map(|server| self.send_offer(&offer, server.id, server.address));
         let Ok(responses) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else {
             return false;
         };
         if let Some(server) =
-            servers.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized))
+            witnesses.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized))
         {
             self.has_found_cluster.call_once(|| {
                 tracing::info!(
@@ -123,6 +142,16 @@ impl MembershipManager {
             return false;
         }
         if !responses.iter().all(|response| response.is_some_and(|response| response.accepts)) {
+            return false;
+        }
+        if let Some(former) = surviving_cluster(&Vec::from_iter(responses.into_iter().flatten())) {
+            self.has_waited.call_once(|| {
+                tracing::warn!(
+                    target: "agent::server", voters = former.voters,
+                    "not bootstrapping, because the cluster of an emptied server may still exist. Start its other \
+                     servers, or remove the whole data directories"
+                );
+            });
             return false;
         }
         match self.raft.bootstrap(&servers).await {
@@ -145,7 +174,7 @@ impl MembershipManager {
         address: SocketAddr,
     ) -> Option<OfferResponse> {
         if id == offer.coordinator {
-            return self.local.handle_offer(offer).await.ok();
+            return Some(self.local.handle_offer(offer));
         }
         let target =
             Target { address, server: Some(id), connection_kind: ConnectionKind::Requests };
@@ -224,12 +253,16 @@ impl MembershipManager {
             removes_dead: config.cleanup_dead_servers,
             voters_min: usize::try_from(config.min_quorum).unwrap_or(usize::MAX),
             zones: servers.iter().filter_map(zone).collect(),
+            pruned: self.directory.pruned(),
             ..self.rules.clone()
         }
     }
 
     /// Executes one membership change, if necessary.
     async fn step(&self) -> Option<Result<(), ()>> {
+        if self.raft.complete_change().await.is_err() {
+            return Some(Err(()));
+        }
         let members = self.raft.members();
         let mut servers = self.directory.servers();
         let now = Instant::now();
@@ -301,14 +334,15 @@ impl Server {
     }
 
     /// Responds to an offer to bootstrap a cluster.
-    ///
-    /// # Errors
-    /// Returns an error if Raft has stopped.
-    pub async fn handle_offer(&self, offer: &Offer) -> Result<OfferResponse, RequestError> {
-        let is_initialized = self.raft.is_initialized().await?;
+    pub(super) fn handle_offer(&self, offer: &Offer) -> OfferResponse {
+        let is_listed = |id| offer.servers.contains(&id);
+        let is_initialized =
+            self.raft.is_initialized() || !self.raft.supported_candidate().is_none_or(is_listed);
         let mut accepted = self.offer.lock().unwrap_or_else(PoisonError::into_inner);
-        let accepts = !is_initialized && accepted.accept(offer, Instant::now());
-        Ok(OfferResponse { is_initialized, accepts })
+        // A server that is not listed only confirms that it is empty.
+        let accepts = !is_initialized
+            && (!is_listed(self.raft.settings().id) || accepted.accept(offer, Instant::now()));
+        OfferResponse { is_initialized, accepts, former: self.raft.former_cluster() }
     }
 }
 

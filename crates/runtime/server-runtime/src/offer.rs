@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft::storage::rejoin::FormerCluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -30,6 +31,19 @@ pub struct OfferResponse {
     pub is_initialized: bool,
     /// The server accepts the offer, and rejects other ones for [`OFFER_BINDS`].
     pub accepts: bool,
+    /// Cluster whose data was removed from the server.
+    #[serde(default)]
+    pub former: Option<FormerCluster>,
+}
+
+/// Returns a former cluster of the responding servers that may still exist: fewer servers respond
+/// than it had voters, or the voters that do not confirm their end could be a majority.
+pub(crate) fn surviving_cluster(responses: &[OfferResponse]) -> Option<FormerCluster> {
+    let all = || responses.iter().filter_map(|response| response.former);
+    all().find(|former| {
+        responses.len() < former.voters
+            || 2 * all().filter(|it| it.id == former.id).count() < former.voters
+    })
 }
 
 /// Last accepted offer of a server.
@@ -47,5 +61,24 @@ impl AcceptedOffer {
         }
         self.0 = Some((offer.clone(), now));
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_servers_cannot_confirm_the_end_of_a_cluster() {
+        let may_survive = |voters, emptied, new| {
+            let empty = OfferResponse { is_initialized: false, accepts: true, former: None };
+            let former = Some(FormerCluster { voters, ..FormerCluster::default() });
+            surviving_cluster(
+                &[vec![OfferResponse { former, ..empty }; emptied], vec![empty; new]].concat(),
+            )
+            .is_some()
+        };
+        assert!(may_survive(3, 1, 0) && may_survive(3, 1, 2) && may_survive(5, 3, 0));
+        assert!(!may_survive(1, 1, 0) && !may_survive(3, 3, 0) && !may_survive(3, 2, 1));
     }
 }

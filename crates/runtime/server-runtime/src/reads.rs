@@ -1,10 +1,11 @@
 //! Reads on a server: immediate if possible, otherwise as soon as its view is fresh enough or has
 //! changed.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use backend::tokens::now;
 use model::Token;
+use rpc::limits::ROUTE_CHECK_INTERVAL;
 use server::blocking::{self, Reading, Requester};
 use server::request::{
     Action, Body, Consistency, Query, ReadMeta, ReadOptions, Request, RequestError, Response, Rows,
@@ -52,10 +53,31 @@ impl Server {
 
     /// Returns whether the state of this server is too old for a stale read.
     pub(super) fn is_behind(&self, options: &ReadOptions) -> bool {
-        let contact = self.raft.last_contact_ms().unwrap_or(u64::MAX);
-        options.max_stale_ms.is_some_and(|max| contact > max)
+        options.max_stale_ms.is_some_and(|max| self.raft.state_age_ms() > max)
             || self.raft.lacks_state()
             || !self.has_data_for(options)
+    }
+
+    /// Executes a stale read. Returns `None` if the state becomes too old while the query waits.
+    pub(super) async fn read_stale(
+        &self,
+        token: &Token,
+        options: &ReadOptions,
+        query: &Query,
+    ) -> Option<Result<Response, RequestError>> {
+        let read = self.read(token, options, query, Consistency::Stale);
+        let Some(max_ms) = options.max_stale_ms.filter(|_| options.min_index > 0) else {
+            return Some(read.await);
+        };
+        let too_old = async {
+            while let Some(left_ms) = max_ms.checked_sub(self.raft.state_age_ms()) {
+                tokio::time::sleep(Duration::from_millis(left_ms).max(ROUTE_CHECK_INTERVAL)).await;
+            }
+        };
+        tokio::select! {
+            response = read => (!self.is_behind(options)).then_some(response),
+            () = too_old => None,
+        }
     }
 
     pub(super) async fn try_read(
@@ -147,7 +169,7 @@ impl Server {
             && random.is_multiple_of(4)
         {
             // Fault that the simulation must detect.
-            sleep(std::time::Duration::from_millis(options.wait_ms)).await;
+            sleep(Duration::from_millis(options.wait_ms)).await;
         }
         let (reader, requester) = (self.raft.reader(), self.requester(token));
         let options = self.with_limited_wait(token, options);
@@ -202,10 +224,12 @@ impl Server {
 
     /// Returns the metadata of a read at an index, with this server's knowledge of the leader.
     pub(super) fn read_meta(&self, index: u64, consistency: Consistency) -> ReadMeta {
+        // Other reads have just verified the leadership.
+        let is_stale = consistency == Consistency::Stale;
         ReadMeta {
             index,
-            known_leader: self.raft.has_leader(),
-            last_contact_ms: self.raft.last_contact_ms().unwrap_or(0),
+            known_leader: !is_stale || self.raft.has_leader(),
+            last_contact_ms: if is_stale { self.raft.state_age_ms() } else { 0 },
             consistency,
             ..ReadMeta::default()
         }

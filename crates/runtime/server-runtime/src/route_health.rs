@@ -7,6 +7,7 @@ use model::{MemberStatus, ServerId};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rpc::directory::KnownServer;
+use server::request::Availability;
 use tokio::time::Instant;
 
 /// Number of consecutive failed checks after which a server is considered unreachable.
@@ -28,6 +29,8 @@ pub struct RouteHealth {
     pub round_trip: Option<Duration>,
     /// Time of the last response.
     pub last_contact: Option<Instant>,
+    /// Availability in the last response.
+    pub availability: Option<Availability>,
     /// Errors of the last consecutive failed checks.
     failures: u32,
     reason: String,
@@ -83,6 +86,9 @@ pub fn choose<'a>(
     if candidates.iter().any(|it| it.server.status == MemberStatus::Alive) {
         candidates.retain(|it| it.server.status == MemberStatus::Alive);
     }
+    // A server that is cut off in its own datacenter still responds.
+    let availability = candidates.iter().map(|it| it.reach.availability).max()?;
+    candidates.retain(|it| it.reach.availability == availability);
     let distance = |it: &RemoteServer| it.reach.round_trip.unwrap_or(Duration::MAX);
     let best = candidates.iter().map(|it| distance(it)).min()?;
     let longest = near(best);
@@ -134,6 +140,16 @@ mod tests {
         found.sort();
         found.dedup();
         found
+    }
+
+    #[test]
+    fn a_near_server_without_a_leader_is_avoided() {
+        let mut servers =
+            [server("a", MemberStatus::Alive, Some(1)), server("b", MemberStatus::Alive, Some(90))];
+        servers[0].reach.availability = Some(Availability::Stale);
+        servers[1].reach.availability = Some(Availability::Full);
+        let chosen = choose(&servers, Some(&"a".into()), &[], &mut SmallRng::seed_from_u64(1));
+        assert_eq!(chosen, Some(&servers[1].server));
     }
 
     #[test]

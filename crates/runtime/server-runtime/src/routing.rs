@@ -5,7 +5,7 @@ use backend::transfer::{Piece, Pull, Push};
 use backend::{Pending, RequestHandler};
 use bytes::Bytes;
 use model::{ServerId, Token};
-use raft::leadership::Leadership;
+use raft::leadership::{LeaderState, Leadership, Route};
 use raft::node::pause;
 use rpc::connection::CallError;
 use rpc::frame::ConnectionKind;
@@ -153,10 +153,10 @@ impl Server {
         let mut tries = 0;
         loop {
             let leader = leadership.current();
-            let tried = match &leader.leader {
-                _ if leader.is_local => self.try_as_leader(request).await,
-                Some((id, _)) => Box::pin(self.try_at_leader(id, request, encoded)).await,
-                None => Attempt::Retry,
+            let tried = if leader.is_local {
+                self.try_as_leader(request).await
+            } else {
+                Box::pin(self.try_at_leader(&leader, request, encoded)).await
             };
             if let Attempt::Done(response) = tried {
                 return response;
@@ -166,7 +166,7 @@ impl Server {
             if Instant::now() >= give_up {
                 return Err(self.raft.no_leader());
             }
-            wait_for_change(&mut leadership, leader.leader.is_some(), tries, give_up).await;
+            wait_for_change(&mut leadership, leader.next_hop().is_some(), tries, give_up).await;
             tries += 1;
         }
     }
@@ -190,6 +190,19 @@ impl Server {
             Box::pin(self.resolve_in_primary(&request.token)).await;
         }
         match self.try_as_leader(&request).await {
+            Attempt::Done(response) => response,
+            Attempt::Retry => Err(RequestError::no_leader()),
+        }
+    }
+
+    /// Executes a request of a server that cannot reach the leader. It is only passed on directly,
+    /// and only once, so that it cannot circle.
+    pub(super) async fn call_relayed(&self, request: Request) -> Result<Response, RequestError> {
+        let leader = self.raft.leadership().current();
+        if leader.is_local || !leader.is_connected() {
+            return self.call_forwarded(request).await;
+        }
+        match self.try_at_leader(&leader, &request, None).await {
             Attempt::Done(response) => response,
             Attempt::Retry => Err(RequestError::no_leader()),
         }
@@ -249,27 +262,34 @@ impl Server {
         }
     }
 
-    /// Waits until a request to a leader should be given up, because another server leads. A
-    /// stalled leader never responds. One that works still answers its pending writes.
-    async fn replacement_of(&self, leader: &ServerId, may_repeat: bool) {
+    /// Waits until a request should be given up, because its server no longer leads to the leader.
+    /// A stalled leader never responds. One that works still answers its pending writes.
+    async fn replacement_of(&self, server: &ServerId, may_repeat: bool) {
         let mut leadership = self.raft.leadership();
-        while leadership.current().leader.is_none_or(|(current, _)| current == *leader) {
-            if leadership.changed().await.is_err() {
-                return std::future::pending().await;
+        let is_replaced = |state: &LeaderState| state.next_hop() != Some(server);
+        while leadership.wait_for(is_replaced).await.is_ok() {
+            if !may_repeat {
+                tokio::time::sleep(limits::FORMER_LEADER_WAIT).await;
+            }
+            if is_replaced(&leadership.current()) {
+                return;
             }
         }
-        if !may_repeat {
-            tokio::time::sleep(limits::FORMER_LEADER_WAIT).await;
-        }
+        std::future::pending::<()>().await;
     }
 
     async fn try_at_leader(
         &self,
-        leader: &ServerId,
+        state: &LeaderState,
         request: &Request,
         encoded: Option<&Bytes>,
     ) -> Attempt {
+        let Some(leader) = state.next_hop() else { return Attempt::Retry };
         let Some(address) = self.directory.address(leader) else { return Attempt::Retry };
+        let method = match state.route {
+            Route::Through(_) => Method::Relayed,
+            Route::Direct | Route::Blocked => Method::Forwarded,
+        };
         let target = Target {
             address,
             server: Uuid::parse_str(leader).ok(),
@@ -284,8 +304,8 @@ impl Server {
             .await;
         let reply = tokio::select! {
             biased;
-            reply = self.pool.call(target, Method::Forwarded as u8, payload, limit) => reply,
-            () = self.replacement_of(leader, may_repeat) => Err(CallError::Lost("the leader was replaced and does not respond".to_owned())),
+            reply = self.pool.call(target, method as u8, payload, limit) => reply,
+            () = self.replacement_of(leader, may_repeat) => Err(CallError::Lost("the leader does not respond".to_owned())),
         };
         match span.end_with(reply) {
             Ok(reply) => match message::decode_response(&reply) {

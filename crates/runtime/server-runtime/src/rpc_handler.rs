@@ -54,16 +54,21 @@ impl rpc::calls::Handler for RpcHandler {
                         Err(error) => unreadable(&error),
                     }
                 }
-                (ConnectionKind::Requests, Some(Method::Forwarded)) => {
-                    match message::decode_request(&payload) {
-                        Ok((request, trace)) => {
-                            let span = Span::of_call(trace, "rpc");
-                            let response = span.run(server.call_forwarded(request)).await;
-                            message::encode(&span.end_with(response))
-                        }
-                        Err(error) => unreadable(&error),
+                (
+                    ConnectionKind::Requests,
+                    Some(method @ (Method::Forwarded | Method::Relayed)),
+                ) => match message::decode_request(&payload) {
+                    Ok((request, trace)) => {
+                        let span = Span::of_call(trace, "rpc");
+                        let response = if method == Method::Relayed {
+                            span.run(Box::pin(server.call_relayed(request))).await
+                        } else {
+                            span.run(server.call_forwarded(request)).await
+                        };
+                        message::encode(&span.end_with(response))
                     }
-                }
+                    Err(error) => unreadable(&error),
+                },
                 (ConnectionKind::Requests, Some(method @ (Method::Across | Method::ToPrimary))) => {
                     match message::decode_request(&payload) {
                         Ok((request, trace)) => {
@@ -76,10 +81,14 @@ impl rpc::calls::Handler for RpcHandler {
                         Err(error) => unreadable(&error),
                     }
                 }
-                (ConnectionKind::Probes, Some(Method::Ping)) => Bytes::new(),
+                (ConnectionKind::Probes, Some(Method::Ping)) => {
+                    message::encode(&server.availability())
+                }
                 (ConnectionKind::Requests, Some(Method::Offer)) => {
                     match message::decode(&payload) {
-                        Ok(offer) => message::encode(&server.handle_offer(&offer).await),
+                        Ok(offer) => {
+                            message::encode(&Ok::<_, RequestError>(server.handle_offer(&offer)))
+                        }
                         Err(error) => unreadable(&error),
                     }
                 }

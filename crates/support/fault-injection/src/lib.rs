@@ -31,6 +31,14 @@ pub enum InjectedBug {
     NoReceipt,
     /// A server that has lost its log votes for any candidate.
     ForgetfulVote,
+    /// A leader is reported until another one is known.
+    EndlessLeader,
+    /// A restarted server votes during the lease of its leader.
+    ForgottenLease,
+    /// A server that gossip does not know keeps its vote.
+    KeptVoter,
+    /// Slow disks and failed elections do not lengthen the timeouts.
+    FixedTimeouts,
 }
 
 /// Function that returns whether the simulated disk of a path is full.

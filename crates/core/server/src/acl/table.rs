@@ -169,6 +169,7 @@ pub fn check_acl_write(caller: &Caller, write: &AclWrite) -> Result<(), RequestE
 pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<(), RequestError> {
     let level = match request {
         Cluster::Leader
+        | Cluster::Availability
         | Cluster::Peers
         | Cluster::Datacenters
         | Cluster::DatacenterCoordinates => return Ok(()),

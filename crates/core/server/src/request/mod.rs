@@ -366,6 +366,8 @@ pub enum KeyOperation {
 pub enum Cluster {
     /// RPC address of the leader; empty if unknown. Any server can respond.
     Leader,
+    /// Requests that the responding server can handle now. Any server can respond.
+    Availability,
     /// RPC addresses of the voters. Any server can respond.
     Peers,
     /// Raft configuration. With `stale`, any server can respond.
@@ -434,6 +436,19 @@ pub enum Cluster {
     Migration(Box<MigrationRequest>),
 }
 
+/// Requests that a server can handle, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Availability {
+    /// None: it has no data, and finds no leader.
+    Empty,
+    /// Stale reads: it has data, and finds no leader.
+    Stale,
+    /// All, but its own state falls behind, or it only reaches the leader through another server.
+    CutOff,
+    /// All.
+    Full,
+}
+
 /// Response of a server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Response {
@@ -446,6 +461,8 @@ pub enum Response {
     Txn(TxnResponse),
     /// Response to [`Cluster::Leader`].
     Leader(String),
+    /// Response to [`Cluster::Availability`].
+    Availability(Availability),
     /// Response to [`Cluster::Peers`] and [`Cluster::Datacenters`].
     Names(Vec<String>),
     /// Response to [`Cluster::RaftConfiguration`].

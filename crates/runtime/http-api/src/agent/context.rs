@@ -1,7 +1,8 @@
 //! Context of the agent endpoints, created by the composition root.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use local::LocalAgent;
 use local::events::Events;
@@ -30,6 +31,8 @@ pub struct AgentContext {
     pub wan_resolver: Resolver,
     /// Handle for leave and reload requests.
     pub control: ControlHandle,
+    /// Time of the last report from outside that the cluster has a leader.
+    pub leader_reported: Mutex<Option<Instant>>,
     /// `Config` of `/v1/agent/self`.
     pub identity: Identity,
     /// `DebugConfig` of `/v1/agent/self`: the effective configuration without secrets.

@@ -523,7 +523,9 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Lists the connected Envoy proxies.";
     GET "/v1/agent/connect/proxy/{id}" [] Nothing => json::<Json>(),
         "Returns the configuration of a connected Envoy proxy.";
-    GET "/v1/agent/ready" [] Nothing => Other("*/*"),
+    PUT "/v1/agent/cut-off" [] Nothing => Nothing,
+        "Reports that a leader exists, so that the agent is not ready without it for 15 seconds.";
+    GET "/v1/agent/ready" ["stale"] Nothing => Other("*/*"),
         "Returns whether the agent can handle requests.";
     GET "/v1/agent/self" [] Nothing => json::<Object>(),
         "Returns the configuration and status of the agent.";

@@ -115,6 +115,15 @@ impl RaftFiles {
         self.receipt().exists()
     }
 
+    /// Returns whether the log and the snapshots were removed as a whole, which damage does not do.
+    /// An empty folder can also be a volume that is not mounted, so it only counts if other servers
+    /// must confirm that they are empty too.
+    fn are_removed(&self, has_peers: bool) -> bool {
+        let is_missing = |path: &Path| matches!(path.symlink_metadata(), Err(error) if error.kind() == io::ErrorKind::NotFound);
+        is_missing(&self.dir.join("raft"))
+            || (has_peers && is_missing(self.log().path()) && is_missing(&self.snapshots()))
+    }
+
     fn rejoin(&self) -> PathBuf {
         self.dir.join("raft.rejoin")
     }
@@ -209,10 +218,18 @@ impl RaftFiles {
                     return Err(self.refusal(damage));
                 };
                 let aside = self.set_aside(&now)?;
-                tracing::error!(
-                    target: "agent::server", %damage, moved_to = %aside.display(),
-                    "the Raft data is damaged; this server fetches the state from the leader before it votes again"
-                );
+                if now.is_disposable {
+                    tracing::warn!(
+                        target: "agent::server", %damage,
+                        "the Raft data is gone; this server fetches the state from the leader, or joins a new cluster \
+                         if all expected servers are empty"
+                    );
+                } else {
+                    tracing::error!(
+                        target: "agent::server", %damage, moved_to = %aside.display(),
+                        "the Raft data is damaged; this server fetches the state from the leader before it votes again"
+                    );
+                }
                 crate::metrics::DAMAGED.count();
                 forgotten = Some(now);
                 self.verify()?

@@ -6,6 +6,9 @@
 //! second one, it does not start elections, and only votes if it knows the last entry that it had
 //! and the candidate's log is at least as new. This lasts until a leader has sent it all committed
 //! entries, also across restarts.
+//!
+//! The promises only concern the former cluster. If an administrator has removed the files, the
+//! server can take part in a new one.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,14 +18,24 @@ use uuid::Uuid;
 
 use super::RaftFiles;
 use super::salvage::Salvage;
+use crate::cluster_id::ClusterId;
 use crate::types::{LogId, Vote};
 use crate::wal::files::failed;
-use crate::wal::receipt::{Receipt, encode_checked, read_checked};
+use crate::wal::receipt::{Owner, Receipt, encode_checked, read_checked};
 use crate::wal::{Damage, WalError};
 use crate::{blocking, private};
 
+/// Cluster whose data a server has lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerCluster {
+    /// ID of the cluster.
+    pub id: ClusterId,
+    /// Number of its voters.
+    pub voters: usize,
+}
+
 /// Promises of a server that its files no longer contain. Content of `raft.rejoin`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forgotten {
     /// Last vote.
     pub vote: Option<Vote>,
@@ -32,6 +45,12 @@ pub struct Forgotten {
     pub is_exact: bool,
     /// Name of the folder with the damaged files.
     pub folder: String,
+    /// Server and cluster that the files belonged to, if known.
+    #[serde(default)]
+    pub owner: Option<Owner>,
+    /// True if there is nothing to repair: the files were removed, or never had data.
+    #[serde(default)]
+    pub is_disposable: bool,
 }
 
 impl Forgotten {
@@ -69,6 +88,8 @@ impl Forgotten {
                     last: receipt.last,
                     is_exact: receipt.is_exact(),
                     folder,
+                    owner: receipt.owner,
+                    is_disposable: false,
                 },
                 receipt.owner.is_some_and(|owner| owner.has_peers),
             ),
@@ -79,21 +100,40 @@ impl Forgotten {
                 {
                     return Ok(None);
                 }
-                let has_peers = found.membership().voter_ids().any(|voter| voter.0 != own);
-                (Self { vote: found.vote, last: found.last(), is_exact: false, folder }, has_peers)
+                let owner = Owner::new(own, found.membership().membership());
+                let (vote, last) = (found.vote, found.last());
+                (
+                    Self { vote, last, folder, owner: Some(owner), ..Self::default() },
+                    owner.has_peers,
+                )
             }
             Ok(None) | Err(WalError::Damaged(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
-        Ok(match earlier {
-            None => has_peers.then_some(now),
-            Some(earlier) => Some(Self {
+        let may_fetch = has_peers || earlier.is_some();
+        let is_removed = files.are_removed(may_fetch);
+        let mut all = match earlier {
+            None => now,
+            Some(earlier) => Self {
                 vote: if now.vote >= earlier.vote { now.vote } else { earlier.vote },
                 last: now.last.max(earlier.last),
                 is_exact: now.is_exact && earlier.is_exact,
-                folder: earlier.folder,
-            }),
-        })
+                owner: earlier.owner.or(now.owner),
+                ..earlier
+            },
+        };
+        all.is_disposable =
+            (is_removed || (has_peers && !all.had_data())) && all.cluster().is_some();
+        Ok((may_fetch || all.is_disposable).then_some(all))
+    }
+
+    /// Returns whether the log had more than the configuration and the first entry of a leader.
+    fn had_data(&self) -> bool {
+        self.last.is_some_and(|last| last.index > 1)
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.owner?.cluster
     }
 
     /// Returns the vote for the new log. It is not committed, so that a former leader does not
@@ -119,6 +159,24 @@ impl Rejoin {
     /// Returns whether the server still lacks entries that it may have acknowledged.
     pub fn is_active(&self) -> bool {
         self.with(|state| state.is_some())
+    }
+
+    /// Returns whether the server has no data that a new cluster would abandon.
+    pub fn allows_new_cluster(&self) -> bool {
+        self.with(|state| state.as_ref().is_none_or(|(_, it)| it.is_disposable))
+    }
+
+    /// Returns the cluster whose data the server has lost.
+    pub fn former_cluster(&self) -> Option<FormerCluster> {
+        let owner = self.with(|state| state.as_ref().filter(|(_, it)| it.had_data())?.1.owner)?;
+        Some(FormerCluster { id: owner.cluster?, voters: owner.voters })
+    }
+
+    /// Returns whether there are restrictions, but not in this cluster, which replaces the former one.
+    pub fn is_void_in(&self, cluster: ClusterId) -> bool {
+        self.with(|state| {
+            state.as_ref().is_some_and(|(_, it)| it.is_disposable && it.cluster() != Some(cluster))
+        })
     }
 
     /// Returns whether the server may vote for a candidate with this last entry.
@@ -155,7 +213,7 @@ impl Rejoin {
         }
         tracing::info!(
             target: "agent::server", folder = forgotten.folder,
-            "this server has fetched the state and votes again; the folder with the damaged files can be deleted"
+            "this server has joined its cluster and votes again; the folder with the damaged files can be deleted"
         );
     }
 }

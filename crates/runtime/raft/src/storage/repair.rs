@@ -148,7 +148,13 @@ async fn rebuild(
         last_membership: StoredMembership::new(Some(last), membership),
     };
 
-    files.set_aside(&Forgotten { vote: Some(vote), last: Some(last), is_exact: false, folder })?;
+    files.set_aside(&Forgotten {
+        vote: Some(vote),
+        last: Some(last),
+        is_exact: false,
+        folder,
+        ..Forgotten::default()
+    })?;
     let Storage { mut log, snapshots } = files.open_intact()?;
     snapshots.build(&meta, &store.snapshot())?;
     log.purge(last).await?;

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use super::rejoin::Rejoin;
 use super::*;
+use crate::cluster_id::ClusterId;
 use crate::types::{Entry, PeerId, SnapshotMeta, Vote, log_id};
 use crate::wal::receipt::Owner;
 use crate::wal::writer::Writer;
@@ -18,12 +19,21 @@ fn vote() -> Vote {
     Vote::new_committed(3, PeerId::from(2))
 }
 
+fn owner(has_peers: bool) -> Owner {
+    Owner {
+        id: OWN,
+        has_peers,
+        voters: if has_peers { 3 } else { 1 },
+        cluster: Some(ClusterId::default()),
+    }
+}
+
 /// Writes the entries 0 to 19, of which those up to 9 are in the snapshot and purged.
 fn filled(has_peers: bool) -> (TempDir, RaftFiles) {
     let dir = tempfile::tempdir().unwrap();
     let files = RaftFiles::new(dir.path());
     let mut writer = Writer::open(&mut files.verify().unwrap()).unwrap();
-    writer.set_owner(Owner { id: OWN, has_peers });
+    writer.set_owner(owner(has_peers));
     writer.set_vote(vote()).unwrap();
     let meta = SnapshotMeta { last_log_id: Some(log_id(3, 9)), ..SnapshotMeta::default() };
     SnapshotStore::open(Some(files.snapshots()))
@@ -63,7 +73,10 @@ fn a_single_server_refuses_each_kind_of_damage_and_names_the_file() {
             fs::remove_file(files.receipt()).unwrap();
         }),
         ("1.wal at byte", |files| flip(&files.log().segment(1), 1)),
-        ("1.wal at byte 0", |files| fs::remove_dir_all(files.dir.join("raft")).unwrap()),
+        ("1.wal at byte 0", |files| {
+            fs::remove_dir_all(files.dir.join("raft")).unwrap();
+            fs::create_dir(files.dir.join("raft")).unwrap();
+        }),
         ("current.snap", |files| flip(&files.snapshot(), 6)),
         ("current.snap", |files| fs::write(files.snapshot(), b"").unwrap()),
         ("current.snap", |files| fs::remove_file(files.snapshot()).unwrap()),
@@ -98,8 +111,14 @@ async fn a_member_of_a_cluster_remembers_its_promises_across_restarts_and_more_d
     flip(&files.log().segment(1), 300);
     let damaged = fs::read(files.log().segment(1)).unwrap();
     let folder = "raft.damaged-1".to_owned();
-    let wanted =
-        Some(Forgotten { vote: Some(vote()), last: Some(log_id(3, 19)), is_exact: true, folder });
+    let wanted = Some(Forgotten {
+        vote: Some(vote()),
+        last: Some(log_id(3, 19)),
+        is_exact: true,
+        folder,
+        owner: Some(owner(true)),
+        is_disposable: false,
+    });
     assert_eq!(forgotten_after_open(&files).await, wanted);
     assert_eq!(
         fs::read(RaftFiles::new(&dir.path().join("raft.damaged-1")).log().segment(1)).unwrap(),
@@ -107,7 +126,22 @@ async fn a_member_of_a_cluster_remembers_its_promises_across_restarts_and_more_d
     );
     assert_eq!(forgotten_after_open(&files).await, wanted);
     fs::remove_dir_all(dir.path().join("raft")).unwrap();
+    let wanted = wanted.map(|wanted| Forgotten { is_disposable: true, ..wanted });
     assert_eq!(forgotten_after_open(&files).await, wanted);
+}
+
+#[tokio::test]
+async fn removed_files_allow_a_new_cluster_but_keep_the_promises_to_the_old_one() {
+    for has_peers in [false, true] {
+        let (dir, files) = filled(has_peers);
+        fs::remove_dir_all(dir.path().join("raft")).unwrap();
+        let rejoin = Rejoin::new(files.clone(), forgotten_after_open(&files).await);
+        assert!(rejoin.allows_new_cluster() && rejoin.is_void_in(ClusterId::random()));
+        assert!(
+            !rejoin.is_void_in(ClusterId::default()) && !rejoin.may_vote_for(Some(log_id(3, 18)))
+        );
+        assert_eq!(rejoin.former_cluster().map(|it| it.voters), Some(owner(has_peers).voters));
+    }
 }
 
 #[test]
@@ -125,7 +159,7 @@ fn a_rejoining_server_only_votes_for_a_log_that_contains_what_it_had() {
             vote: Some(vote()),
             last: Some(log_id(3, 19)),
             is_exact,
-            folder: String::new(),
+            ..Forgotten::default()
         };
         Rejoin::new(RaftFiles::new(Path::new("unused")), Some(forgotten))
     };

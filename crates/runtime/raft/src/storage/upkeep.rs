@@ -45,7 +45,7 @@ impl RaftNode {
         loop {
             let (id, members) =
                 (*self.raft.node_id(), metrics.borrow_and_update().membership_config.clone());
-            let owner = Owner { id: id.0, has_peers: members.voter_ids().any(|voter| voter != id) };
+            let owner = Owner::new(id.0, members.membership());
             if members.voter_ids().next().is_some() && recorded.replace(owner) != Some(owner) {
                 self.log.set_owner(owner).await;
             }
@@ -115,7 +115,7 @@ impl RaftNode {
         tracing::error!(target: "agent::server", %damage, "the Raft data is damaged; writing it again from memory. Check the disk");
         self.log.start_new_files().await?;
         let wait = || self.raft.wait(Some(STEP_TIMEOUT));
-        let last = self.log.last_index();
+        let last = self.log.last().map(|id| id.index);
         wait().applied_index_at_least(last, "the log").await.map_err(io::Error::other)?;
         let replaced = self.snapshots.generation();
         let is_written = async {

@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 use super::WalError;
 use super::files::failed;
-use crate::types::{LogId, Vote};
+use crate::cluster_id::ClusterId;
+use crate::types::{LogId, Membership, Vote};
 
 /// Size of a receipt, in bytes. It is constant and less than a sector, so that an update is atomic.
 const RECEIPT_BYTES: usize = 448;
@@ -52,6 +53,20 @@ pub struct Owner {
     pub id: Uuid,
     /// True if its cluster has other voters.
     pub has_peers: bool,
+    /// Its cluster; `None` in the receipts of earlier versions.
+    #[serde(default)]
+    pub cluster: Option<ClusterId>,
+    /// Number of voters of that cluster.
+    #[serde(default)]
+    pub voters: usize,
+}
+
+impl Owner {
+    /// Returns the owner of a log with this configuration.
+    pub(crate) fn new(id: Uuid, members: &Membership) -> Self {
+        let has_peers = members.voter_ids().any(|voter| voter.0 != id);
+        Self { id, has_peers, cluster: ClusterId::of(members), voters: members.voter_ids().count() }
+    }
 }
 
 impl Receipt {
@@ -121,7 +136,12 @@ mod tests {
             offset: u64::MAX,
             last: Some(log_id(u64::MAX, u64::MAX)),
             vote: Some(Vote::new(u64::MAX, PeerId(Uuid::max()))),
-            owner: Some(Owner { id: Uuid::max(), has_peers: true }),
+            owner: Some(Owner {
+                id: Uuid::max(),
+                has_peers: true,
+                voters: usize::MAX,
+                cluster: Some(ClusterId::random()),
+            }),
             boot: Some(Uuid::max()),
             is_closed: true,
         };

@@ -325,7 +325,7 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
     };
     gossip(2);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert!(!servers[0].raft.is_initialized().await.unwrap(), "two of three must wait");
+    assert!(!servers[0].raft.is_initialized(), "two of three must wait");
     gossip(3);
     put(&servers[2].backend, "a", "1").await.unwrap();
     until("there are three servers", || servers[0].raft.configuration().servers.len() == 3).await;

@@ -13,7 +13,7 @@ use crate::harness::{Options, TestServer, get, get_with, on_disk, put, request, 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_in_memory_server_responds_once_bootstrapped() {
     let server = TestServer::start(Uuid::new_v4(), &Options::default()).await;
-    assert!(!server.raft.is_initialized().await.unwrap());
+    assert!(!server.raft.is_initialized());
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
     put(&server.backend, "a", "1").await.unwrap();
     for consistency in [Consistency::Default, Consistency::Consistent, Consistency::Stale] {
@@ -84,7 +84,7 @@ async fn a_restarted_server_recovers_its_state() {
     server.stop().await;
     for round in 0..3 {
         let server = TestServer::start(id, &on_disk(dir.path())).await;
-        assert!(server.raft.is_initialized().await.unwrap());
+        assert!(server.raft.is_initialized());
         for number in 0..100 {
             let value = get(&server.backend, &format!("k/{number}"), Consistency::Consistent)
                 .await

@@ -1,0 +1,121 @@
+//! Evidence about the leader, and about the age of this server's state.
+//!
+//! A leader is certain of its role until its lease ends. Each append request says for how long the
+//! lease has been over, so that a follower is never more certain than its leader.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::survey_state::lock;
+use crate::types::{LogId, Vote};
+
+/// Age of a state that no leader has confirmed since the server started. It exceeds each limit that
+/// is meant as one, and is below the ten years of the default `dns_config.max_stale`.
+const UNKNOWN_AGE: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Evidence that a server was the leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmation {
+    /// Vote of the leader.
+    pub vote: Vote,
+    /// Time up to which there was no newer leader. It is in the future during this server's lease.
+    pub until: Instant,
+    /// True if the leader has committed an entry.
+    pub is_established: bool,
+}
+
+#[derive(Default)]
+struct Evidence {
+    leader: Option<Confirmation>,
+    /// Time of the last accepted request of a leader or a candidate.
+    message: Option<Instant>,
+    /// Time at which the state had all acknowledged writes.
+    complete: Option<Instant>,
+    /// Next value of `complete`, once this entry is applied.
+    awaited: Option<(LogId, Instant)>,
+}
+
+/// Contact of this server with the leader, or of the leader with a majority.
+#[derive(Default)]
+pub(crate) struct Contact {
+    evidence: Mutex<Evidence>,
+    /// Notified if evidence arrives while its leader is not published.
+    pub news: Notify,
+}
+
+impl Contact {
+    /// Returns the evidence about the newest leader.
+    pub fn leader(&self) -> Option<Confirmation> {
+        lock(&self.evidence).leader
+    }
+
+    /// Adds evidence about a leader. Returns whether the leader is new.
+    pub fn confirm(&self, new: Confirmation) -> bool {
+        match &mut lock(&self.evidence).leader {
+            Some(known) if known.vote == new.vote => {
+                known.until = known.until.max(new.until);
+                known.is_established |= new.is_established;
+                false
+            }
+            Some(known) if known.vote > new.vote => false,
+            known => {
+                *known = Some(new);
+                true
+            }
+        }
+    }
+
+    /// Returns the time since the lease of this server, the leader with this vote, has ended.
+    pub fn overdue(&self, vote: Vote) -> Duration {
+        self.leader().filter(|it| it.vote == vote).map_or(Duration::ZERO, |it| it.until.elapsed())
+    }
+
+    /// Records a request that postpones the next election.
+    pub fn note_message(&self) {
+        lock(&self.evidence).message = Some(Instant::now());
+    }
+
+    /// Returns the time of the last such request.
+    pub fn last_message(&self) -> Option<Instant> {
+        lock(&self.evidence).message
+    }
+
+    /// Records that no entry after `committed` was acknowledged at the time `at`.
+    pub fn note_progress(&self, committed: LogId, at: Instant, applied: Option<LogId>) {
+        let mut evidence = lock(&self.evidence);
+        let reached = evidence.awaited.take_if(|(awaited, _)| applied >= Some(*awaited));
+        evidence.complete = evidence.complete.max(reached.map(|(_, at)| at));
+        if applied >= Some(committed) {
+            evidence.complete = evidence.complete.max(Some(at));
+        } else {
+            evidence.awaited.get_or_insert((committed, at));
+        }
+    }
+
+    /// Returns the time since the state was last known to have all acknowledged writes.
+    pub fn state_age(&self, applied: Option<LogId>) -> Duration {
+        let evidence = lock(&self.evidence);
+        let reached = evidence.awaited.filter(|(awaited, _)| applied >= Some(*awaited));
+        evidence.complete.max(reached.map(|(_, at)| at)).map_or(UNKNOWN_AGE, |at| at.elapsed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::log_id;
+
+    #[test]
+    fn heartbeats_do_not_refresh_a_state_that_lacks_entries() {
+        let (contact, now, hour) = (Contact::default(), Instant::now(), Duration::from_secs(3600));
+        let at = |index| log_id(1, index);
+        assert_eq!(contact.state_age(Some(at(5))), UNKNOWN_AGE);
+        contact.note_progress(at(5), now - hour, Some(at(5)));
+        contact.note_progress(at(6), now, Some(at(5)));
+        assert!((hour..UNKNOWN_AGE).contains(&contact.state_age(Some(at(5)))));
+        assert!(contact.state_age(Some(at(6))) < hour);
+    }
+}

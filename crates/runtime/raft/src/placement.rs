@@ -1,0 +1,102 @@
+//! Placement of the leader while links between servers are broken.
+//!
+//! Raft keeps any leader that reaches a majority, even if another voter would reach all servers, or
+//! if no request can reach the leader. Each voter therefore counts the members that it reaches, and
+//! the leader transfers its role when that is lastingly better. A leader whose heartbeats arrive, but
+//! not its entries, steps down.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::{LogIdOptionExt as _, RaftMetrics};
+use rpc::limits::SURVEY_INTERVAL;
+use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
+
+use crate::node::{ProposeError, RaftNode};
+use crate::survey_state::{Link, Reach, Status, lock};
+use crate::types::{PeerId, TypeConfig};
+
+/// Number of surveys in a row that must call for a transfer. The counts of other servers can be one
+/// interval and one timeout old.
+const SURVEYS_MIN: u32 = 3;
+
+/// Time after a failed transfer in which a working leader tries no other one. Each attempt delays
+/// requests.
+const RETRY_PAUSE: Duration = Duration::from_secs(300);
+
+/// Returns whether the leader reaches other servers, but none of them reaches the leader.
+fn is_unreachable(reached: &[Status]) -> bool {
+    reached.iter().any(|it| it.link == Link::ReceiveOnly)
+        && !reached.iter().any(|it| matches!(it.link, Link::Connected(_)))
+}
+
+/// Returns a voter that reaches more members than the leader.
+fn better_leader(reached: &[Status]) -> Option<Uuid> {
+    let best = reached.iter().filter_map(|it| it.reach).max_by_key(|it| it.members)?;
+    (best.members > reached.len()).then_some(best.server)
+}
+
+/// Returns whether a leader has entries that are not committed, and the other voters could continue
+/// without it. `responses` is in the order of the members.
+fn blocks_others(metrics: &RaftMetrics<TypeConfig>, responses: &[Option<Status>]) -> bool {
+    let (members, committed) = (&metrics.membership_config, metrics.local_committed);
+    let Some(replicated) = &metrics.replication else { return false };
+    let last = |id: &PeerId| replicated.get(id).copied().flatten();
+    // A new leader would start the transfer of a snapshot again.
+    let is_able = |id: &PeerId| {
+        let mut all = members.nodes().zip(responses);
+        all.any(|((it, _), status)| it == id && status.as_ref().is_some_and(|it| it.can_store))
+            && last(id) >= metrics.purged
+    };
+    let others: Vec<PeerId> =
+        members.voter_ids().filter(|id| *id != metrics.id && is_able(id)).collect();
+    metrics.last_log_index > committed.index()
+        && others.iter().any(|id| last(id) >= committed)
+        && 2 * others.len() > members.voter_ids().count()
+}
+
+impl RaftNode {
+    /// Surveys the members regularly. Never returns.
+    pub(crate) async fn place_leader(&self) {
+        let (own, mut surveys, mut retry) = (self.settings.id, 0, Instant::now());
+        let (mut position, mut blocked) = (None, 0);
+        loop {
+            let next = Instant::now() + SURVEY_INTERVAL;
+            let metrics = self.metrics();
+            let members = &metrics.membership_config;
+            let ids: Vec<_> = members.nodes().map(|(id, _)| id.to_server_id()).collect();
+            let reached = join_all(ids.iter().map(|id| self.ask(id))).await;
+            let now = (metrics.vote, metrics.local_committed);
+            let has_progress = position.replace(now) != Some(now);
+            blocked =
+                if !has_progress && blocks_others(&metrics, &reached) { blocked + 1 } else { 0 };
+            *lock(&self.survey.stuck) = (blocked >= SURVEYS_MIN).then_some(metrics.vote);
+
+            let mut reached: Vec<Status> = reached.into_iter().flatten().collect();
+            reached.iter_mut().for_each(|it| it.reach = it.reach.filter(|it| it.server != own));
+            let is_able = members.voter_ids().any(|id| id.0 == own)
+                && !(self.is_lagging() || self.is_disk_full() || self.is_rejoining());
+            *lock(&self.survey.reach) =
+                is_able.then_some(Reach { server: own, members: reached.len() });
+
+            let misses_member = self.members().iter().any(|member| member.silence.is_some());
+            let better =
+                better_leader(&reached).filter(|_| misses_member && Instant::now() >= retry);
+            let is_misplaced = self.is_leader() && (better.is_some() || is_unreachable(&reached));
+            surveys = if is_misplaced { surveys + 1 } else { 0 };
+            if surveys == SURVEYS_MIN {
+                surveys = 0;
+                tracing::warn!(
+                    target: "agent::server",
+                    "transferring leadership because of broken links; check the RPC port between all servers"
+                );
+                if let Err(ProposeError::Failed(error)) = self.transfer_leader(better).await {
+                    tracing::warn!(target: "agent::server", %error, "failed to transfer leadership");
+                    retry = Instant::now() + RETRY_PAUSE;
+                }
+            }
+            sleep_until(next).await;
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Selection of the server of a client agent.
+//!
+//! The agent selects a random server and keeps it for two to three minutes. Gossip does not show
+//! whether a server reaches the leader, or whether this agent reaches its RPC port. The agent
+//! therefore checks a server whose requests wait or fail, and avoids it while another one is better.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::{MemberStatus, ServerId, Token};
+use rand::Rng as _;
+use rand::seq::IndexedRandom as _;
+use server::request::{Action, Availability, Cluster, Request, Response};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use crate::connection::CallError;
+use crate::directory::{Directory, KnownServer};
+use crate::frame::ConnectionKind;
+use crate::limits::{PROBE_TIMEOUT, ROUTE_CHECK_INTERVAL, SERVER_CHECK_INTERVAL};
+use crate::message::{self, Method};
+use crate::pool::{ConnectionPool, Target};
+
+/// Returns the destination of calls to a server.
+pub(crate) fn target(server: &KnownServer, connection_kind: ConnectionKind) -> Target {
+    Target { address: server.address, server: Uuid::parse_str(&server.id).ok(), connection_kind }
+}
+
+#[derive(Default)]
+struct State {
+    /// Current server, and the time until which it is kept.
+    preferred: Option<(ServerId, Instant)>,
+    /// Servers for the next check. Each waiting request holds a clone of the value, which keeps its
+    /// server here.
+    watched: BTreeMap<ServerId, Arc<()>>,
+    /// True once the task of the checks runs.
+    is_checking: bool,
+}
+
+/// Selection of the server.
+pub(crate) struct Selection {
+    pool: ConnectionPool,
+    directory: Directory,
+    state: Mutex<State>,
+    /// Servers that were worse than another one at the last check.
+    avoided: watch::Sender<BTreeSet<ServerId>>,
+    /// Requests an early check.
+    urgent: Arc<Notify>,
+}
+
+impl Selection {
+    pub fn new(pool: ConnectionPool, directory: Directory) -> Arc<Self> {
+        let (state, avoided, urgent) = Default::default();
+        Arc::new(Self { pool, directory, state, avoided, urgent })
+    }
+
+    fn with_state<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
+        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the available servers: those that are alive according to gossip or, if there are
+    /// none, all that have not left.
+    fn candidates(&self) -> Vec<KnownServer> {
+        let mut servers = self.directory.servers();
+        servers.retain(|server| server.status != MemberStatus::Left);
+        prefer(&mut servers, |server| server.status == MemberStatus::Alive);
+        servers
+    }
+
+    /// Returns the current server. Servers that have just failed are skipped.
+    pub fn choose(&self, failed: &[ServerId]) -> Option<KnownServer> {
+        let mut candidates = self.candidates();
+        candidates.retain(|server| !failed.contains(&server.id));
+        prefer(&mut candidates, |server| !self.is_avoided(&server.id));
+        let now = Instant::now();
+        self.with_state(|State { preferred, .. }| {
+            if let Some((id, _)) = preferred.as_ref().filter(|(_, until)| *until > now)
+                && let Some(server) = candidates.iter().find(|server| server.id == *id)
+            {
+                return Some(server.clone());
+            }
+            let mut random = rand::rng();
+            let server = candidates.choose(&mut random)?.clone();
+            let stay = Duration::from_secs(random.random_range(120..180));
+            *preferred = Some((server.id.clone(), now + stay));
+            Some(server)
+        })
+    }
+
+    /// Returns whether another server was better at the last check.
+    pub fn is_avoided(&self, server: &ServerId) -> bool {
+        self.avoided.borrow().contains(server)
+    }
+
+    /// Includes a server in the next check, and in later ones while the result is held.
+    fn include(self: &Arc<Self>, server: &ServerId) -> Arc<()> {
+        self.with_state(|state| {
+            if !std::mem::replace(&mut state.is_checking, true) {
+                tokio::spawn(check_regularly(Arc::downgrade(self), self.urgent.clone()));
+            }
+            state.watched.entry(server.clone()).or_default().clone()
+        })
+    }
+
+    /// Checks a server soon.
+    pub fn doubt(self: &Arc<Self>, server: &ServerId) {
+        self.include(server);
+        self.urgent.notify_one();
+    }
+
+    /// Checks a server while a request waits for it. Returns if the request should be repeated
+    /// elsewhere.
+    pub async fn watch(self: &Arc<Self>, server: &ServerId, is_blocking: bool, may_repeat: bool) {
+        sleep(ROUTE_CHECK_INTERVAL).await;
+        let _included = self.include(server);
+        let mut avoided = self.avoided.subscribe();
+        loop {
+            if !is_blocking {
+                self.urgent.notify_one();
+            }
+            // The sender lives as long as `self`.
+            let _ = avoided.changed().await;
+            if may_repeat && self.is_avoided(server) {
+                return;
+            }
+        }
+    }
+
+    /// Checks the watched and the avoided servers. If one of them has a fault, it is compared with
+    /// all others.
+    async fn check(&self) {
+        let mut due = self.avoided.borrow().clone();
+        self.with_state(|State { watched, .. }| {
+            due.extend(watched.keys().cloned());
+            watched.retain(|_, holders| Arc::strong_count(holders) > 1);
+        });
+        let (mut servers, others): (Vec<_>, Vec<_>) =
+            self.candidates().into_iter().partition(|server| due.contains(&server.id));
+        let mut found = Vec::new();
+        if servers.len() + others.len() > 1 {
+            found = join_all(servers.iter().map(|server| self.probe(server))).await;
+        }
+        let has_fault = found.iter().any(|it| *it != Some(Availability::Full));
+        if has_fault {
+            found.extend(join_all(others.iter().map(|server| self.probe(server))).await);
+            servers.extend(others);
+        }
+        let best = found.iter().max().copied().flatten();
+        let worse = servers.into_iter().zip(found).filter(|(_, found)| *found < best);
+        // Without a fault, the waiting requests need not wake.
+        self.avoided.send_if_modified(|avoided| {
+            *avoided = worse.map(|(server, _)| server.id).collect();
+            has_fault
+        });
+    }
+
+    /// Returns the availability of a server; `None` if it does not respond.
+    async fn probe(&self, server: &KnownServer) -> Option<Availability> {
+        let action = Action::Cluster(Cluster::Availability);
+        let request = Request { datacenter: String::new(), token: Token::default(), action };
+        let (usual, separate) =
+            (target(server, ConnectionKind::Requests), target(server, ConnectionKind::Probes));
+        match self
+            .pool
+            .call(usual, Method::Request as u8, message::encode(&request), PROBE_TIMEOUT)
+            .await
+        {
+            Ok(response) => match message::decode_response(&response) {
+                Ok(Response::Availability(availability)) => Some(availability),
+                // Earlier versions do not know the request.
+                Ok(_) | Err(_) => Some(Availability::Full),
+            },
+            Err(CallError::NotSent(_)) => None,
+            // The connection may only be busy with other requests.
+            Err(CallError::Lost(_) | CallError::Refused) => {
+                Some(self.pool.probe(separate, PROBE_TIMEOUT).await.ok()?.1)
+            }
+        }
+    }
+}
+
+/// Keeps the servers that meet a condition, or all if none does.
+fn prefer(servers: &mut Vec<KnownServer>, condition: impl Fn(&KnownServer) -> bool) {
+    if servers.iter().any(&condition) {
+        servers.retain(condition);
+    }
+}
+
+/// Runs the checks until the selection is dropped.
+async fn check_regularly(selection: Weak<Selection>, urgent: Arc<Notify>) {
+    loop {
+        // A check is due in both cases.
+        let _ = timeout(SERVER_CHECK_INTERVAL - ROUTE_CHECK_INTERVAL, urgent.notified()).await;
+        let Some(selection) = selection.upgrade() else { return };
+        selection.check().await;
+        sleep(ROUTE_CHECK_INTERVAL).await;
+    }
+}
