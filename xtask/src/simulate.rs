@@ -15,12 +15,14 @@ use crate::{parallel, tools};
 const USAGE: &str = "\
 Usage: cargo xtask simulate [OPTIONS]
 
+  --liveness     Heal only a majority, and check the cluster while the other faults last
   --seeds=N      Number of fault schedules (1000)
   --from=N       First seed (1)
   --seed=N       Repeat one schedule and print its result
   --jobs=N       Concurrent processes (one per core)
   --broken=NAME  Inject a bug into the servers, and fail unless a schedule finds it:
-                 no-sync, stale-read, no-lock-delay, lost-wake-up, no-receipt or forgetful-vote
+                 no-sync, stale-read, no-lock-delay, lost-wake-up, no-receipt or forgetful-vote;
+                 with --liveness: endless-leader, forgotten-lease, kept-voter or fixed-timeouts
 
 SIMULATION_TRACE=1 prints all events, SIMULATION_LOG=debug the server logs.
 ";
@@ -36,6 +38,7 @@ struct Plan {
     jobs: usize,
     /// Name of the bug to inject; empty for none.
     bug: String,
+    is_liveness: bool,
 }
 
 /// Summary of all seeds.
@@ -51,13 +54,14 @@ impl Plan {
     fn parse(arguments: &[String]) -> Result<Self> {
         let (mut first, mut count) = (1, 1000);
         let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let mut plan = Self { seeds: 1..=1, jobs, bug: String::new() };
+        let mut plan = Self { seeds: 1..=1, jobs, bug: String::new(), is_liveness: false };
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
             let number = || {
                 value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"))
             };
             match name {
+                "--liveness" => plan.is_liveness = true,
                 "--seeds" => count = number()?,
                 "--from" => first = number()?,
                 "--seed" => (first, count) = (number()?, 1),
@@ -101,7 +105,7 @@ fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<S
     let sum = Mutex::new(Sum::default());
     let seeds = plan.seeds.clone().take_while(|_| !is_found.load(Ordering::Relaxed));
     parallel::for_each(plan.jobs, seeds, |seed| {
-        let text = one_seed(program, seed, &plan.bug)?;
+        let text = one_seed(program, seed, plan)?;
         show(&text);
         let mut sum = sum.lock().expect("no worker panics");
         sum.add(seed, text);
@@ -118,10 +122,11 @@ fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<S
 }
 
 /// Runs a seed and returns its output.
-fn one_seed(program: &Path, seed: u64, bug: &str) -> Result<String> {
+fn one_seed(program: &Path, seed: u64, plan: &Plan) -> Result<String> {
     let mut command = Command::new(program);
     command.args([TEST, "--exact", "--nocapture", "--test-threads=1"]);
-    command.env("SIMULATION_SEED", seed.to_string()).env("SIMULATION_FLAW", bug);
+    command.env("SIMULATION_SEED", seed.to_string()).env("SIMULATION_FLAW", &plan.bug);
+    command.env("SIMULATION_LIVENESS", if plan.is_liveness { "1" } else { "" });
     let output = command.output().context("cannot start the simulation")?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
@@ -161,7 +166,7 @@ impl Sum {
     fn verdict(&self) -> Result<()> {
         for (seed, text) in &self.broken {
             println!(
-                "{text}\nseed {seed} violated a guarantee; repeat it with: cargo xtask simulate --seed={seed}"
+                "{text}\nseed {seed} violated a guarantee; add --seed={seed} to this command to repeat it"
             );
         }
         if self.broken.is_empty() {

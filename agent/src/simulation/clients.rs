@@ -9,6 +9,7 @@ use model::{
     Blob, Deregistration, Key, KvChange, KvVerb, NodeService, Registration, Session, SessionId,
     TxnOp,
 };
+use rand::seq::IndexedRandom as _;
 use rpc::connection::CallError;
 use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
@@ -42,6 +43,8 @@ thread_local! {
     static HISTORY: RefCell<History> = RefCell::new(History::default());
     static VALUES: Cell<u32> = const { Cell::new(0) };
     static END: Cell<u64> = const { Cell::new(u64::MAX) };
+    /// Servers that get requests; empty for all.
+    static TARGETS: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
 }
 
 fn note(act: impl FnOnce(&mut History)) {
@@ -56,6 +59,11 @@ pub fn take_history() -> History {
 /// Stops the clients at this time.
 pub fn end_at(end: u64) {
     END.set(end);
+}
+
+/// Sends all later requests to these servers.
+pub fn use_only(servers: &[usize]) {
+    TARGETS.set(servers.to_vec());
 }
 
 fn is_over() -> bool {
@@ -112,7 +120,8 @@ pub async fn send(server: usize, action: Action) -> Result<Response, NoResponse>
 }
 
 async fn send_to_any(action: Action) -> Result<Response, NoResponse> {
-    send(between(1, servers::all().len() as u64) as usize, action).await
+    let target = TARGETS.with_borrow(|targets| targets.choose(&mut rand::rng()).copied());
+    send(target.unwrap_or_else(|| rand::random_range(servers::all())), action).await
 }
 
 async fn read(query: Query, options: ReadOptions) -> Result<(ReadMeta, Rows), NoResponse> {

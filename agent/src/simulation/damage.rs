@@ -31,21 +31,12 @@ fn is_whole(server: usize) -> bool {
         && !servers::data_dir(server).join("raft.rejoin").exists()
 }
 
-/// Returns whether the cluster has committed anything. Until then, the server that has bootstrapped
-/// it can have the only copy of the configuration.
-fn has_formed() -> bool {
-    let mut running =
-        servers::all().filter_map(|server| world::with(|world| world.service(server)));
-    DAMAGED.get().is_some() || running.any(|it| it.0.raft().reader().view().index() > 0)
-}
-
 /// Kills a server, damages one of its files and restarts it, if the cluster can tolerate this.
 pub fn strike(server: usize) {
     let dir = servers::data_dir(server);
     let owner =
         Receipt::read(&dir.join("raft.receipt")).ok().flatten().and_then(|receipt| receipt.owner);
-    if !has_formed()
-        || !is_whole(server)
+    if !is_whole(server)
         || !DAMAGED.get().is_none_or(is_whole)
         || !owner.is_some_and(|owner| owner.has_peers)
     {

@@ -1,7 +1,6 @@
 //! Random faults: crashes, power failures, partitions, pauses, full, slow and damaged disks, and
 //! new addresses.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -14,12 +13,14 @@ use super::{damage, disk, host};
 
 /// Maximum delay between two faults.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// Time within which the leader adds a removed server again, if it still runs.
-const REJOIN: Duration = Duration::from_secs(30);
 
-thread_local! {
-    /// Time at which the last removed server is a member again.
-    static REJOINED: Cell<u64> = const { Cell::new(0) };
+/// Faults that a run has in addition to the common ones. It never has both kinds, because a cluster
+/// of two cannot always repair a damaged server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extra {
+    None,
+    Damage,
+    Removals,
 }
 
 fn between(least: u64, most: u64) -> u64 {
@@ -35,7 +36,7 @@ fn some_server() -> usize {
 }
 
 /// Returns a server that considers itself the leader, or else a random one.
-fn leader() -> usize {
+pub fn leader() -> usize {
     let leads = |server: &usize| {
         let service = world::with(|world| world.service(*server));
         service.is_some_and(|it| it.0.raft().is_leader())
@@ -62,21 +63,18 @@ pub fn change_conditions() {
 }
 
 /// Injects faults until `end`, in nanoseconds since the start, and counts them.
-///
-/// A run either damages files or removes servers, because a cluster of two cannot always repair a
-/// damaged one.
-pub fn inject_faults(end: u64, damages: bool) {
+pub fn inject_faults(end: u64, extra: Extra) {
     if host::now() >= end {
         return;
     }
     world::with(|world| world.faults += 1);
-    if damages && between(0, 2) == 0 {
+    if extra == Extra::Damage && between(0, 2) == 0 {
         damage_files(end);
     } else {
-        one_fault(!damages);
+        one_fault(extra == Extra::Removals);
     }
     let pause = Duration::from_millis(between(50, PAUSE_MAX.as_millis() as u64));
-    world::after(pause, move || inject_faults(end, damages));
+    world::after(pause, move || inject_faults(end, extra));
 }
 
 fn restart_later(server: usize, most_ms: u64) {
@@ -162,15 +160,14 @@ fn one_fault(removes: bool) {
             give_new_address(server);
             restart_later(server, 3000);
         }
-        12 => cluster(Cluster::TransferLeader { id: String::new().into() }),
+        12 => request(leader(), Cluster::TransferLeader { id: String::new().into() }),
         _ => {
             let id = world::with(|world| world.service(server)).map(|it| it.0.raft().id());
             // Servers that were initially off join. Others may be removed while enough remain.
             match id {
                 None => start(server),
                 Some(id) if removes && all().len() > 3 && between(0, 3) == 0 => {
-                    REJOINED.set(host::now() + REJOIN.as_nanos() as u64);
-                    cluster(Cluster::RemovePeer { id, address: String::new() });
+                    request(leader(), Cluster::RemovePeer { id, address: String::new() });
                 }
                 Some(_) => {}
             }
@@ -179,8 +176,7 @@ fn one_fault(removes: bool) {
 }
 
 /// Requests a change of the cluster without waiting for the response.
-fn cluster(change: Cluster) {
-    let server = leader();
+pub fn request(server: usize, change: Cluster) {
     world::on_machine(CLIENTS, move || {
         tokio::spawn(async move { send(server, Action::Cluster(change)).await });
     });
@@ -208,14 +204,10 @@ fn block(ways: &[(usize, usize)]) {
 }
 
 /// Ends all faults: restores the network, frees disk space and starts all stopped servers.
-///
-/// Returns the time from which all servers must work. A removed one learns of no new leader until it
-/// is added again.
-pub fn heal() -> u64 {
+pub fn heal() {
     world::with(|world| {
         world.heal();
-        world.conditions =
-            FaultConditions { latency_us: 500, disk_us: 500, ..FaultConditions::default() };
+        world.conditions = FaultConditions::calm();
         world.note("calm");
     });
     for server in all() {
@@ -223,5 +215,4 @@ pub fn heal() -> u64 {
         disk::never_die(server - 1);
         start(server);
     }
-    host::now().max(REJOINED.get())
 }

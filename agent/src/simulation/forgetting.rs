@@ -10,12 +10,12 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use server::request::{Action, Write};
 
-use super::{clients, damage, disk, host, run, servers, world};
+use super::{clients, damage, run, servers, world};
 
 const KEY: &str = "acknowledged";
 
 fn run_for(seconds: u64) {
-    world::run_until(host::now() + Duration::from_secs(seconds).as_nanos() as u64);
+    world::run_for(Duration::from_secs(seconds));
 }
 
 /// Returns whether a server leads without the key.
@@ -32,19 +32,11 @@ pub fn forget_a_write(seed: u64, root: &Path) -> Vec<String> {
     let mut roles = [1, 2, 3];
     roles.shuffle(random);
     let [intact, damaged, behind] = roles;
-    world::create(seed, roles.len() + 1);
-    disk::format(root, roles.len(), false);
+    servers::create(seed, roles.len(), servers::Plan::new(root, roles.len()));
     let (latency_us, disk_us) = (random.random_range(200..5000), random.random_range(100..8000));
     world::with(|world| {
         world.conditions = world::FaultConditions { latency_us, disk_us, ..Default::default() }
     });
-    let plan = servers::Plan {
-        root: root.to_owned(),
-        expect: roles.len(),
-        snapshot_threshold: 5000,
-        trailing_logs: 50,
-    };
-    servers::prepare(plan);
     servers::all().for_each(servers::start);
     run_for(3);
     servers::kill(behind, false, false);

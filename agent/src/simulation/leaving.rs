@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rand::{Rng as _, SeedableRng as _};
 
-use super::{disk, host, run, servers, world};
+use super::world::{self, run_for};
+use super::{run, servers};
 
 /// Default number of seeds; `SIMULATION_SEEDS` overrides it.
 const SEEDS: u64 = 10;
@@ -15,49 +16,20 @@ const SERVERS: usize = 3;
 const START: Duration = Duration::from_secs(2);
 /// Maximum delay between the first and the last departure, in milliseconds.
 const SPREAD_MS: [u64; 4] = [1, 10, 100, 1000];
-/// Time for which a server still responds to others after it has left.
-const DRAIN: Duration = Duration::from_secs(1);
 /// Time for all processes to stop.
 const END: Duration = Duration::from_secs(10);
-
-fn run_for(time: Duration) {
-    world::run_until(host::now() + time.as_nanos() as u64);
-}
-
-/// Makes a server leave as the agent does, and then ends its process.
-fn leave(server: usize) {
-    world::on_machine(server, move || {
-        let Some(service) = world::with(|world| world.service(server)) else { return };
-        tokio::spawn(async move {
-            // The server also stops if there is no leader to remove it.
-            let _outcome = service.0.leave().await;
-            tokio::time::sleep(DRAIN).await;
-            world::after(Duration::ZERO, move || servers::kill(server, false, false));
-        });
-    });
-}
 
 /// Runs one seed and returns the violations.
 fn leave_together(seed: u64, root: &Path) -> Vec<String> {
     let random = &mut rand::rngs::StdRng::seed_from_u64(seed);
-    world::create(seed, SERVERS + 1);
-    disk::format(root, SERVERS, false);
-    world::with(|world| {
-        world.conditions =
-            world::FaultConditions { latency_us: 500, disk_us: 500, ..Default::default() }
-    });
-    let (snapshot_threshold, trailing_logs) = (5000, 50);
-    servers::prepare(servers::Plan {
-        root: root.to_owned(),
-        expect: SERVERS,
-        snapshot_threshold,
-        trailing_logs,
-    });
+    servers::create(seed, SERVERS, servers::Plan::new(root, SERVERS));
     servers::all().for_each(servers::start);
     run_for(START);
     let spread = SPREAD_MS[random.random_range(0..SPREAD_MS.len())];
     for server in servers::all() {
-        world::after(Duration::from_millis(random.random_range(0..spread)), move || leave(server));
+        world::after(Duration::from_millis(random.random_range(0..spread)), move || {
+            servers::leave(server);
+        });
     }
     run_for(END);
     let mut broken: Vec<String> = run::take_panics();

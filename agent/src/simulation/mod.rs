@@ -16,6 +16,9 @@ mod invariants;
 mod leaving;
 #[path = "../../../tests/src/linearizability.rs"]
 mod linear;
+mod liveness;
+mod probes;
 mod run;
 mod servers;
+mod truth;
 mod world;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fault_injection::InjectedBug;
 use rand::Rng as _;
 
-use super::{clients, disk, faults, forgetting, host, servers, world};
+use super::{clients, disk, faults, forgetting, host, liveness, servers, world};
 
 /// Minimum and maximum time with faults, and the time without faults after it.
 const FAULT_TIME: (u64, u64) = (5, 25);
@@ -20,13 +20,17 @@ const LAST_WORK: Duration = Duration::from_secs(15);
 const CONVERGENCE: Duration = Duration::from_secs(30);
 
 /// Bugs that the simulation must detect when they are injected, by name.
-const FLAWS: [(&str, InjectedBug); 6] = [
+const FLAWS: [(&str, InjectedBug); 10] = [
     ("no-sync", InjectedBug::NoSync),
     ("stale-read", InjectedBug::StaleRead),
     ("no-lock-delay", InjectedBug::NoLockDelay),
     ("lost-wake-up", InjectedBug::LostWakeUp),
     ("no-receipt", InjectedBug::NoReceipt),
     ("forgetful-vote", InjectedBug::ForgetfulVote),
+    ("endless-leader", InjectedBug::EndlessLeader),
+    ("forgotten-lease", InjectedBug::ForgottenLease),
+    ("kept-voter", InjectedBug::KeptVoter),
+    ("fixed-timeouts", InjectedBug::FixedTimeouts),
 ];
 
 thread_local! {
@@ -77,27 +81,48 @@ fn simulate(seed: u64, bug: Option<InjectedBug>) -> Verdict {
         if seed % 50 != 3 {
             return run(seed, root);
         }
-        let broken = forgetting::forget_a_write(seed, root);
-        let trace = world::with(|world| world.trace());
-        world::end();
-        Verdict { broken, trace, facts: "forgotten-writes=1".to_owned() }
+        finish(forgetting::forget_a_write(seed, root), "forgotten-writes=1")
     })
+}
+
+fn simulate_liveness(seed: u64, bug: Option<InjectedBug>) -> Verdict {
+    on_simulated_thread(seed, move |root| {
+        fault_injection::set_bug(bug);
+        let mut broken = Vec::new();
+        if seed % 20 == 2 {
+            liveness::restart_during_lease(seed, root);
+        } else {
+            broken = liveness::outlast_faults(seed, root);
+        }
+        finish(broken, "")
+    })
+}
+
+/// Ends a run, and adds the violations and the counters of the world to those of the caller.
+fn finish(mut broken: Vec<String>, facts: &str) -> Verdict {
+    let disk: u64 = servers::all().map(|server| disk::operations(server - 1)).sum();
+    let verdict = world::with(|world| {
+        broken.append(&mut world.violations);
+        broken.append(&mut take_panics());
+        let (faults, messages) = (world.faults, world.messages);
+        let facts = format!("faults={faults} messages={messages} disk-operations={disk} {facts}");
+        Verdict { broken, trace: world.trace(), facts }
+    });
+    world::end();
+    verdict
 }
 
 fn run(seed: u64, root: &Path) -> Verdict {
     let random = &mut <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(seed);
     let expect = [3, 3, 3, 5, 5][random.random_range(0..5)];
     let count = expect + random.random_range(0..=2);
-    world::create(seed, count + 1);
-    disk::format(root, count, fault_injection::has(InjectedBug::NoSync));
     let plan = servers::Plan {
-        root: root.to_owned(),
-        expect,
         snapshot_threshold: [10, 50, 200, 5000][random.random_range(0..4)],
         trailing_logs: [0, 5, 50][random.random_range(0..3)],
+        ..servers::Plan::new(root, expect)
     };
-    world::with(|world| world.note(&format!("{count} servers, {} begin", plan.expect)));
-    servers::prepare(plan);
+    servers::create(seed, count, plan);
+    world::with(|world| world.note(&format!("{count} servers, {expect} begin")));
     faults::change_conditions();
     (1..=expect).for_each(servers::start);
     clients::start(random.random_range(2..6), random.random_range(0..4), random.random_range(1..3));
@@ -105,10 +130,13 @@ fn run(seed: u64, root: &Path) -> Verdict {
     let inject_faults = Duration::from_secs(random.random_range(FAULT_TIME.0..FAULT_TIME.1));
     let heal = inject_faults.as_nanos() as u64;
     world::after(Duration::from_secs(random.random_range(0..4)), move || {
-        faults::inject_faults(heal, seed % 2 == 1);
+        faults::inject_faults(
+            heal,
+            if seed % 2 == 1 { faults::Extra::Damage } else { faults::Extra::Removals },
+        );
     });
     world::run_until(heal);
-    let heal = faults::heal();
+    faults::heal();
     let end = heal + LAST_WORK.as_nanos() as u64;
     clients::end_at(end);
     world::run_until(end);
@@ -123,18 +151,7 @@ fn run(seed: u64, root: &Path) -> Verdict {
     let calls: usize = history.pairs.values().map(Vec::len).sum();
     let (holds, watch_responses) =
         (history.holds.len(), history.watch_responses.values().map(Vec::len).sum::<usize>());
-    let verdict = world::with(|world| {
-        broken.append(&mut world.violations);
-        broken.append(&mut take_panics());
-        let (faults, messages) = (world.faults, world.messages);
-        let disk: u64 = (0..count).map(disk::operations).sum();
-        let facts = format!(
-            "calls={calls} holds={holds} sights={watch_responses} faults={faults} messages={messages} disk-operations={disk}"
-        );
-        Verdict { broken, trace: world.trace(), facts }
-    });
-    world::end();
-    verdict
+    finish(broken, &format!("calls={calls} holds={holds} sights={watch_responses}"))
 }
 
 /// Returns a directory in memory, if possible.
@@ -197,13 +214,37 @@ fn one_seed() {
     if let Some(level) = variable("SIMULATION_LOG") {
         tracing_subscriber::fmt().with_env_filter(level).with_writer(std::io::stderr).init();
     }
-    let verdict = simulate(seed, bug);
+    let (verdict, mode) = match variable("SIMULATION_LIVENESS") {
+        Some(_) => (simulate_liveness(seed, bug), " --liveness"),
+        None => (simulate(seed, bug), ""),
+    };
     let word = if verdict.broken.is_empty() { "kept" } else { "BROKEN" };
     println!("simulation: seed={seed} {word} trace={:016x} {}", verdict.trace, verdict.facts);
     for broken in &verdict.broken {
         println!("  {broken}");
     }
-    assert!(verdict.broken.is_empty(), "repeat it with: cargo xtask simulate --seed={seed}");
+    assert!(verdict.broken.is_empty(), "repeat it with: cargo xtask simulate{mode} --seed={seed}");
+}
+
+#[test]
+fn a_majority_works_beside_broken_links_and_bad_disks() {
+    for seed in [1, 2, 8, 15] {
+        assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn the_liveness_mode_finds_each_seeded_bug() {
+    let cases: [(_, &[u64], _); 4] = [
+        (InjectedBug::EndlessLeader, &[9, 4], "reports the lost leader"),
+        (InjectedBug::ForgottenLease, &[2, 22, 42, 62], "two servers have a lease"),
+        (InjectedBug::KeptVoter, &[33], "the voters are"),
+        (InjectedBug::FixedTimeouts, &[15], "No cluster leader"),
+    ];
+    for (bug, seeds, text) in cases {
+        let finds = |seed: &u64| simulate_liveness(*seed, Some(bug)).broken.concat().contains(text);
+        assert!(seeds.iter().any(finds), "{bug:?} is not found by the seeds {seeds:?}");
+    }
 }
 
 /// Runs seeds concurrently, each in its own process, and returns their results.

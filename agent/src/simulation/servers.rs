@@ -2,9 +2,9 @@
 //! gossip.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,9 @@ const TTL_MIN: Duration = Duration::from_secs(1);
 /// Delay after which a supervisor restarts a server that has stopped.
 const SUPERVISOR_PAUSE: Duration = Duration::from_secs(1);
 
+/// Time for which a server still responds to others after it has left.
+const DRAIN: Duration = Duration::from_secs(1);
+
 /// Common settings of all servers.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
@@ -47,11 +50,36 @@ pub struct Plan {
     pub snapshot_threshold: u64,
     /// Number of log entries kept after a snapshot.
     pub trailing_logs: u64,
+    /// Server that is a read replica.
+    pub replica: Option<usize>,
+}
+
+impl Plan {
+    /// Returns the settings of a cluster that takes no snapshots in a short run.
+    pub fn new(root: &Path, expect: usize) -> Self {
+        Self {
+            root: root.to_owned(),
+            expect,
+            snapshot_threshold: 5000,
+            trailing_logs: 50,
+            replica: None,
+        }
+    }
+}
+
+/// End of a member of the gossip pool.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    Left,
+    Pruned,
 }
 
 #[derive(Default)]
 struct Fleet {
     plan: Plan,
+    /// Servers that do not start.
+    retired: BTreeSet<usize>,
+    departures: BTreeMap<usize, Departure>,
     /// Number of address changes of each server.
     moves: BTreeMap<usize, u8>,
     /// State of each server as seen by each other one, and the time since which it is unreachable.
@@ -66,7 +94,8 @@ fn with<T>(act: impl FnOnce(&mut Fleet) -> T) -> T {
     FLEET.with_borrow_mut(act)
 }
 
-fn id_of(server: usize) -> Uuid {
+/// Returns the ID of a server.
+pub fn id_of(server: usize) -> Uuid {
     Uuid::from_u128(0xC0_0000 + server as u128)
 }
 
@@ -79,15 +108,17 @@ pub fn data_dir(server: usize) -> PathBuf {
     with(|fleet| fleet.plan.root.join((server - 1).to_string()))
 }
 
-/// Applies the settings and starts gossip.
-pub fn prepare(plan: Plan) {
+/// Creates a simulation with this number of servers, all of them off, and starts gossip.
+pub fn create(seed: u64, count: usize, plan: Plan) {
+    world::create(seed, count + 1);
+    disk::format(&plan.root, count, fault_injection::has(fault_injection::InjectedBug::NoSync));
     with(|fleet| *fleet = Fleet { plan, ..Fleet::default() });
     gossip();
 }
 
 /// Starts a server on its disk.
 pub fn start(server: usize) {
-    if world::with(|world| world.is_on(server)) {
+    if world::with(|world| world.is_on(server)) || with(|fleet| fleet.retired.contains(&server)) {
         return;
     }
     world::with(|world| world.note(&format!("start {server}")));
@@ -194,6 +225,50 @@ pub fn kill(server: usize, loses_power: bool, is_silent: bool) {
     world::with(|world| world.note(&format!("killed {server}, lost {lost} changes")));
 }
 
+/// Makes a server leave as the agent does, and then ends its process.
+pub fn leave(server: usize) {
+    world::on_machine(server, move || {
+        let Some(service) = world::with(|world| world.service(server)) else { return };
+        tokio::spawn(async move {
+            // The server also stops if there is no leader to remove it.
+            let _outcome = service.0.leave().await;
+            tokio::time::sleep(DRAIN).await;
+            world::after(Duration::ZERO, move || kill(server, false, false));
+        });
+    });
+}
+
+/// Kills a server, and keeps it off.
+pub fn retire(server: usize) {
+    with(|fleet| fleet.retired.insert(server));
+    kill(server, false, true);
+}
+
+/// Starts a server that was kept off.
+pub fn commission(server: usize) {
+    with(|fleet| fleet.retired.remove(&server));
+    start(server);
+}
+
+/// Makes gossip report the end of a server to all agents.
+pub fn announce(server: usize, departure: Departure) {
+    with(|fleet| fleet.departures.insert(server, departure));
+}
+
+/// Returns the servers whose process runs and is not paused.
+pub fn running() -> impl Iterator<Item = usize> {
+    all().filter(|server| world::with(|world| world.is_running(*server)))
+}
+
+/// Sends gossip updates to the client agents at regular intervals.
+pub fn gossip_to_clients(directory: Directory) {
+    directory
+        .update_from_gossip(all().filter_map(|other| opinion(world::CLIENTS, other)).collect());
+    world::after(GOSSIP_INTERVAL, || {
+        world::on_machine(world::CLIENTS, || gossip_to_clients(directory));
+    });
+}
+
 /// Gives a stopped server a new address from its next start.
 pub fn give_new_address(server: usize) {
     with(|fleet| *fleet.moves.entry(server).or_default() += 1);
@@ -238,14 +313,22 @@ fn gossip() {
 fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
     let now = super::host::now();
     let address = world::with(|world| {
-        let is_reachable =
-            observer == other || (world.is_open(observer, other) && world.is_open(other, observer));
+        // Gossip also probes through other members.
+        let is_linked = |a, b| a == b || (world.is_open(a, b) && world.is_open(b, a));
+        let is_between =
+            |it| world.is_running(it) && is_linked(observer, it) && is_linked(it, other);
+        let is_reachable = world.is_running(other) && (0..world.machines_count()).any(is_between);
         world.address(other).filter(|_| is_reachable)
     });
     with(|fleet| {
         let expect = if other <= fleet.plan.expect { fleet.plan.expect as u32 } else { 0 };
         let Some(address) = address else {
             let (known, gone_since) = fleet.member_states.get_mut(&(observer, other))?;
+            match fleet.departures.get(&other) {
+                Some(Departure::Pruned) => return None,
+                Some(Departure::Left) => known.status = MemberStatus::Left,
+                None => {}
+            }
             let since = *gone_since.get_or_insert(now);
             if known.status == MemberStatus::Alive && now - since > SUSPICION.as_nanos() as u64 {
                 (known.status, known.since) = (MemberStatus::Failed, Instant::now());
@@ -259,7 +342,7 @@ fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
             status: MemberStatus::Alive,
             expect,
             version: String::new(),
-            is_non_voter: false,
+            is_non_voter: fleet.plan.replica == Some(other),
             takes_tls: false,
             since: Instant::now(),
         };

@@ -19,6 +19,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use rpc::calls::Handler as _;
 use rpc::connection::CallError;
+use rpc::frame::ConnectionKind;
 use rpc::pool::Target;
 use server_runtime::RpcHandler;
 use tokio::runtime::{Builder, Runtime};
@@ -53,6 +54,24 @@ pub struct FaultConditions {
     pub reorders: bool,
     /// Maximum duration of a disk sync, in microseconds.
     pub disk_us: u64,
+}
+
+impl FaultConditions {
+    /// Returns the conditions without faults.
+    pub fn calm() -> Self {
+        Self { latency_us: 500, disk_us: 500, ..Self::default() }
+    }
+}
+
+/// Permanent fault of one direction of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Cut {
+    /// All packets are lost, including responses and gossip.
+    Packets,
+    /// A firewall blocks the RPC port. Responses and gossip pass.
+    Connections,
+    /// Log entries and snapshots are lost, as with a wrong MTU. Heartbeats and requests pass.
+    Entries,
 }
 
 #[derive(Default)]
@@ -102,6 +121,9 @@ pub struct World {
     /// Current conditions of the network and the disks.
     pub conditions: FaultConditions,
     blocked: HashSet<(usize, usize)>,
+    severed: HashSet<(usize, usize, Cut)>,
+    /// Duration of each write on permanently slow disks, by machine.
+    slow_disks: HashMap<usize, Duration>,
     waiting: HashMap<u64, PendingCall>,
     running: HashMap<u64, AbortHandle>,
     last_arrival: HashMap<(usize, usize, u8), u64>,
@@ -127,8 +149,10 @@ pub fn create(seed: u64, machines: usize) {
         machines: Vec::new(),
         current: None,
         random: StdRng::seed_from_u64(seed),
-        conditions: FaultConditions::default(),
+        conditions: FaultConditions::calm(),
         blocked: HashSet::new(),
+        severed: HashSet::new(),
+        slow_disks: HashMap::new(),
         waiting: HashMap::new(),
         running: HashMap::new(),
         last_arrival: HashMap::new(),
@@ -169,8 +193,10 @@ impl World {
 
     /// Records a violated guarantee.
     pub fn record_violation(&mut self, what: String) {
-        self.note(&what);
-        self.violations.push(what);
+        if !self.violations.contains(&what) {
+            self.note(&what);
+            self.violations.push(what);
+        }
     }
 
     /// Blocks or unblocks messages from one machine to another.
@@ -184,10 +210,39 @@ impl World {
 
     /// Reports whether messages can currently be delivered from one machine to another.
     pub fn is_open(&self, from: usize, to: usize) -> bool {
-        !self.blocked.contains(&(from, to))
+        !self.blocked.contains(&(from, to)) && !self.severed.contains(&(from, to, Cut::Packets))
     }
 
-    /// Unblocks all connections.
+    /// Reports whether requests and their responses can currently be delivered.
+    pub fn can_call(&self, from: usize, to: usize) -> bool {
+        self.is_open(from, to)
+            && self.is_open(to, from)
+            && !self.severed.contains(&(from, to, Cut::Connections))
+    }
+
+    /// Reports whether the disk of a machine never completes a write in a run.
+    pub fn is_disk_stuck(&self, machine: usize) -> bool {
+        self.slow_disks.get(&machine).is_some_and(|time| *time > Duration::from_secs(60))
+    }
+
+    /// Breaks one direction of a link permanently.
+    pub fn sever(&mut self, from: usize, to: usize, cut: Cut) {
+        self.note(&format!("severed {cut:?} from {from} to {to}"));
+        self.severed.insert((from, to, cut));
+    }
+
+    /// Sets the duration of all later writes on a machine.
+    pub fn slow_down_disk(&mut self, machine: usize, time: Duration) {
+        self.note(&format!("writes of {machine} take {time:?}"));
+        self.slow_disks.insert(machine, time);
+    }
+
+    /// Reports whether a machine has a process that is not paused.
+    pub fn is_running(&self, machine: usize) -> bool {
+        self.is_on(machine) && self.machines[machine].stopped_until <= host::now()
+    }
+
+    /// Unblocks the connections that are not severed.
     pub fn heal(&mut self) {
         self.blocked.clear();
     }
@@ -327,7 +382,12 @@ impl World {
             );
             return call;
         }
-        if !self.is_open(from, to) && self.random.random() {
+        let is_large =
+            matches!(target.connection_kind, ConnectionKind::Entries | ConnectionKind::Snapshots);
+        if self.severed.contains(&(from, to, Cut::Connections))
+            || (is_large && self.severed.contains(&(from, to, Cut::Entries)))
+            || (!self.is_open(from, to) && self.random.random())
+        {
             self.respond(call, CONNECT_TIMEOUT, not_sent("connecting took too long"));
             return call;
         }
@@ -580,8 +640,16 @@ pub fn run_until(end: u64) {
     }
 }
 
+/// Runs the simulation for a time.
+pub fn run_for(time: Duration) {
+    run_until(host::now() + time.as_nanos() as u64);
+}
+
 /// Returns the duration of the next disk operation; 0 if it is short.
 pub fn disk_delay() -> Duration {
+    if let Some(time) = with(|world| world.slow_disks.get(&world.current?).copied()) {
+        return time;
+    }
     let time = with(|world| {
         let most = world.conditions.disk_us;
         // Occasionally, a disk operation takes much longer.

@@ -1,0 +1,270 @@
+//! Liveness mode: after random faults, only a majority of the servers is healed. The faults of the
+//! others are permanent, and the cluster is checked while they last. At the end, the majority is lost
+//! too. The method is that of TigerBeetle's "Simulation Testing For Liveness" (2023).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{Rng as _, SeedableRng as _};
+use server::request::Cluster;
+
+use super::probes::{self, Agent, Probe};
+use super::servers::{self, Departure};
+use super::world::{self, CLIENTS, Cut, run_for};
+use super::{clients, disk, faults, host, truth};
+
+/// Time after the last change from which all requests must succeed; see docs/outages.md.
+const RECOVERY: Duration = Duration::from_secs(30);
+/// Time after the last change from which all reports about the leader must be true.
+const NOTICE: Duration = Duration::from_secs(6);
+/// Time after the recovery from which the voters must be the intended ones.
+const CLEANUP: Duration = Duration::from_secs(30);
+/// Duration of a write on slow disks: two syncs of 350 ms, as for a vote.
+const SLOW_WRITE: Duration = Duration::from_millis(700);
+/// Time that outlasts a run.
+const FOREVER: Duration = Duration::from_secs(3600);
+
+/// Permanent fault of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Dead,
+    Paused,
+    /// Client agents still reach it.
+    CutFromServers,
+    CutFromAll,
+    Incoming(Cut),
+    Outgoing(Cut),
+    RandomLinks,
+    SlowDisk,
+    StuckDisk,
+    FullDisk,
+}
+
+const FAULTS: [Fault; 13] = [
+    Fault::Dead,
+    Fault::Paused,
+    Fault::CutFromServers,
+    Fault::CutFromAll,
+    Fault::Incoming(Cut::Packets),
+    Fault::Incoming(Cut::Connections),
+    Fault::Outgoing(Cut::Packets),
+    Fault::Outgoing(Cut::Connections),
+    Fault::RandomLinks,
+    Fault::Outgoing(Cut::Entries),
+    Fault::SlowDisk,
+    Fault::StuckDisk,
+    Fault::FullDisk,
+];
+
+/// End of a server, and the reaction of the administrator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Removal {
+    Leave,
+    ForceLeave,
+    Prune,
+    RemovePeer,
+    /// Autopilot must remove it when its replacement votes.
+    Replace,
+    /// The same after a restart of all servers, so that gossip does not know it.
+    PowerCut,
+}
+
+const REMOVALS: [Removal; 6] = [
+    Removal::Leave,
+    Removal::ForceLeave,
+    Removal::Prune,
+    Removal::RemovePeer,
+    Removal::Replace,
+    Removal::PowerCut,
+];
+
+fn make_permanent(fault: Fault, server: usize, random: &mut StdRng) {
+    world::with(|world| world.note(&format!("permanent fault {fault:?} at {server}")));
+    let cut = |from, to, cut| world::with(|world| world.sever(from, to, cut));
+    for other in (CLIENTS..servers::all().end).filter(|other| *other != server) {
+        match fault {
+            Fault::CutFromServers if other == CLIENTS => {}
+            Fault::CutFromServers | Fault::CutFromAll => {
+                cut(server, other, Cut::Packets);
+                cut(other, server, Cut::Packets);
+            }
+            Fault::Incoming(kind) => cut(other, server, kind),
+            Fault::Outgoing(kind) => cut(server, other, kind),
+            Fault::RandomLinks if random.random() => {
+                let (from, to) = if random.random() { (server, other) } else { (other, server) };
+                cut(from, to, if random.random() { Cut::Packets } else { Cut::Connections });
+            }
+            _ => {}
+        }
+    }
+    match fault {
+        Fault::Dead => servers::retire(server),
+        Fault::Paused => world::with(|world| world.pause(server, FOREVER)),
+        Fault::SlowDisk => world::with(|world| world.slow_down_disk(server, 2 * SLOW_WRITE)),
+        Fault::StuckDisk => world::with(|world| world.slow_down_disk(server, FOREVER)),
+        Fault::FullDisk => disk::set_full(server - 1, true),
+        _ => {}
+    }
+}
+
+/// Ends a server permanently. The requests of the administrator go to `healthy`.
+fn remove(removal: Removal, server: usize, healthy: usize) {
+    world::with(|world| world.note(&format!("{removal:?} of {server}")));
+    if removal == Removal::Leave {
+        servers::leave(server);
+        run_for(Duration::from_secs(7));
+    }
+    servers::retire(server);
+    match removal {
+        Removal::Leave | Removal::ForceLeave => servers::announce(server, Departure::Left),
+        Removal::Prune => servers::announce(server, Departure::Pruned),
+        Removal::RemovePeer => {
+            let id = servers::id_of(server).to_string().into();
+            faults::request(healthy, Cluster::RemovePeer { id, address: String::new() });
+        }
+        Removal::Replace => {}
+        Removal::PowerCut => {
+            let running: Vec<usize> = servers::running().collect();
+            running.iter().for_each(|server| servers::kill(*server, true, true));
+            servers::announce(server, Departure::Pruned);
+            running.into_iter().for_each(servers::start);
+        }
+    }
+}
+
+/// Starts a cluster with a read replica, and injects faults that end. The last server stays off.
+fn begin(seed: u64, root: &Path, voters: usize, random: &mut StdRng) {
+    let replica = Some(voters + 1);
+    let (snapshot_threshold, trailing_logs) = (*[50, 5000].choose(random).expect("two"), 5);
+    let plan = servers::Plan {
+        replica,
+        snapshot_threshold,
+        trailing_logs,
+        ..servers::Plan::new(root, voters)
+    };
+    servers::create(seed, voters + 2, plan);
+    servers::retire(voters + 2);
+    servers::all().for_each(servers::start);
+    run_for(Duration::from_secs(3));
+    clients::start(2, 1, 1);
+    probes::start_agents();
+    let time = Duration::from_secs(random.random_range(0..8));
+    faults::inject_faults(host::now() + time.as_nanos() as u64, faults::Extra::None);
+    run_for(time);
+    faults::heal();
+}
+
+/// Runs one seed and returns the violations that the world has not recorded. The caller ends the
+/// world.
+pub fn outlast_faults(seed: u64, root: &Path) -> Vec<String> {
+    let random = &mut StdRng::seed_from_u64(seed);
+    let voters = if random.random_ratio(2, 3) { 3 } else { 5 };
+    let (replica, spare) = (voters + 1, voters + 2);
+    begin(seed, root, voters, random);
+    let mut order: Vec<usize> = (1..=voters).collect();
+    order.shuffle(random);
+    if random.random_ratio(2, 3) {
+        let leader = faults::leader();
+        order.sort_by_key(|server| *server != leader);
+    }
+    let (minority, majority) = order.split_at(voters / 2);
+    let mut healthy = [majority, &[replica]].concat();
+    let removal = REMOVALS.choose(random).copied().filter(|_| random.random_ratio(1, 3));
+    let slowness = if random.random_ratio(1, 6) { 3 } else { 1 };
+    if slowness > 1 {
+        servers::all()
+            .for_each(|server| world::with(|world| world.slow_down_disk(server, SLOW_WRITE)));
+    }
+    let (removed, faulty) = minority.split_at(removal.iter().len());
+    for server in faulty {
+        make_permanent(*FAULTS.choose(random).expect("a fault"), *server, random);
+    }
+    truth::record_progress();
+    clients::end_at(host::now() + NOTICE.as_nanos() as u64);
+    if let Some(removal) = removal {
+        run_for(RECOVERY * slowness);
+        remove(removal, removed[0], majority[0]);
+        if matches!(removal, Removal::Replace | Removal::PowerCut) || random.random() {
+            servers::commission(spare);
+            healthy.push(spare);
+        }
+    }
+    run_for(NOTICE);
+    truth::check_for(RECOVERY * slowness - NOTICE);
+
+    let agents = || healthy.iter().copied().map(Agent::Server).chain(probes::client_agents());
+    probes::require(Probe::WriteAndRead, agents(), slowness);
+    let is_fed = |agent: &Agent| !matches!(agent, Agent::Server(it) if truth::is_out_of_reach(*it));
+    probes::require(Probe::Watch, agents().filter(is_fed), slowness);
+    probes::require(
+        Probe::StaleRead,
+        servers::running().filter(|it| *it != spare).map(Agent::Server),
+        1,
+    );
+    if removal.is_some() {
+        truth::check_for(CLEANUP * slowness);
+    }
+    let mut intended: BTreeSet<usize> =
+        healthy.iter().copied().filter(|it| *it != replica).collect();
+    if voters == 3 {
+        // Its removal would not make the cluster tolerate more failures.
+        intended.extend(faulty);
+    }
+    // Of two unreachable servers, autopilot cannot know which one was replaced.
+    let is_ambiguous = matches!(removal, Some(Removal::Replace | Removal::PowerCut));
+    truth::check_members(&intended, if is_ambiguous { minority } else { faulty }, voters);
+    clients::use_only(majority);
+    world::on_machine(CLIENTS, || drop(tokio::spawn(clients::read_all_pairs())));
+    truth::check_for(Duration::from_secs(2) * slowness);
+    let broken = clients::take_history().find_violations(FOREVER);
+    lose_majority(
+        *[replica, majority[0], majority[1]].choose(random).expect("three"),
+        random.random(),
+    );
+    broken
+}
+
+/// Stops all servers but one, which must admit that it has no leader, and answer stale reads.
+fn lose_majority(survivor: usize, restarts: bool) {
+    servers::all().filter(|server| *server != survivor).for_each(servers::retire);
+    if restarts {
+        servers::kill(survivor, false, false);
+        // The time for reading the log is not part of the limits.
+        world::with(|world| world.slow_down_disk(survivor, Duration::ZERO));
+        servers::start(survivor);
+    }
+    run_for(NOTICE);
+    let agents = || probes::client_agents().chain([Agent::Server(survivor)]);
+    probes::require(Probe::StaleRead, agents(), 1);
+    probes::require(Probe::NoRecentRead, agents(), 3);
+}
+
+/// Runs the schedule in which a follower restarts during the lease of its leader, while the other
+/// follower is already asking for votes. The caller ends the world.
+pub fn restart_during_lease(seed: u64, root: &Path) {
+    servers::create(seed, 3, servers::Plan::new(root, 3));
+    servers::all().for_each(servers::start);
+    // The candidate must miss no entry, so it is cut off between two checkpoints.
+    run_for(Duration::from_secs(6));
+    let leader = faults::leader();
+    let (restarted, candidate) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let cut_off = |server| {
+        world::with(|world| {
+            world.sever(leader, server, Cut::Packets);
+            world.sever(server, leader, Cut::Packets);
+        });
+    };
+    cut_off(candidate);
+    run_for(Duration::from_millis(1500));
+    cut_off(restarted);
+    servers::kill(restarted, false, false);
+    servers::start(restarted);
+    for _ in 0..300 {
+        run_for(Duration::from_millis(10));
+        truth::check_leases();
+    }
+    probes::require(Probe::WriteAndRead, [Agent::Server(candidate)].into_iter(), 1);
+}

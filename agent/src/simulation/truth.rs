@@ -1,0 +1,120 @@
+//! Comparison of what the servers report with what the simulation knows.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raft::RaftNode;
+use server::request::Consistency;
+
+use super::{disk, host, servers, world};
+
+/// Interval of the checks.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Time by which a state can be older than its server reports, because messages take time.
+const AGE_ERROR: Duration = Duration::from_millis(500);
+
+thread_local! {
+    /// Highest index that any server had applied, by time.
+    static PROGRESS: RefCell<BTreeMap<u64, u64>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+fn nodes() -> Vec<(usize, RaftNode)> {
+    let node =
+        |server| Some((server, world::with(|world| world.service(server))?.0.raft().clone()));
+    servers::running().filter_map(node).collect()
+}
+
+fn violate(text: String) {
+    world::with(|world| world.record_violation(text));
+}
+
+fn number_of(id: &str) -> usize {
+    servers::all().find(|server| servers::id_of(*server).to_string() == id).expect("a known ID")
+}
+
+fn voters(node: &RaftNode) -> BTreeSet<usize> {
+    node.members().iter().filter(|it| it.is_voter).map(|it| number_of(&it.id)).collect()
+}
+
+fn reaches(from: usize, to: usize) -> bool {
+    world::with(|world| world.is_running(to) && world.can_call(from, to))
+}
+
+/// Returns whether the leader cannot send the log to a server, although no voter that it could
+/// transfer its role to reaches more servers.
+pub fn is_out_of_reach(server: usize) -> bool {
+    let count = |from| servers::all().filter(|to| reaches(from, *to)).count();
+    nodes().into_iter().filter(|(_, node)| node.is_leader()).any(|(leader, node)| {
+        let is_better = |it| reaches(leader, it) && count(it) > count(leader);
+        !reaches(leader, server) && !voters(&node).into_iter().any(is_better)
+    })
+}
+
+/// Records the progress of the cluster from now on.
+pub fn record_progress() {
+    let index = nodes().iter().map(|(_, node)| node.reader().load().index()).max();
+    PROGRESS.with_borrow_mut(|progress| progress.insert(host::now(), index.unwrap_or(0)));
+    world::after(INTERVAL, record_progress);
+}
+
+/// Runs the simulation, and checks the reports about the leader and the age of the state. The
+/// faults must not have changed recently.
+pub fn check_for(time: Duration) {
+    for _ in 0..time.div_duration_f64(INTERVAL).ceil() as u32 {
+        world::run_for(INTERVAL);
+        check_leases();
+        let nodes = nodes();
+        let has_majority = |leader| {
+            nodes.iter().filter(|(server, _)| *server == leader).any(|(_, node)| {
+                let voters = voters(node);
+                2 * voters.iter().filter(|voter| reaches(leader, **voter)).count() > voters.len()
+            })
+        };
+        for (server, node) in &nodes {
+            let leader = node.leadership().current().leader.map(|(id, _)| number_of(&id));
+            let is_true = |it| has_majority(it) && world::with(|world| world.is_open(it, *server));
+            if let Some(leader) = leader.filter(|leader| !is_true(*leader)) {
+                violate(format!("server {server} reports the lost leader {leader}"));
+            }
+            let age = Duration::from_millis(node.state_age_ms()) + AGE_ERROR;
+            let then = host::now().saturating_sub(age.as_nanos() as u64);
+            let needed = PROGRESS.with_borrow(|all| all.range(..then).next_back().map(|it| *it.1));
+            if Some(node.reader().load().index()) < needed {
+                violate(format!("the state of server {server} is older than it reports"));
+            }
+        }
+    }
+}
+
+/// Checks that at most one server answers default reads alone.
+pub fn check_leases() {
+    if nodes().iter().filter(|(_, node)| node.is_ready_to_read(Consistency::Default)).count() > 1 {
+        violate("two servers have a lease".to_owned());
+    }
+}
+
+/// Checks who votes, and that the leader reports no faulty server as healthy. The `optional`
+/// servers may vote, up to `size` voters in all.
+pub fn check_members(intended: &BTreeSet<usize>, optional: &[usize], size: usize) {
+    let Some((leader, node)) = nodes().into_iter().find(|(_, node)| node.is_leader()) else {
+        return violate("the majority has no leader".to_owned());
+    };
+    let voters = voters(&node);
+    let is_missing = intended.iter().any(|server| !voters.contains(server));
+    if is_missing
+        || voters.len() > size
+        || voters.difference(intended).any(|server| !optional.contains(server))
+    {
+        violate(format!("the voters are {voters:?} instead of {intended:?}"));
+    }
+    let config = server::endpoint::autopilot::config(&node.reader().load());
+    for (health, _) in node.check_health(&config) {
+        let server = number_of(&health.id);
+        let cannot_store = world::with(|world| world.is_disk_stuck(server))
+            || disk::is_full(&servers::data_dir(server));
+        if health.healthy && (cannot_store || !reaches(leader, server)) {
+            violate(format!("the faulty {} is reported as healthy", health.name));
+        }
+    }
+}
