@@ -4,13 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use model::{AgentMember, AutopilotHealth, MemberStatus, RaftConfiguration, Token};
+use model::{AgentMember, AutopilotHealth, MemberStatus, RaftConfiguration, ServerHealth, Token};
 use operator_api::DatacenterStatus;
 
 use crate::connect::client_of;
 
 /// Timeout for responses of a server.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
+
+/// Time without contact after which a server is cut off. Autopilot's limit is so short that a busy
+/// server exceeds it.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// Number of missing log entries above which a server has not caught up.
+const LAG_MAX: u64 = 2000;
 
 /// Status reported by a server.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +26,8 @@ pub struct ServerReport {
     pub raft: RaftConfiguration,
     /// Number of additional servers that can fail.
     pub failure_tolerance: Option<u64>,
+    /// Servers that have contact with the leader and have caught up.
+    pub connected: Vec<ServerHealth>,
     /// All datacenters that the server knows, including its own.
     pub datacenters: Vec<DatacenterStatus>,
     /// Messages about the servers that have started with damaged files.
@@ -45,15 +54,10 @@ pub async fn servers(addresses: &[String], token: &Token) -> Option<ServerReport
 async fn fetch_report(address: &str, token: &Token) -> Option<ServerReport> {
     let client = client_of(address, token).ok()?.with_timeout(RESPONSE_MAX);
     let raft = client.raft_configuration(&client::QueryOptions::default()).await.ok()?;
-    // Status 429 means that a server is unhealthy; the body is still valid.
-    let reply = client
-        .send(client::Method::Get, "/v1/operator/autopilot/health", bytes::Bytes::new())
-        .await
-        .ok();
-    let health =
-        reply.and_then(|reply| serde_json::from_slice::<AutopilotHealth>(&reply.body).ok());
+    let health = health(&client).await;
     let members = client.members(true).await.unwrap_or_default();
-    let failure_tolerance = health.map(|health| health.failure_tolerance);
+    let failure_tolerance = health.as_ref().map(|health| health.failure_tolerance);
+    let connected = connected(health);
     let is_ours = |it: &&AgentMember| {
         raft.servers.iter().any(|server| it.tags.get("id").is_some_and(|id| *id == *server.id))
     };
@@ -61,7 +65,45 @@ async fn fetch_report(address: &str, token: &Token) -> Option<ServerReport> {
         Some(format!("{} found damaged Raft files at {}", it.name, it.tags.get("repaired")?))
     };
     let repairs = members.iter().filter(is_ours).filter_map(repair).collect();
-    Some(ServerReport { raft, failure_tolerance, repairs, datacenters: datacenters(&members) })
+    Some(ServerReport {
+        raft,
+        failure_tolerance,
+        connected,
+        repairs,
+        datacenters: datacenters(&members),
+    })
+}
+
+/// Returns the health of the servers according to the leader.
+pub async fn health(client: &client::Client) -> Option<AutopilotHealth> {
+    // Status 429 means that a server is unhealthy; the body is still valid.
+    let reply =
+        client.send(client::Method::Get, "/v1/operator/autopilot/health", bytes::Bytes::new());
+    serde_json::from_slice(&reply.await.ok()?.body).ok()
+}
+
+/// Returns the servers that have contact with the leader and have caught up.
+pub fn connected(health: Option<AutopilotHealth>) -> Vec<ServerHealth> {
+    let mut servers = health.and_then(|health| health.servers).unwrap_or_default();
+    let last = servers.iter().map(|server| server.last_index).max().unwrap_or(0);
+    servers.retain(|server| {
+        let responds =
+            model::parse_duration(&server.last_contact).is_ok_and(|it| it <= SILENCE_MAX);
+        server.healthy || (responds && last - server.last_index <= LAG_MAX)
+    });
+    servers
+}
+
+/// Reports to a server that it is cut off from a leader, so that it leaves the Services. The report
+/// expires, so a failure needs no reaction.
+pub async fn report_cut_off(address: &str, token: &Token) {
+    let Ok(client) = client_of(address, token) else { return };
+    let client = client.with_timeout(RESPONSE_MAX);
+    if let Err(error) =
+        client.send(client::Method::Put, "/v1/agent/cut-off", bytes::Bytes::new()).await
+    {
+        tracing::debug!("cannot reach the server at {address}: {error}");
+    }
 }
 
 /// Returns the datacenters of the members of the WAN pool, sorted by name.

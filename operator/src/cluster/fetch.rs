@@ -81,9 +81,9 @@ impl Observed {
             .map_or(0, |raft| raft.servers.iter().filter(|server| server.voter).count())
     }
 
-    /// Returns the number of server pods that are ready and not being deleted.
+    /// Returns the number of server pods that are healthy.
     pub fn healthy_count(&self) -> usize {
-        self.pods.iter().filter(|pod| pod.ready && !pod.terminating).count()
+        self.pods.iter().filter(|pod| pod.is_healthy()).count()
     }
 }
 
@@ -111,8 +111,10 @@ pub struct ServerPod {
     pub id: Option<String>,
     /// Address of the pod, once it is assigned.
     pub address: Option<String>,
-    /// The pod is ready.
+    /// The pod is ready. Without a leader, this only means that it has data.
     pub ready: bool,
+    /// A leader has confirmed that the server has contact and has caught up.
+    pub connected: bool,
     /// Time since which the pod is ready, in seconds since 1970.
     pub ready_since: Option<i64>,
     /// Time since which the pod is unschedulable, in seconds since 1970.
@@ -123,6 +125,13 @@ pub struct ServerPod {
     pub revision: Option<String>,
     /// The pod is being deleted.
     pub terminating: bool,
+}
+
+impl ServerPod {
+    /// Returns whether the server counts towards a working majority.
+    pub fn is_healthy(&self) -> bool {
+        self.ready && self.connected && !self.terminating
+    }
 }
 
 /// The volume claim of a server.
@@ -199,6 +208,11 @@ pub async fn fetch(
     volumes.sort_by(|left, right| left.name.cmp(&right.name));
     let addresses: Vec<String> = pods.iter().filter_map(|pod| pod.address.clone()).collect();
     let report = consul::servers(&addresses, token).await;
+    for pod in &mut pods {
+        let mut connected = report.iter().flat_map(|report| &report.connected);
+        pod.connected =
+            connected.any(|it| pod.id.as_deref().map_or(*it.name == *pod.name, |id| *it.id == *id));
+    }
     Ok(Observed {
         revision: statefulset.as_ref().and_then(|set| set.status.as_ref()?.update_revision.clone()),
         volume_size: statefulset.as_ref().and_then(volume_size),
@@ -275,6 +289,7 @@ fn server_pod(pod: &Pod) -> ServerPod {
         id: None,
         address: status.pod_ip.filter(|address| !address.is_empty()),
         ready: ready_since.is_some(),
+        connected: false,
         ready_since,
         unschedulable_since: condition("PodScheduled", "False"),
         created: pod.creation_timestamp().map_or(0, |time| time.0.as_second()),

@@ -76,6 +76,7 @@ pub async fn reconcile(
     outcome.certificates_expire = stored.expires;
     let token = &stored.secret_values.management;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
+    report_cut_off(&observed, token);
     let consul = LazyClient::new(&context.client, &names, &context.trust);
     let mut decided = Plan { plan_state: plan_state.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
@@ -200,6 +201,22 @@ async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), 
         )),
         _ => Ok(()),
     })
+}
+
+/// Takes the servers that are cut off from the leader out of the Services.
+fn report_cut_off(observed: &Observed, token: &Token) {
+    if observed.pods.iter().any(|pod| pod.connected) {
+        let addresses = observed
+            .pods
+            .iter()
+            .filter(|pod| !pod.connected && !pod.terminating)
+            .filter_map(|pod| pod.address.clone());
+        for address in addresses {
+            // In the background, because such a server may not respond at all.
+            let token = token.clone();
+            tokio::spawn(async move { super::consul::report_cut_off(&address, &token).await });
+        }
+    }
 }
 
 /// Publishes an event for each server that has started with damaged files.

@@ -137,7 +137,7 @@ fn servers(observed: &Observed) -> Vec<ServerStatus> {
             address: pod.address.clone().unwrap_or_default(),
             leader: peer.leader,
             voter: peer.voter,
-            ready: pod.ready,
+            ready: pod.ready && pod.connected,
         }
     };
     observed.pods.iter().map(server).collect()

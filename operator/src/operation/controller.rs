@@ -18,6 +18,7 @@ use operator_api::names::Names;
 use operator_api::operation::{Action, ConsulOperation, OperationStatus, StepDone};
 
 use super::next::{Next, OperationRequest, OperationStep, Server, ServerPod, View, next};
+use crate::cluster::consul::{connected, health};
 use crate::kubernetes::api_error::error_message;
 use crate::kubernetes::diagnosis::explain;
 use crate::kubernetes::lookup::Lookup as _;
@@ -232,6 +233,12 @@ async fn view(
                 leader: it.leader,
                 voter: it.voter,
             };
+            // A pod with data is also ready while it finds no leader.
+            let connected = connected(health(consul).await);
+            for pod in &mut view.pods {
+                pod.ready_since
+                    .take_if(|_| connected.iter().all(|server| *server.name != *pod.name));
+            }
             view.servers = raft.servers.into_iter().map(server).collect();
             let state = |status| {
                 MemberStatus::from_number(status).map_or("unknown", MemberStatus::as_str).to_owned()

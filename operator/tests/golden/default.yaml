@@ -474,7 +474,7 @@ spec:
         readinessProbe:
           failureThreshold: 5
           httpGet:
-            path: /v1/agent/ready
+            path: /v1/agent/ready?stale
             port: http
           periodSeconds: 1
           timeoutSeconds: 1
@@ -636,7 +636,7 @@ spec:
         readinessProbe:
           failureThreshold: 5
           httpGet:
-            path: /v1/agent/ready
+            path: /v1/agent/ready?stale
             port: http
           periodSeconds: 1
           timeoutSeconds: 1

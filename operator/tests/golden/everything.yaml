@@ -637,7 +637,7 @@ spec:
         readinessProbe:
           failureThreshold: 5
           httpGet:
-            path: /v1/agent/ready
+            path: /v1/agent/ready?stale
             port: http
           periodSeconds: 1
           timeoutSeconds: 1
@@ -811,7 +811,7 @@ spec:
         readinessProbe:
           failureThreshold: 5
           httpGet:
-            path: /v1/agent/ready
+            path: /v1/agent/ready?stale
             port: http
           periodSeconds: 1
           timeoutSeconds: 1

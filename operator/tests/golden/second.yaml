@@ -320,7 +320,7 @@ spec:
         readinessProbe:
           failureThreshold: 5
           httpGet:
-            path: /v1/agent/ready
+            path: /v1/agent/ready?stale
             port: http
           periodSeconds: 1
           timeoutSeconds: 1

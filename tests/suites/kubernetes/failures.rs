@@ -93,6 +93,72 @@ pub fn server_damaged(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
+/// Firewall that blocks the RPC port of a server in both directions until it is dropped.
+struct Firewall(Pid);
+
+impl Firewall {
+    fn around(environment: &Environment, pod: &str) -> Result<Self> {
+        let firewall = Self(process(environment, &[&format!("-node={pod}")])?);
+        firewall.run(
+            "add table inet cut; add chain inet cut out { type filter hook output priority 0; }",
+        )?;
+        firewall.run(
+            "add rule inet cut out tcp dport 8300 drop; add rule inet cut out tcp sport 8300 drop",
+        )?;
+        Ok(firewall)
+    }
+
+    fn run(&self, commands: &str) -> Result<()> {
+        let namespace = format!("--net=/proc/{}/ns/net", self.0);
+        let status =
+            std::process::Command::new("nsenter").args([&namespace, "nft", commands]).status()?;
+        ensure!(status.success(), "nft {commands}: {status}");
+        Ok(())
+    }
+}
+
+impl Drop for Firewall {
+    fn drop(&mut self) {
+        // If this fails, the cluster does not become ready.
+        let _ = self.run("delete table inet cut");
+    }
+}
+
+/// Cuts one server off, which must leave the Services, and then another one. Without a majority, all
+/// must be in the Services and answer stale reads, while the status counts none as ready.
+pub fn servers_cut_off(environment: &Environment) -> Result<()> {
+    let expect = |wanted: &[String], status: &str| {
+        wait_for("the endpoints of the Service", Duration::from_secs(120), || {
+            let slices = environment.kubectl.list(&[
+                "endpointslices",
+                "-l",
+                "kubernetes.io/service-name=consul",
+            ])?;
+            let all = slices.iter().filter_map(|slice| slice["endpoints"].as_array()).flatten();
+            let ready: BTreeSet<String> = all
+                .filter(|it| it["conditions"]["ready"] == true)
+                .map(|it| text(it, "/targetRef/name"))
+                .collect();
+            let reported = text(&consul(environment)?, "/status/serversReady");
+            ensure!(ready.iter().eq(wanted) && reported == status, "{ready:?}, {reported}");
+            Ok(Some(()))
+        })
+    };
+    let pods = names(environment)?;
+    let first = Firewall::around(environment, &pods[0])?;
+    expect(&pods[1..], "2/3")?;
+    let second = Firewall::around(environment, &pods[1])?;
+    expect(&pods, "0/3")?;
+    let service = environment.kubectl.get(&["service", "consul"])?;
+    let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
+    for _ in 0..6 {
+        let nodes = get(&environment.node_namespace, &address, "/v1/catalog/nodes?stale")?;
+        ensure!(nodes.contains(&pods[0]), "{nodes}");
+    }
+    drop((first, second));
+    ready_without(environment, &BTreeSet::new(), Instant::now()).map(drop)
+}
+
 /// Flips a bit in the first key of the clients in a log that has many, so that the entry is durable.
 fn damage_entry(log: &str) -> Result<Option<()>> {
     for segment in std::fs::read_dir(log)? {

@@ -53,6 +53,7 @@ const CASES: &[Case] = &[
     ("killing_the_leader_loses_nothing", failures::leader_killed),
     ("losing_every_server_pod_at_once_loses_nothing", failures::all_servers_deleted),
     ("a_damaged_server_repairs_itself", failures::server_damaged),
+    ("services_omit_cut_off_servers_only_while_there_is_a_leader", failures::servers_cut_off),
     ("a_backup_comes_back", resources::backup_and_restore),
     ("an_operation_restarts_every_server", resources::restarted),
     ("a_lost_volume_is_replaced", lifecycle::volume_lost),

@@ -197,12 +197,13 @@ fn agent(
             env_from_field("POD_IP", "status.podIP"),
         ]),
         ports: some(ports.map(|(name, port, protocol)| container_port(name, port, Some(protocol)))),
-        // An agent is ready when it knows a leader, so that it can serve requests.
+        // While there is a leader, an agent needs contact with it. Without one, it needs data, so that
+        // DNS and stale reads continue.
         readiness_probe: Some(Probe {
             period_seconds: Some(1),
             timeout_seconds: Some(1),
             failure_threshold: Some(5),
-            ..http_probe("/v1/agent/ready", named_port("http"))
+            ..http_probe("/v1/agent/ready?stale", named_port("http"))
         }),
         // An agent is alive when it responds. Losing the leader does not restart it.
         liveness_probe: Some(Probe {

@@ -129,7 +129,7 @@ impl PlanInputs<'_> {
 
     pub(super) fn is_well(&self, peer: &RaftServer) -> bool {
         let pod = self.observed.pods.iter().find(|pod| pod.id.as_deref() == Some(&*peer.id));
-        pod.is_some_and(|pod| pod.ready && !pod.terminating)
+        pod.is_some_and(ServerPod::is_healthy)
     }
 
     /// Reports whether all requested servers exist, vote and are ready.

@@ -129,6 +129,10 @@ fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
 /// Replaces a server if none is ready, because the template never worked.
 fn broken_template(inputs: &PlanInputs<'_>) -> Option<Step> {
     let outdated = update::outdated(inputs);
-    (inputs.observed.healthy_count() == 0)
+    inputs
+        .observed
+        .pods
+        .iter()
+        .all(|pod| !pod.ready || pod.terminating)
         .then(|| outdated.first().map(|pod| update::restart(pod)))?
 }

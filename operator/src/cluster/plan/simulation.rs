@@ -177,6 +177,7 @@ impl World {
                 id: disk.filter(|_| is_up).and_then(|disk| disk.id).map(text),
                 address: is_up.then(|| format!("10.0.0.{ordinal}")),
                 ready: pod.ready_since.is_some(),
+                connected: pod.ready_since.is_some(),
                 ready_since: pod.ready_since,
                 unschedulable_since: disk.is_none().then_some(pod.created),
                 created: pod.created,

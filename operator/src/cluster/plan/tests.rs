@@ -14,6 +14,7 @@ fn pod(ordinal: i32, ready: bool, revision: &str) -> ServerPod {
         id: Some(format!("id-{ordinal}")),
         address: Some(format!("10.0.0.{ordinal}")),
         ready,
+        connected: ready,
         ready_since: ready.then_some(NOW - SETTLED_SECONDS),
         created: NOW - 1000,
         revision: Some(revision.to_owned()),
@@ -92,6 +93,13 @@ fn request(act: Act) -> Option<Request> {
 fn an_up_to_date_cluster_is_left_alone() {
     let plan = plan(&desired(3), &observed(&[(true, "new"); 3], Some(0)), &plan_state(3), NOW);
     assert_eq!(plan, Plan { plan_state: plan_state(3), ..Plan::default() });
+}
+
+#[test]
+fn an_update_waits_for_a_ready_server_that_the_leader_does_not_reach() {
+    let mut observed = observed(&[(true, "old"), (true, "new"), (true, "old")], Some(2));
+    observed.pods[1].connected = false;
+    assert_eq!(act(&desired(3), &observed, 3), Action::default());
 }
 
 #[test]
