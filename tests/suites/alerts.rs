@@ -77,9 +77,11 @@ fn alerts_follow_the_failures_of_servers() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.servers[follower].kill();
     expect_alerts(address, &["ConsulServerDown", "ConsulServersUnhealthy"]);
-    cluster.servers[leader].kill();
+    // The leader keeps running, and must notice that it has lost its majority.
+    let other = 3 - leader - follower;
+    cluster.servers[other].kill();
     expect_alerts(address, &["ConsulNoLeader", "ConsulServerDown"]);
-    cluster.servers[leader].restart();
+    cluster.servers[other].restart();
     cluster.servers[follower].restart();
     expect_alerts(address, &[]);
 }

@@ -28,6 +28,7 @@ mod mistakes;
 mod new_addresses;
 mod node_proxy;
 mod other_parties;
+mod outages;
 mod peering;
 mod permissions;
 mod protections;
