@@ -18,7 +18,10 @@ pub(super) fn message(bytes: &[u8]) {
     store.apply(1, &peering::put(&store.reader().view(), peering.clone()).encode());
     store.publish();
     for (command, index) in
-        peering::import(&store.reader().view(), &peering, exports).commands.iter().zip(2..)
+        peering::import(&store.reader().view(), &peering, exports, state::Quota::UNLIMITED)
+            .commands
+            .iter()
+            .zip(2..)
     {
         store.apply(index, &command.encode());
     }

@@ -125,6 +125,15 @@ pub const PEERING_ADDRESSES_MAX: usize = 64;
 /// Maximum length of a peering token, in bytes of base64.
 pub const PEERING_TOKEN_BYTES_MAX: usize = 256 * 1024;
 
+/// Divisor of the quota that gives the size of all services of one peer.
+pub const PEER_QUOTA_PART: u64 = 4;
+
+/// Maximum size of the exported instances of a service, in bytes of JSON.
+pub const EXPORTED_SERVICE_BYTES_MAX: usize = 14 << 20;
+
+/// Size after which a message to a peer ends. With one more service, it stays below [`ENCODED`].
+pub const EXPORTED_BYTES_PER_MESSAGE: usize = 1 << 20;
+
 /// Maximum number of root certificates of a peer.
 pub const PEER_ROOTS_MAX: usize = 128;
 

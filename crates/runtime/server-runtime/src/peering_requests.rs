@@ -225,7 +225,7 @@ impl Server {
         let import = {
             let view = self.raft.reader().load();
             let Some(peering) = view.peering_by_id(id) else { return Ok(()) };
-            let import = peering::import(&view, peering, exports);
+            let import = peering::import(&view, peering, exports, self.quota);
             if let Some((service, cause)) = &import.incomplete {
                 let peer = &peering.name;
                 tracing::warn!(target: "agent::peering", peer, service, %cause, "ignored instances of an imported service");

@@ -4,10 +4,13 @@
 use std::collections::BTreeSet;
 
 use mesh_views::exports::{Exporter, mesh_gateways};
-use model::ServiceName;
+use model::{ImportedService, ServiceName};
 use state::{Source, Table, View, Watches};
 
-use crate::limits::{EXPORTED_INSTANCES_MAX, EXPORTED_ROWS_PER_MESSAGE, EXPORTED_SERVICES_MAX};
+use crate::limits::{
+    EXPORTED_BYTES_PER_MESSAGE, EXPORTED_INSTANCES_MAX, EXPORTED_ROWS_PER_MESSAGE,
+    EXPORTED_SERVICE_BYTES_MAX, EXPORTED_SERVICES_MAX,
+};
 use crate::mesh;
 use crate::request::peering::{Exports, ImportedVersions};
 
@@ -57,20 +60,39 @@ pub fn changes(view: &View, datacenter: &str, peer: &str, known: &ImportedVersio
         return exports;
     }
     let (exporter, mut rows) = (Exporter::new(view, peer, datacenter), 0);
+    let mut bytes = 0;
     for service in exported {
         let protocol = mesh::protocol(view, &service);
         if known.get(&service) == Some(&exporter.version(&service, &protocol)) {
             continue;
         }
-        if rows >= EXPORTED_ROWS_PER_MESSAGE {
+        if rows >= EXPORTED_ROWS_PER_MESSAGE || bytes >= EXPORTED_BYTES_PER_MESSAGE {
             exports.has_more = true;
             break;
         }
-        let service = exporter.service(&service, &protocol, EXPORTED_INSTANCES_MAX);
+        let mut service = exporter.service(&service, &protocol, EXPORTED_INSTANCES_MAX);
+        bytes += retain_fitting(&mut service);
         rows += service.instances.len() + service.mesh_instances.len();
         exports.services.push(service);
     }
     exports
+}
+
+/// Removes the instances that fit in no message, because the peer would then get no other service
+/// either. Returns the size of the others.
+fn retain_fitting(service: &mut ImportedService) -> usize {
+    let mut total = 0;
+    for rows in [&mut service.mesh_instances, &mut service.instances] {
+        let fitting = rows
+            .iter()
+            .take_while(|row| {
+                total += model::to_json(row).map_or(0, |json| json.len());
+                total <= EXPORTED_SERVICE_BYTES_MAX
+            })
+            .count();
+        rows.truncate(fitting);
+    }
+    total.min(EXPORTED_SERVICE_BYTES_MAX)
 }
 
 /// Returns watches that fire when the result of [`changes`] may differ.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use model::valid::{self, Invalid};
 use model::{CheckServiceNode, ImportedService, PeerMeta, Peering, same_name};
-use state::{Command, ImportServices, View};
+use state::{Command, ImportServices, Imported, Quota, View};
 
 use super::rules::put;
 use crate::limits::{
-    EXPORTED_INSTANCES_MAX, EXPORTED_SERVICES_MAX, PEER_ROOTS_BYTES_MAX, PEER_ROOTS_MAX,
+    EXPORTED_INSTANCES_MAX, EXPORTED_SERVICES_MAX, PEER_QUOTA_PART, PEER_ROOTS_BYTES_MAX,
+    PEER_ROOTS_MAX,
 };
 use crate::request::peering::Exports;
 
@@ -25,6 +26,11 @@ pub enum Refusal {
     /// A service has too many instances.
     #[error("a service of a peer can have at most {EXPORTED_INSTANCES_MAX} instances")]
     Instances,
+    /// The services of the peer are too large.
+    #[error(
+        "a peer can use 1/{PEER_QUOTA_PART} of limits.state_max_bytes: raise it, or export less"
+    )]
+    Size,
     /// An instance is listed under another service.
     #[error("an instance belongs to the service {0:?}")]
     OtherService(String),
@@ -52,7 +58,7 @@ pub struct Import {
 
 /// Validates the changes that a peer has sent.
 #[must_use]
-pub fn import(view: &View, peering: &Peering, exports: Exports) -> Import {
+pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) -> Import {
     let Exports { services, mut removed, roots, has_more: _ } = exports;
     let (mut result, mut peering) = (Import::default(), peering.clone());
     if !roots.is_empty() && roots != peering.peer_ca_pems {
@@ -69,6 +75,9 @@ pub fn import(view: &View, peering: &Peering, exports: Exports) -> Import {
     let stored = view.imported_services(&peering.name);
     let mut names: BTreeSet<String> = stored.map(|it| it.service.service.to_lowercase()).collect();
     removed.retain(|name| names.remove(&name.to_lowercase()));
+    let bytes_of =
+        |name: &str| view.imported_service(&peering.name, name).map_or(0, |it| it.bytes());
+    let mut used: u64 = names.iter().map(|name| bytes_of(name)).sum();
     let (domains, mut seen, mut accepted) =
         (Domains::of(view, &peering), BTreeSet::new(), Vec::new());
     for mut service in services {
@@ -85,6 +94,18 @@ pub fn import(view: &View, peering: &Peering, exports: Exports) -> Import {
         if let Some(refusal) = retain_valid(&mut service, &peering.name, &domains) {
             result.incomplete.get_or_insert((valid::shown(&name), refusal));
         }
+        // A service can always keep its size, so that its health stays current.
+        let old = if names.contains(&name) { bytes_of(&name) } else { 0 };
+        let room = old + (quota.0 / PEER_QUOTA_PART).saturating_sub(used);
+        if shrink(&mut service, room) {
+            result.incomplete.get_or_insert((valid::shown(&name), Refusal::Size));
+        }
+        let new = Imported::bytes_of(&service);
+        if new > room {
+            result.refused.get_or_insert(Refusal::Size);
+            continue;
+        }
+        used = used - old + new;
         // The oldest claim of a server name gets its route, so a new name makes a new service.
         let claim = service.mesh_instances.first().and_then(|row| row.service.peer_server_name());
         if view
@@ -106,6 +127,23 @@ pub fn import(view: &View, peering: &Peering, exports: Exports) -> Import {
         }));
     }
     result
+}
+
+/// Removes instances until a service fits or has none. Returns whether any were removed.
+fn shrink(service: &mut ImportedService, room: u64) -> bool {
+    let mut has_removed = false;
+    while Imported::bytes_of(service) > room {
+        let rows =
+            std::cmp::max_by_key(&mut service.mesh_instances, &mut service.instances, |it| {
+                it.len()
+            });
+        if rows.is_empty() {
+            break;
+        }
+        rows.truncate(rows.len() * 7 / 8);
+        has_removed = true;
+    }
+    has_removed
 }
 
 fn check_roots(view: &View, old: &Peering, new: &Peering) -> Result<(), Refusal> {

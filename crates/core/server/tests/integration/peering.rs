@@ -62,7 +62,9 @@ fn sync(from: &Fixture, to: &mut Fixture) -> Vec<String> {
     };
     let exports = peering::changes(&from.reader.load(), "dc1", "east", &known);
     let names = exports.services.iter().map(|service| service.service.to_string()).collect();
-    for command in peering::import(&to.reader.view(), &peering, exports).commands {
+    for command in
+        peering::import(&to.reader.view(), &peering, exports, state::Quota::UNLIMITED).commands
+    {
         apply(to, &command);
     }
     names
@@ -132,7 +134,10 @@ fn imported_services_are_removed_with_the_peering() {
     let view = other.reader.view();
     let peering = view.peering("west").expect("a peering");
     let late = peering::changes(&one.reader.load(), "dc1", "east", &ImportedVersions::new());
-    let late = peering::import(&view, peering, late).commands.pop().expect("a command");
+    let late = peering::import(&view, peering, late, state::Quota::UNLIMITED)
+        .commands
+        .pop()
+        .expect("a command");
     apply(&mut other, &peering::put(&view, peering::with_state(peering, PeeringState::Terminated)));
     assert_eq!(count(&other.rows(&of_peer("west", health("web", false)))), 0);
     other.index += 1;
@@ -299,8 +304,13 @@ fn the_first_claim_of_a_server_name_keeps_its_route() {
         let exports =
             from(json!({"roots": [root], "services": [{"Service": "db", "MeshInstances": [row]}]}));
         let view = fixture.reader.view();
-        for command in
-            peering::import(&view, view.peering(peer).expect("a peering"), exports).commands
+        for command in peering::import(
+            &view,
+            view.peering(peer).expect("a peering"),
+            exports,
+            state::Quota::UNLIMITED,
+        )
+        .commands
         {
             apply(&mut fixture, &command);
         }
@@ -308,4 +318,42 @@ fn the_first_claim_of_a_server_name_keeps_its_route() {
     let query = Query::Mesh(server::request::MeshQuery::Peers { service: String::new() });
     let Rows::Document(Some(peers)) = fixture.rows(&query) else { panic!("no peers") };
     assert_eq!([&peers[0]["Imported"], &peers[1]["Imported"]], [&json!([]), &json!(["db"])]);
+}
+
+#[test]
+fn a_peer_gets_only_a_part_of_the_quota() {
+    let mut fixture = peered("west");
+    for name in ["a", "b", "a", "c"] {
+        let row = json!({"Node": {}, "Service": {"Service": name, "Tags": ["x".repeat(10_000)]}, "Checks": []});
+        let exports = from(json!({"services": [{"Service": name, "Instances": vec![row; 60]}]}));
+        let view = fixture.reader.view();
+        let import = peering::import(
+            &view,
+            view.peering("west").expect("a peering"),
+            exports,
+            state::Quota(4 << 20),
+        );
+        assert_eq!(import.incomplete.is_none(), name == "a");
+        for command in import.commands {
+            apply(&mut fixture, &command);
+        }
+    }
+    assert!(
+        fixture.reader.load().imported_services("west").map(|it| it.bytes()).sum::<u64>()
+            <= 1 << 20
+    );
+}
+
+#[test]
+fn a_huge_service_does_not_stop_the_export_of_others() {
+    let (mut one, mut other) = (peered("east"), peered("west"));
+    for number in 0..20 {
+        let service =
+            json!({"ID": number.to_string(), "Service": "huge", "SocketPath": "x".repeat(900_000)});
+        one.apply(&Command::Register(from(json!({"Node": "n2", "Service": service}))).encode());
+    }
+    register(&mut one, "web", "", "passing");
+    export(&mut one, &["*"], "east");
+    assert_eq!([sync(&one, &mut other), sync(&one, &mut other)], [["huge"], ["web"]]);
+    assert_eq!(count(&other.rows(&of_peer("west", health("huge", false)))), 16);
 }

@@ -128,7 +128,9 @@ fn import(fixture: &mut Fixture, value: &str) {
         "Checks": [{"Node": "n1", "Status": value, "Output": value}],
     });
     let exports = from(json!({"services": [{"Service": "web", "Instances": [row]}]}));
-    for command in peering::import(&fixture.reader.view(), &peering, exports).commands {
+    for command in
+        peering::import(&fixture.reader.view(), &peering, exports, state::Quota::UNLIMITED).commands
+    {
         fixture.apply(&command.encode());
     }
 }

@@ -45,6 +45,18 @@ impl Imported {
         Self { service, instances, mesh_instances, size }
     }
 
+    /// Returns the bytes that it takes from the quota.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.size
+    }
+
+    /// Returns the bytes that a service would take from the quota.
+    #[must_use]
+    pub fn bytes_of(service: &ImportedService) -> u64 {
+        service.size()
+    }
+
     /// Returns the server name of its mesh endpoints.
     #[must_use]
     pub fn server_name(&self) -> Option<&str> {
