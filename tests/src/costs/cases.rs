@@ -86,7 +86,7 @@ pub struct Case<'a> {
 }
 
 /// Returns the cases in which each string and list is large, alone and in pairs. Single parts come first,
-/// then the pairs that are most likely to multiply: with a list, and close to the top of a request.
+/// then the pairs that are most likely to multiply: of lists, and close to the top of a request.
 #[must_use]
 pub fn cases(targets: &[Target]) -> Vec<Case<'_>> {
     let mut all = Vec::new();
@@ -113,7 +113,7 @@ pub fn cases(targets: &[Target]) -> Vec<Case<'_>> {
             None => site.name.starts_with(".Read.") && site.path[1] == 0,
         };
         let is_mixed = case.large.len() == 2 && case.large.iter().filter(is_option).count() == 1;
-        (case.large.len(), texts == 2 || is_mixed, case.large.iter().map(depth).sum::<usize>())
+        (case.large.len(), is_mixed, texts, case.large.iter().map(depth).sum::<usize>())
     });
     all
 }
