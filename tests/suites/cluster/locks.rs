@@ -320,3 +320,30 @@ fn a_session_lasts_twice_its_ttl_as_in_consul() {
         assert!(lasted >= Duration::from_secs(4), "{}: {lasted:?}", program.path().display());
     }
 }
+
+#[test]
+fn a_signal_to_lock_or_watch_leaves_no_work_running() {
+    let program = Program::ours();
+    let agent = Agent::server(&program, &["-node=n1"]);
+    agent.wait_until_registered("n1");
+    for (arguments, signal) in
+        [(["lock", "job"], Signal::SIGALRM), (["watch", "-type=nodes"], Signal::SIGTERM)]
+    {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut running = Command::new(program.path())
+            .args(arguments)
+            .arg("sh -c 'echo $$ > pid; exec sleep 100'; true")
+            .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())
+            .env("SHELL", "/bin/sh")
+            .current_dir(&dir)
+            .spawn()
+            .expect("it runs");
+        let work = eventually("the work", TIMEOUT, || {
+            let text = std::fs::read_to_string(dir.path().join("pid")).unwrap_or_default();
+            text.trim().parse::<i32>().map_err(|error| error.to_string())
+        });
+        kill(Pid::from_raw(running.id().cast_signed()), signal).expect("it runs");
+        running.wait().expect("it ends");
+        assert!(kill(Pid::from_raw(work), Signal::SIGKILL).is_err(), "{arguments:?}");
+    }
+}

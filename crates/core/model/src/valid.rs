@@ -59,7 +59,7 @@ pub fn id(field: &'static str, text: &str) -> Result<(), Invalid> {
 /// # Errors
 /// Returns an error if it could lead to another endpoint or control a terminal.
 pub fn name(field: &'static str, text: &str) -> Result<(), Invalid> {
-    let is_relative = text == "." || text.split('/').any(|segment| segment == "..");
+    let is_relative = text.split('/').any(|segment| matches!(segment, "." | ".."));
     if is_relative || text.contains(char::is_control) {
         return Err(Invalid::Name(field, shown(text)));
     }

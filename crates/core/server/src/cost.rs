@@ -11,10 +11,10 @@ pub use state::{Excess, check_check_limits, check_service_limits, weight};
 
 use crate::acl::{Caller, objects};
 use crate::limits::{
-    ENTRY, FREE_REPEATED_BYTES, MATCHED_NAMES, OVERRIDES, REPEATED, SELECTORS, SEPARATOR, TEMPLATE,
-    TEMPLATE_REGEX, UPSTREAM, WILDCARDS,
+    ENTRY, ESCAPES, FREE_REPEATED_BYTES, MATCHED_NAMES, OVERRIDES, REPEATED, SELECTORS, SEPARATOR,
+    TEMPLATE, TEMPLATE_REGEX, UPSTREAM, WILDCARDS,
 };
-use crate::request::{MeshQuery, Query, RequestError, Rows, UiQuery};
+use crate::request::{ErrorKind, MeshQuery, Query, RequestError, Rows, UiQuery};
 
 /// Checks the cost of a command, authorizes it, and encodes it for the log.
 ///
@@ -32,6 +32,18 @@ pub fn admit(
         .map_err(|excess| denial(view, caller, command).unwrap_or(excess.into()))?;
     let encoded = objects::encode_authorized(view, caller, command)?;
     ENCODED.check("this write", encoded.len())?;
+    // These have free-form parts. The cost of a registration includes its depth.
+    if matches!(
+        command,
+        Command::PutConfigEntry(_)
+            | Command::Acl(_)
+            | Command::PutMeshCa(_)
+            | Command::ImportServices(_)
+    ) && let Err(error) = Command::decode(&encoded)
+    {
+        let text = format!("{error}: use fewer levels of nesting");
+        return Err(RequestError::new(ErrorKind::BadRequest, text));
+    }
     view.check_quota(&cost, quota).map_err(|error| RequestError::failed(error.to_string()))?;
     Ok(if view.level() >= Level::LIMITS { quota.attach(&encoded) } else { encoded })
 }
@@ -143,6 +155,12 @@ fn check_lookup(lookup: &ServiceQuery) -> Result<(), Excess> {
         .check("Failover.Datacenters", lookup.failover.datacenters.as_ref().map_or(0, Vec::len))
 }
 
+/// Checks what JSON adds to keys. Unlike texts, they count toward the quota without it.
+fn check_escapes<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Result<(), Excess> {
+    let added = keys.map(|key| state::escaped_len(&String::from_utf8_lossy(key)) - key.len());
+    ESCAPES.check("the escaping of the keys in this result", added.sum::<usize>())
+}
+
 /// Size of the data that is stored once, but appears in several rows of a result.
 #[derive(Default)]
 pub(crate) struct Repetition {
@@ -162,6 +180,8 @@ impl Repetition {
             Rows::Execution(found) => {
                 found.nodes.iter().try_for_each(|row| seen.add_node(&row.node, &row.checks))
             }
+            Rows::Kv(rows) => check_escapes(rows.iter().map(|it| it.key.as_bytes())),
+            Rows::Keys(keys) => check_escapes(keys.iter().map(model::Key::as_bytes)),
             Rows::ServiceNodes(rows) => {
                 rows.iter().try_for_each(|row| seen.add_node(&row.node, &[]))
             }

@@ -211,6 +211,15 @@ pub const REPEATED: Limit = Limit {
     fix: "select fewer rows, or make the nodes, node checks and config entries smaller",
 };
 
+/// Size of the JSON with the health of a service.
+pub const HEALTH_JSON: Limit = Limit { max: 128 << 20, ..REPEATED };
+
+/// Bytes at the start of that JSON whose rows are kept between measuring and writing it.
+pub const KEPT_ROWS_BYTES: usize = 16 << 20;
+
+/// Bytes that JSON adds to the keys of a result.
+pub const ESCAPES: Limit = Limit { fix: "use a longer prefix", ..REPEATED };
+
 /// Bytes that each row can repeat without counting toward [`REPEATED`].
 pub const FREE_REPEATED_BYTES: u64 = 4096;
 

@@ -59,7 +59,8 @@ impl Instance {
         let json =
             model::to_json(&self.row()).expect("the model serializes into memory without failing");
         let own = self.checks.iter().filter(|check| !check.service_id.is_empty());
-        if json.len() as u64 > ROW + self.size() + own.map(|check| check.size()).sum::<u64>() {
+        let size = ROW + self.size() + own.map(|check| check.size()).sum::<u64>();
+        if json.len() as u64 > size.min(crate::limits::CACHED_ROW_BYTES_MAX) {
             return Cow::Owned(json);
         }
         Cow::Borrowed(self.json.get_or_init(|| json.into()))

@@ -25,6 +25,7 @@ mod inventory;
 mod key;
 mod level;
 pub mod limits;
+mod maintenance;
 mod migration;
 mod migration_step;
 mod outcome;
@@ -56,6 +57,7 @@ pub use cost::{Cost, Excess, QuotaExceeded, check_check_limits, check_service_li
 pub use instance::Instance;
 pub use inventory::{Inventory, InventoryRow, SnapshotError};
 pub use level::{Level, UnsupportedLevel};
+pub use maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub use migration::Records;
 pub use migration_step::{Migration, MigrationStep};
 pub use outcome::Outcome;
@@ -69,8 +71,5 @@ pub use tables::INITIAL_TOKEN_DESCRIPTION;
 pub use tables::Imported;
 pub use view::{HistoryError, View};
 pub use watch::{Watch, Watches};
-pub use weight::weight;
-pub use write_set::{
-    CONSUL_SERVICE, NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet,
-    chain_targets,
-};
+pub use weight::{escaped_len, weight};
+pub use write_set::{CONSUL_SERVICE, NodeContents, Object, WriteSet, chain_targets};

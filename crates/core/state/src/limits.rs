@@ -11,6 +11,9 @@ pub const SNAPSHOT_RECORD_BYTES_MAX: u32 = 256 << 20;
 /// Overhead of a past version of a key besides its key and value, in bytes.
 pub const HISTORY_VERSION_BYTES: usize = 200;
 
+/// Maximum size of the cached JSON of an instance, in bytes.
+pub(crate) const CACHED_ROW_BYTES_MAX: u64 = 32 << 10;
+
 /// Maximum lock-delay, in nanoseconds. Larger values are reduced to it.
 pub const LOCK_DELAY_MAX_NANOS: u64 = 60_000_000_000;
 
@@ -85,6 +88,13 @@ pub const FREE_NODE_CHECKS: u64 = 16;
 /// Size of a node, an instance, a check, a session or a prepared query.
 pub const OBJECT: Limit = Limit { max: 1 << 20, unit: "bytes in memory", fix: "make it smaller" };
 
+/// Nesting of a service. It leaves room for the enclosing command within [`NESTING_MAX`].
+pub const DEPTH: Limit = Limit { max: 48, unit: "levels of nesting", fix: "make it flatter" };
+
+/// Keys that the trees of a transaction may read more than twice.
+pub const REREAD: Limit =
+    Limit { max: 1 << 18, unit: "keys that may be read again", fix: "read each tree once" };
+
 /// Size of a config entry or an ACL object.
 pub const DOCUMENT: Limit = Limit { max: 8 << 20, ..OBJECT };
 
@@ -109,6 +119,9 @@ pub const RESULT_STEPS: u64 = 4;
 
 /// Divisor of the quota that gives the size of the reserve.
 pub const RESERVE_PART: u64 = 16;
+
+/// Divisor of the reserve that gives the part which semaphores leave to locks.
+pub const LOCKS_PART: u64 = 4;
 
 /// Minimum size of the reserve, in bytes.
 pub const RESERVE_BYTES_MIN: u64 = 256 << 10;

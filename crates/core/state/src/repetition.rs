@@ -15,8 +15,8 @@ use crate::limits::{TXN_REPEATED_BYTES_MAX, TXN_RESULT_BYTES};
 use crate::tables::Draft;
 
 impl View {
-    /// Tries a transaction and discards its changes. The size of a result only counts if it is
-    /// visible, so that the error reveals nothing about hidden values.
+    /// Tries a transaction and discards its changes. A result only counts if it is
+    /// visible, so that the error reveals nothing about hidden rows. [`Self::check_trees`] bounds those.
     ///
     /// # Errors
     /// Names the operation with which the results repeat too much.
@@ -33,7 +33,10 @@ impl View {
             for result in
                 apply_operation(&mut draft, self.index() + 1, operation).unwrap_or_default()
             {
-                let bytes = TXN_RESULT_BYTES + if is_visible(&result) { size(&result) } else { 0 };
+                if !is_visible(&result) {
+                    continue;
+                }
+                let bytes = TXN_RESULT_BYTES + size(&result);
                 match seen.entry(address(&result)) {
                     Entry::Vacant(entry) => {
                         entry.insert(result);

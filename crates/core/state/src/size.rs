@@ -14,9 +14,10 @@ use model::{
 };
 
 use crate::limits::RESERVED_OUTPUT_BYTES;
+use crate::maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use crate::radix::{Stamp, Tree};
 use crate::watch::Changes;
-use crate::weight::weight;
+use crate::weight::{escaped_len, weight};
 
 /// Size of an entry in a tree, without its key.
 const TREE_ENTRY: u64 = 180;
@@ -32,7 +33,7 @@ pub(crate) trait Row {
     /// Returns the size in bytes.
     fn size(&self) -> u64;
 
-    /// Returns whether a lock or a login has written the row.
+    /// Returns whether a lock, a login or maintenance mode has written the row.
     fn is_essential(&self) -> bool {
         false
     }
@@ -62,7 +63,7 @@ pub(crate) fn of_service(node: &str, service: &NodeService) -> u64 {
 }
 
 pub(crate) fn of_output(check: &HealthCheck) -> u64 {
-    check.output.len().max(RESERVED_OUTPUT_BYTES) as u64
+    escaped_len(&check.output).max(RESERVED_OUTPUT_BYTES) as u64
 }
 
 /// Returns the size of what each intention copies from its config entry when it is read.
@@ -76,6 +77,13 @@ impl Row for HealthCheck {
         let keys = 4 * (self.node.len() + self.check_id.len()) + self.service_id.len();
         let fixed = weight(self) - weight(&self.output) - status + weight(&self.service_name);
         ROW + fixed + keys as u64 + 2 * status.max(STATUS) + of_output(self)
+    }
+
+    fn is_essential(&self) -> bool {
+        let id = self.check_id.as_str();
+        let start = id.get(..SERVICE_MAINTENANCE_PREFIX.len()).unwrap_or_default();
+        id.eq_ignore_ascii_case(NODE_MAINTENANCE)
+            || start.eq_ignore_ascii_case(SERVICE_MAINTENANCE_PREFIX)
     }
 }
 

@@ -23,26 +23,62 @@ const STRUCT: u64 = 256;
 /// Returns the weight of a value in bytes, without its fixed part.
 #[must_use]
 pub fn weight(value: &(impl Serialize + ?Sized)) -> u64 {
-    let mut bytes = 0;
+    measure(value).bytes
+}
+
+/// Returns the number of levels of structs, lists and maps in a value.
+pub(crate) fn depth(value: &impl Serialize) -> u64 {
+    measure(value).depth
+}
+
+/// Returns the length of a text in the JSON of a response, without the quotes.
+#[must_use]
+pub fn escaped_len(text: &str) -> usize {
+    // Without an early exit, this compares many bytes at once.
+    let may_grow = text.bytes().fold(false, |found, byte| {
+        found | matches!(byte, 0..0x20 | b'"' | b'\\' | b'<' | b'>' | b'&' | 0xe2 | 0xef)
+    });
+    if may_grow { text.chars().map(escaped_char_len).sum() } else { text.len() }
+}
+
+pub(crate) fn escaped_char_len(character: char) -> usize {
+    match character {
+        '"' | '\\' | '\n' | '\r' | '\t' => 2,
+        '\0'..' ' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{fffd}' => 6,
+        other => other.len_utf8(),
+    }
+}
+
+#[derive(Default)]
+struct Totals {
+    bytes: u64,
+    depth: u64,
+}
+
+fn measure(value: &(impl Serialize + ?Sized)) -> Totals {
+    let mut totals = Totals::default();
     // A value that cannot be serialized can be neither stored nor sent.
-    let _ = value.serialize(Scale { bytes: &mut bytes, is_element: false });
-    bytes
+    let _ = value.serialize(Scale { totals: &mut totals, depth: 0, is_element: false });
+    totals
 }
 
 struct Scale<'a> {
-    bytes: &'a mut u64,
+    totals: &'a mut Totals,
+    depth: u64,
     is_element: bool,
 }
 
 impl Scale<'_> {
     fn plus(self, bytes: u64) -> Self {
-        *self.bytes += bytes;
+        self.totals.bytes += bytes;
         self
     }
 
     fn part(&mut self, slot: u64, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        *self.bytes += slot;
-        value.serialize(Scale { bytes: self.bytes, is_element: slot > 0 })
+        self.totals.bytes += slot;
+        let depth = self.depth + 1;
+        self.totals.depth = self.totals.depth.max(depth);
+        value.serialize(Scale { totals: self.totals, depth, is_element: slot > 0 })
     }
 }
 
@@ -94,12 +130,13 @@ impl Serializer for Scale<'_> {
     }
 
     fn serialize_str(self, text: &str) -> Result<(), Error> {
-        self.serialize_bytes(text.as_bytes())
+        // Responses and their caches hold the escaped form.
+        self.plus((escaped_len(text) - text.len()) as u64).serialize_bytes(text.as_bytes())
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Error> {
         if !bytes.is_empty() {
-            *self.bytes += TEXT + bytes.len() as u64;
+            self.totals.bytes += TEXT + bytes.len() as u64;
         }
         Ok(())
     }

@@ -24,14 +24,11 @@ use crate::acl_command::AclCommand;
 use crate::apply::{apply_operation, apply_register, is_deletion, registration_of};
 use crate::command::Command;
 use crate::key::key;
+use crate::maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use crate::tables::{Draft, NodePlan, Tables};
 
 /// ID and name of the service that each server is an instance of.
 pub const CONSUL_SERVICE: &str = "consul";
-/// ID of the check for node maintenance.
-pub const NODE_MAINTENANCE: &str = "_node_maintenance";
-/// Prefix of the check IDs for service maintenance, followed by the service ID.
-pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
 /// Protected object that a write affects. The names of the variants are part of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

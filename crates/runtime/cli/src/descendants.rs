@@ -16,12 +16,12 @@ pub(crate) struct Descendants {
 }
 
 impl Descendants {
-    /// Starts to adopt orphans. Call this before the child starts.
+    /// Starts to adopt orphans. Earlier orphans of the child are not tracked.
     pub(crate) fn adopt() -> Self {
         let all = processes();
         if set_child_subreaper(true).is_err() || all.is_empty() {
             eprintln!(
-                "Warning: cannot track processes, so those of the child may outlive the lock; mount /proc"
+                "Warning: cannot track processes, so those of the child may outlive it; mount /proc"
             );
         }
         Self { inherited: children(&all, Pid::this()).collect() }

@@ -277,7 +277,10 @@ async fn expired(timeout: Option<Duration>) {
 }
 
 /// Ends the child and all processes that it has started: with SIGTERM, and later with SIGKILL.
-async fn end(child: &mut Child, descendants: &Descendants) -> std::io::Result<ExitStatus> {
+pub(crate) async fn end(
+    child: &mut Child,
+    descendants: &Descendants,
+) -> std::io::Result<ExitStatus> {
     let started = Instant::now();
     let mut signal = Some(Signal::SIGTERM);
     loop {
@@ -334,7 +337,18 @@ struct Signals(mpsc::UnboundedReceiver<Signal>);
 
 impl Signals {
     fn listen() -> std::io::Result<Self> {
-        const ALL: [Signal; 7] = [
+        const ALL: [Signal; 18] = [
+            Signal::SIGABRT,
+            Signal::SIGALRM,
+            Signal::SIGIO,
+            Signal::SIGPROF,
+            Signal::SIGPWR,
+            Signal::SIGSTKFLT,
+            Signal::SIGSYS,
+            Signal::SIGTRAP,
+            Signal::SIGVTALRM,
+            Signal::SIGXCPU,
+            Signal::SIGXFSZ,
             Signal::SIGHUP,
             Signal::SIGINT,
             Signal::SIGQUIT,
@@ -344,8 +358,15 @@ impl Signals {
             Signal::SIGWINCH,
         ];
         let (sender, receiver) = mpsc::unbounded_channel();
+        let mut streams = Vec::new();
         for kind in ALL {
-            let mut stream = signal(SignalKind::from_raw(kind as i32))?;
+            streams.push((signal(SignalKind::from_raw(kind as i32))?, kind));
+        }
+        // Real-time signals would end this process too. Emulators reserve some of them.
+        for number in nix::libc::SIGRTMIN()..=nix::libc::SIGRTMAX() {
+            streams.extend(signal(SignalKind::from_raw(number)).map(|it| (it, Signal::SIGTERM)));
+        }
+        for (mut stream, kind) in streams {
             let sender = sender.clone();
             tokio::spawn(async move {
                 while stream.recv().await.is_some() && sender.send(kind).is_ok() {}

@@ -4,9 +4,12 @@ use std::process::Stdio;
 
 use local::watch::{Change, Follower, Watch, handler, parse, run};
 use serde_json::{Map, Value};
+use tokio::process::Child;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
+use super::descendants::Descendants;
 use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
@@ -55,24 +58,46 @@ fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let asked = client.agent_self().await;
         asked.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
+        let listen = |kind| {
+            signal(kind)
+                .map_err(|error| Failure::new(format!("Error listening for signals: {error}")))
+        };
         let mut follower = Follower::new(watch, client);
-        let mut failures = 0;
-        loop {
-            let change = match follower.next().await {
-                Ok(change) => change,
-                Err(error) => {
-                    failures += 1;
-                    eprintln!("Watch errored: {error}");
-                    tokio::time::sleep(run::pause(failures)).await;
-                    continue;
+        let (mut failures, mut running) = (0, None);
+        let follow = async {
+            loop {
+                let change = match follower.next().await {
+                    Ok(change) => change,
+                    Err(error) => {
+                        failures += 1;
+                        eprintln!("Watch errored: {error}");
+                        tokio::time::sleep(run::pause(failures)).await;
+                        continue;
+                    }
+                };
+                failures = 0;
+                match &child {
+                    None => return printed(&change),
+                    Some(child) => run_handler(child, &change, &mut running).await?,
                 }
-            };
-            failures = 0;
-            match &child {
-                None => return printed(&change),
-                Some(child) => run_handler(child, &change).await?,
             }
+        };
+        if child.is_none() {
+            return follow.await;
         }
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
+        tokio::select! {
+            outcome = follow => return outcome,
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+        if let Some(handler) = &mut running {
+            // Adoption only starts now, so that the daemons of earlier handlers keep running.
+            let ended = super::lock::end(handler, &Descendants::adopt()).await;
+            ended.map_err(|error| Failure::new(format!("Error stopping handler: {error}")))?;
+        }
+        Ok(Report::silent())
     })
 }
 
@@ -132,13 +157,17 @@ fn printed(change: &Change) -> Outcome {
     Ok(Report { out: bytes, ..Report::default() })
 }
 
-async fn run_handler(child: &[String], change: &Change) -> Result<(), Failure> {
+async fn run_handler(
+    child: &[String],
+    change: &Change,
+    running: &mut Option<Child>,
+) -> Result<(), Failure> {
     let failed = |cause: String| Failure::new(format!("Error executing handler: {cause}"));
     let mut command = handler::command(child, change.index);
     command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
-    let mut running = handler::feed(command, handler::body(change).map_err(failed)?)
+    let started = handler::feed(command, handler::body(change).map_err(failed)?)
         .map_err(|e| failed(e.to_string()))?;
-    let status = running.wait().await.map_err(|error| failed(error.to_string()))?;
+    let status = running.insert(started).wait().await.map_err(|error| failed(error.to_string()))?;
     match status.code() {
         Some(0) => Ok(()),
         Some(code) => Err(failed(format!("exit status {code}"))),

@@ -114,3 +114,12 @@ impl Default for Limits {
 
 /// Interval at which the token of a log or metrics stream is checked again.
 pub const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Bytes that `?pretty` can add to any response.
+pub const INDENTATION_BYTES_FREE: usize = 1 << 20;
+
+/// Further bytes that `?pretty` can add for each byte of a response.
+pub const INDENTATION_FACTOR: usize = 4;
+
+/// Maximum that `?pretty` adds to a response, in bytes.
+pub const INDENTATION_BYTES_MAX: usize = 32 << 20;

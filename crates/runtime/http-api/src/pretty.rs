@@ -1,13 +1,22 @@
 //! Indentation of compact JSON without parsing it into values.
 
+use crate::limits::{INDENTATION_BYTES_FREE, INDENTATION_BYTES_MAX, INDENTATION_FACTOR};
+
 /// Indents with four spaces per level and adds a trailing line feed. Empty arrays and objects stay
-/// on one line.
+/// on one line. JSON that would grow too much stays compact.
 #[must_use]
 pub fn render_pretty(json: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(json.len() * 2 + 1);
+    let room =
+        (INDENTATION_BYTES_FREE + INDENTATION_FACTOR * json.len()).min(INDENTATION_BYTES_MAX);
+    let mut out = Vec::with_capacity(json.len() + json.len().min(room) + 1);
     let mut depth = 0_usize;
     let mut at = 0;
     while let Some(&byte) = json.get(at) {
+        if out.len() > at + room {
+            out.clear();
+            out.extend_from_slice(json);
+            break;
+        }
         match byte {
             b'"' => {
                 let end = string_end(json, at);
@@ -81,5 +90,11 @@ mod tests {
         assert_eq!(pretty("true"), "true\n");
         assert_eq!(pretty("[]"), "[]\n");
         assert_eq!(pretty("\"cut"), "\"cut\n");
+    }
+
+    #[test]
+    fn deep_nesting_does_not_multiply_a_response() {
+        let json = format!("{}{}0{}", "[".repeat(40), "0,".repeat(25_000), "]".repeat(40));
+        assert_eq!(pretty(&json), format!("{json}\n"));
     }
 }

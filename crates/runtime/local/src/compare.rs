@@ -371,6 +371,18 @@ impl Batch {
 }
 
 impl Push {
+    /// Returns a write for each check that accompanies a service. They settle nothing, because the
+    /// service must never reach the catalog without its checks.
+    pub(crate) fn checks_alone(&self, node: &Node) -> Vec<Self> {
+        let Write::Register(given) = &self.write else { return Vec::new() };
+        let alone = |check: &HealthCheck| Self {
+            token: self.token.clone(),
+            write: Registration { check: Some(check.clone()), ..registration_of(node) }.into(),
+            settles: Settled::default(),
+        };
+        given.checks.iter().map(alone).collect()
+    }
+
     /// Splits a batch into single registrations, for when the servers reject a part of it. A single
     /// write is returned unchanged.
     #[must_use]

@@ -160,6 +160,9 @@ impl LocalAgent {
                 );
                 return false;
             }
+            if let Some(entry) = registry.services().get(&check.service_id) {
+                check.service_tags.clone_from(&entry.service.tags);
+            }
             match spec.clone() {
                 Some(spec) => {
                     registry.put_check(BuiltCheck { check, spec }, token.clone(), source, now);

@@ -164,12 +164,14 @@ impl Store {
         stored_file::write(&self.services.join(file_name(&stored.service.id)), &to_json(stored))
     }
 
-    /// Stores a check durably.
+    /// Stores a check durably, without the tags that the file of its service has.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub fn put_check(&self, stored: &StoredCheck) -> Result<(), StoreError> {
-        stored_file::write(&self.checks.join(file_name(&stored.check.check_id)), &to_json(stored))
+        let mut stored = stored.clone();
+        stored.check.service_tags.clear();
+        stored_file::write(&self.checks.join(file_name(&stored.check.check_id)), &to_json(&stored))
     }
 
     /// Stores the result of a TTL check without syncing the file, because the result expires soon

@@ -150,6 +150,7 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
         }
         let singles = push.split();
         if let [single] = singles.as_slice() {
+            send_health(local, call, single, &error).await?;
             failure = refuse(local, single, error).or(failure);
             continue;
         }
@@ -157,6 +158,7 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
             match send(local, call, single).await {
                 Ok(()) => {}
                 Err(error) if is_refusal(&error) => {
+                    send_health(local, call, single, &error).await?;
                     failure = refuse(local, single, error).or(failure);
                 }
                 Err(error) => return Err(error),
@@ -164,6 +166,28 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
         }
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// Sends the checks of a rejected service, whose previous version may still be in the catalog.
+async fn send_health(
+    local: &LocalAgent,
+    call: &ServerCall,
+    rejected: &Push,
+    cause: &RequestError,
+) -> Result<(), RequestError> {
+    if cause.kind == ErrorKind::Denied {
+        return Ok(());
+    }
+    let pushes = rejected.checks_alone(&local.node());
+    for push in &pushes {
+        // The servers may reject a new check like its service.
+        if let Err(error) = send(local, call, push).await
+            && !is_refusal(&error)
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), RequestError> {

@@ -20,6 +20,7 @@ struct Catalog {
     checks: BTreeMap<String, String>,
     writes: usize,
     unreachable: bool,
+    is_full: bool,
     refused: Option<String>,
     deleted_token: Option<Token>,
 }
@@ -73,6 +74,9 @@ impl Catalog {
         let names = |one: &Registration| one.service.as_ref().map(|service| service.id.to_string());
         if registrations.iter().any(|one| self.refused.is_some() && names(one) == self.refused) {
             return Err(RequestError::new(ErrorKind::Denied, "Permission denied"));
+        }
+        if self.is_full && registrations.iter().any(|one| one.service.is_some()) {
+            return Err(RequestError::failed("state quota exceeded"));
         }
         for one in registrations {
             self.services.extend(names(one));
@@ -406,4 +410,32 @@ async fn checks_of_a_configured_service_survive_reloads_and_restarts() {
     }
     local.reload(&[service(r#"{"Name": "web"}"#)], &[]).await.expect("valid");
     assert_eq!(states(&local), wanted[..2], "only the checks of the files are removed");
+}
+
+#[tokio::test]
+async fn health_reaches_the_catalog_while_a_change_of_its_service_is_rejected() {
+    let catalog = Arc::default();
+    let local = agent(&catalog, None).await;
+    let mut web = service(r#"{"Name":"web","Check":{"TTL":"1h","Status":"passing"}}"#);
+    local.register_service(&web, &anyone(), false).await.expect("registered");
+    until(&catalog, |c| c.checks.contains_key("service:web")).await;
+    catalog.lock().expect("not poisoned").is_full = true;
+    web.port = 81;
+    local.register_service(&web, &anyone(), false).await.expect("registered");
+    local.update_ttl(&"service:web".into(), "critical", "", &anyone()).await.expect("updated");
+    until(&catalog, |c| c.checks["service:web"] == "critical").await;
+}
+
+#[tokio::test]
+async fn stored_checks_get_their_tags_from_the_service() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let open = async || {
+        LocalAgent::open(settings(), Some(dir.path()), &[], &[], None).await.expect("opens")
+    };
+    let web = service(r#"{"Name":"web","Tags":["a"],"Check":{"TTL":"1h"}}"#);
+    open().await.register_service(&web, &anyone(), false).await.expect("registered");
+    let stored = crate::store::Store::open(dir.path()).expect("opens").load().expect("loads");
+    assert!(stored.checks[0].check.service_tags.is_empty());
+    let check = open().await.with_registry(|it| Arc::clone(&it.checks()["service:web"].check));
+    assert_eq!(check.service_tags, ["a"]);
 }

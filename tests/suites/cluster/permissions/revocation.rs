@@ -77,3 +77,34 @@ fn a_deleted_initial_management_token_stays_deleted() {
     });
     assert_eq!(agent.call("GET", "acl/tokens", MANAGEMENT, &Value::Null).status, 403);
 }
+
+#[test]
+fn a_restore_without_acls_keeps_an_edited_initial_token_and_the_bootstrap_closed() {
+    let open = tests::Agent::server(&tests::Program::ours(), &["-node=n1"]);
+    let snapshot = open.request_with_retry("GET", "/v1/snapshot", b"").body;
+    let agent = Guarded::start();
+    let restore = |token: &str| {
+        agent.0.request_with_retry("PUT", &format!("/v1/snapshot?token={token}"), &snapshot);
+    };
+    let path = || {
+        format!("acl/token/{}", agent.get("acl/token/self")["AccessorID"].as_str().expect("an ID"))
+    };
+    let manager = json!({"Description": "root", "Policies": [{"Name": "global-management"}]});
+    agent.manage("PUT", &path(), &manager);
+    restore(MANAGEMENT);
+    eventually("the initial token", LIMIT, || {
+        let response = agent.call("GET", "acl/tokens", MANAGEMENT, &Value::Null);
+        (response.status == 200).then_some(()).ok_or_else(|| response.text())
+    });
+
+    let other = agent.manage("PUT", "acl/token", &manager);
+    let other = other["SecretID"].as_str().expect("a secret");
+    assert_eq!(agent.call("DELETE", &path(), other, &Value::Null).status, 200);
+    restore(other);
+    eventually("the ACL system", LIMIT, || {
+        let response = agent.call("GET", "acl/tokens", MANAGEMENT, &Value::Null);
+        let is_ready = response.status == 403 && !response.text().contains("must be bootstrapped");
+        is_ready.then_some(()).ok_or_else(|| response.text())
+    });
+    assert_eq!(agent.call("PUT", "acl/bootstrap", "", &Value::Null).status, 403);
+}

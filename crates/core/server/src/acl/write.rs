@@ -650,6 +650,21 @@ pub fn initialize(
         } else {
             AclCommand::Bootstrap { token: Box::new(token), reset_index: 0 }
         });
+    } else if !initial_management.secret().is_empty()
+        && view.acl_bootstrap_index() == 0
+        && view.acl_token_by_secret(initial_management).is_none()
+    {
+        // The secret is revoked, and a restore has opened the bootstrap to anybody. A token without
+        // permissions closes it.
+        let accessor = (context.new_id)();
+        let token = AclToken {
+            accessor_id: accessor.clone(),
+            secret_id: Token::new((context.new_id)()),
+            create_time: context.now,
+            ..AclToken::default()
+        };
+        commands.push(AclCommand::Bootstrap { token: Box::new(token), reset_index: 0 });
+        commands.push(AclCommand::DeleteTokens(vec![accessor]));
     }
     if view.acl_token(ANONYMOUS_ACCESSOR).is_none() {
         let mut token = AclToken {

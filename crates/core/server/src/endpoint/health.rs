@@ -14,6 +14,7 @@ use crate::acl::rows::can_read_check;
 use crate::acl::visibility::can_read_instance;
 use crate::cost::{Excess, Repetition};
 use crate::filter_rows::{CheckRow, HealthRow};
+use crate::limits::{HEALTH_JSON, KEPT_ROWS_BYTES};
 use crate::near::Near;
 use crate::request::Rows;
 
@@ -56,16 +57,20 @@ pub(super) fn render<'a>(
         is_filtered |= !is_seen;
         is_seen
     };
-    let (mut rows, mut repetition) = (Vec::new(), Repetition::default());
+    let (mut rows, mut repetition, mut length) = (Vec::new(), Repetition::default(), 0);
     for instance in instances.filter(is_seen).filter(|it| wanted.wants(it)) {
         let json = instance.json();
         // A cached row is not much larger than its instance.
         if matches!(json, Cow::Owned(_)) {
             repetition.add_node(&instance.node, &instance.checks)?;
         }
-        rows.push(json);
+        length += json.len() + 1;
+        HEALTH_JSON.check("this result", length)?;
+        // A large result must not be in memory twice.
+        rows.push((instance, (length <= KEPT_ROWS_BYTES).then_some(json)));
     }
-    Ok((join_json(&rows), is_filtered))
+    let rows = rows.into_iter().map(|(instance, json)| json.unwrap_or_else(|| instance.json()));
+    Ok((join_json(rows, length), is_filtered))
 }
 
 /// Selection and order of the checks.
@@ -108,15 +113,14 @@ pub(super) fn checks_in_state(view: &View, state: &str, selection: &CheckSelecti
 }
 
 /// Joins encoded rows into a JSON array.
-fn join_json(rows: &[Cow<'_, [u8]>]) -> Bytes {
-    let length = rows.iter().map(|row| row.len() + 1).sum::<usize>();
+fn join_json<'a>(rows: impl Iterator<Item = Cow<'a, [u8]>>, length: usize) -> Bytes {
     let mut json = Vec::with_capacity(length + 2);
     json.push(b'[');
-    for (number, row) in rows.iter().enumerate() {
+    for (number, row) in rows.enumerate() {
         if number > 0 {
             json.push(b',');
         }
-        json.extend_from_slice(row);
+        json.extend_from_slice(&row);
     }
     json.push(b']');
     json.into()

@@ -15,6 +15,9 @@ pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> 
             response.errors.push(TxnError { op_index, what: error.message });
         }
     }
+    if let Err(excess) = view.check_trees(operations) {
+        response.errors.push(TxnError { op_index: 0, what: excess.to_string() });
+    }
     if response.errors.is_empty() && operations.len() > 1 {
         response.errors.extend(repetition(
             view,

@@ -660,3 +660,18 @@ fn the_secret_of_the_servers_is_replaced_after_an_upgrade_and_when_it_is_old() {
         .map(|it| accept_forwarded(&fixture.reader.view(), it).is_of_server());
     assert_eq!(accepted, [false, false, true]);
 }
+
+#[test]
+fn an_initial_token_that_lost_its_policy_before_an_upgrade_stays_deleted() {
+    let mut world = World::new();
+    let accessor = world.accessor(ROOT);
+    let plain = AclToken {
+        accessor_id: accessor.clone(),
+        secret_id: Token::new(ROOT),
+        ..AclToken::default()
+    };
+    world.apply(&Command::Acl(state::AclCommand::PutToken(plain.into())));
+    world.fixture.apply(&Command::Checkpoint(state::Level::LIMITS).encode());
+    world.apply(&Command::Acl(state::AclCommand::DeleteTokens(vec![accessor])));
+    assert!(world.fixture.reader.load().is_acl_secret_used(&Token::new(ROOT)));
+}

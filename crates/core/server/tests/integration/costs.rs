@@ -292,3 +292,96 @@ fn config_entries_and_templates_cannot_multiply_their_parts() {
     let change = QueryChange::Create(serde_json::from_value(template).unwrap());
     assert_refused(fixture.write(&Write::PreparedQuery(change.into())), "the template exceeds");
 }
+
+#[test]
+fn texts_count_with_their_escapes() {
+    for text in ('\0'..='\u{ffff}').map(String::from) {
+        assert_eq!(state::escaped_len(&text) + 2, model::to_json(&text).unwrap().len(), "{text:?}");
+    }
+    let (mut fixture, text) = (fixture(), "\u{1}".repeat(20_000));
+    let checks = (0..190).map(|at| json!({"Name": format!("c{at}"), "ServiceID": "w"}));
+    let service = json!({"Service": "w", "Tags": [text]});
+    assert_refused(fixture.register(on_node(&service, checks)), "checks repeat");
+    fixture.register(on_node(&Value::Null, [json!({"Name": "c", "Output": text})])).unwrap();
+    assert!(size(&fixture) > 120_000);
+    (0..450).for_each(|at| assert!(fixture.put(&format!("{at}{}", &text[..16_000]), "")));
+    assert_refused(fixture.read(&ReadOptions::default(), crate::common::list("")), "escaping");
+}
+
+#[test]
+fn what_is_too_deep_to_decode_is_not_proposed() {
+    let mut fixture = fixture();
+    let config = json!({"a": (0..64).fold(json!(0), |inner, _| json!([inner]))});
+    let proxy = json!({"DestinationServiceName": "w", "Config": config});
+    let service = json!({"Service": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": proxy});
+    assert_refused(fixture.register(on_node(&service, [])), "levels of nesting");
+    let defaults = entry(EntryKind::ProxyDefaults, "global", &json!({"Config": config}));
+    assert_refused(fixture.prepare(&Caller::everything(), &defaults), "levels of nesting");
+}
+
+#[test]
+fn maintenance_and_denials_use_the_reserve() {
+    let mut fixture = fixture();
+    fixture.register(on_node(&json!({"Service": "web"}), [])).unwrap();
+    fixture.write(&set("large", 1 << 20)).unwrap();
+    fixture.quota = Quota(1);
+    let check = |id: &str, service: &str| {
+        on_node(&Value::Null, [json!({"Name": id, "ServiceID": service})])
+    };
+    fixture.register(check("_node_maintenance", "")).unwrap();
+    fixture.register(check("_service_maintenance:web", "web")).unwrap();
+    assert_refused(fixture.register(check("other", "web")), "state quota exceeded");
+    assert!(
+        (0..1000).any(|at| fixture
+            .register(check(&format!("_service_maintenance:{at}"), "web"))
+            .is_err())
+    );
+    for (action, fits) in [("allow", false), ("deny", true)] {
+        let one = json!({"SourceName": "a", "DestinationName": "web", "Action": action});
+        let one: Write = MeshWrite::PutIntention(serde_json::from_value(one).unwrap()).into();
+        let all = json!({"Sources": [{"Name": "a", "Action": action}]});
+        for write in [one, entry(EntryKind::ServiceIntentions, "db", &all)] {
+            let result = fixture.answer(&write);
+            assert_eq!(result.is_ok(), fits, "{result:?}");
+        }
+    }
+}
+
+#[test]
+fn other_keys_cannot_take_the_room_of_a_lock() {
+    let (mut fixture, id) = (fixture(), "00000000-0000-4000-8000-000000000000");
+    let session = Session { id: id.into(), node: "n".into(), ..Session::default() };
+    fixture.write(&Write::SessionCreate(session)).unwrap();
+    let mut fits = |verb, key: &str, flags| {
+        let change =
+            KvChange { verb, key: key.into(), flags, session: id.into(), ..KvChange::default() };
+        let admitted = server::cost::admit(
+            &fixture.reader.load(),
+            &Caller::everything(),
+            &Command::KvChange(change),
+            Quota(1),
+        );
+        admitted.map(|command| fixture.apply(&command)).is_ok_and(|it| it != Outcome::Outdated)
+    };
+    let leader = "l".repeat(1000);
+    assert!((0..1000).any(|at| !fits(KvVerb::Set, &format!("s{at}"), 0xe0f6_9a2b_aa41_4de0)));
+    assert!(fits(KvVerb::Lock, &leader, 0) && fits(KvVerb::Unlock, &leader, 0));
+    assert!((0..1000).any(|at| !fits(KvVerb::Lock, &format!("l{at}"), 0)));
+    assert!(fits(KvVerb::Lock, &leader, 0));
+}
+
+#[test]
+fn the_limits_of_a_transaction_do_not_depend_on_hidden_names() {
+    let mut fixture = fixture();
+    (0..100).for_each(|at| assert!(fixture.put(&format!("secret/{at}"), "")));
+    let view = fixture.reader.view();
+    let delete = KvChange { verb: KvVerb::Delete, key: "a".into(), ..KvChange::default() };
+    for guess in ["secret/", "wrong/"] {
+        let read = model::TxnRead::KvTree { prefix: guess.into() };
+        let mut operations = vec![model::TxnOp::Kv(delete.clone()); 1000];
+        operations.extend(vec![model::TxnOp::Read(read.clone()); 1000]);
+        assert!(view.txn_cost(&operations).is_ok(), "{guess}");
+        assert!(view.check_repetition(operations.into_iter(), |_| false).is_ok(), "{guess}");
+        assert!(view.check_trees(&vec![read; 3000]).is_err(), "{guess}");
+    }
+}

@@ -31,7 +31,7 @@ fn no_kind_of_write_stores_an_invalid_value() {
         json!({"Service": "a", "Address": "a\nb"}),
     ];
     let mut writes = Vec::new();
-    for text in [PATH, "..", "a\u{1b}[2J"] {
+    for text in [PATH, "..", "./ok", "ok/.", "a\u{1b}[2J"] {
         services.extend([json!({"Service": text, "ID": "a"}), json!({"Service": "a", "ID": text})]);
         let (node, check) =
             (json!({"Node": text, "Address": "a"}), json!({"Node": "n1", "Name": text}));
@@ -59,7 +59,7 @@ fn no_kind_of_write_stores_an_invalid_value() {
 
 #[test]
 fn unusual_values_are_stored_without_the_fields_of_peers() {
-    let (name, connect) = ("./a b/é..", json!({"PeerMeta": {"SNI": ["a"]}}));
+    let (name, connect) = (".a/a b/é..", json!({"PeerMeta": {"SNI": ["a"]}}));
     let service = json!({"Service": name, "Address": "https://a/", "Port": -1, "PeerName": "east", "Connect": connect});
     for write in service_writes(&service) {
         let mut fixture = fixture();

@@ -13,12 +13,12 @@ use model::{
 use super::total::{Cost, Excess, Need};
 use crate::key::{Bytes, key};
 use crate::limits::{
-    CHECK_ID, CHECKS, COPIED, FREE_NODE_CHECKS, JOIN_STEPS, JOINED_CHECKS, NAME, OBJECT,
+    CHECK_ID, CHECKS, COPIED, DEPTH, FREE_NODE_CHECKS, JOIN_STEPS, JOINED_CHECKS, NAME, OBJECT,
     SESSION_CHECKS, TAGS,
 };
 use crate::size::{self, Row};
 use crate::tables::{NodePlan, Tables, follows_session, node_of};
-use crate::weight::weight;
+use crate::weight::{depth, weight};
 
 /// Checks the limits of a service instance that do not depend on the state.
 ///
@@ -30,7 +30,8 @@ pub fn check_service_limits(service: &NodeService) -> Result<(), Excess> {
     NAME.check("the service address", service.address.len())?;
     NAME.check("the name of the destination", service.proxy.destination_service_name.len())?;
     TAGS.check("the service", service.tags.len())?;
-    OBJECT.check("the service", size::of_service("", service))
+    OBJECT.check("the service", size::of_service("", service))?;
+    DEPTH.check("the service", depth(service))
 }
 
 /// Like [`check_service_limits`], for a health check.
@@ -269,7 +270,7 @@ impl<'a> Catalog<'a> {
         }
         check_row(check, stored.filter(|_| new <= old), check_check_limits)?;
         cost.write(old)?;
-        cost.put(new, old, self.need)?;
+        cost.put(new, old, self.need.or(check.is_essential().then_some(Need::Maintenance)))?;
         if !is_in_place {
             added.checks += 1;
             let attached = added.attached(tables, node, service);

@@ -1,8 +1,11 @@
 //! Cost of each command. The matches are exhaustive, so a new command needs a line here.
 
+use std::collections::BTreeSet;
+
 use model::ObjectVerb::{Delete, DeleteCas};
 use model::{
-    AclToken, EntryKind, Intention, KvChange, KvCopy, KvVerb, Timestamp, TxnOp, TxnRead, VirtualIps,
+    AclToken, ConfigEntry, EntryKind, Intention, IntentionAction, IntentionSource, KvChange,
+    KvCopy, KvVerb, Timestamp, TxnOp, TxnRead, VirtualIps,
 };
 
 use super::catalog::Catalog;
@@ -10,7 +13,7 @@ use super::total::{Cost, Excess, Need};
 use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::key::key;
-use crate::limits::{COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, RESULT_STEPS, SEGMENT};
+use crate::limits::{COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, REREAD, RESULT_STEPS, SEGMENT};
 use crate::size::{self, ROW, Row};
 use crate::tables::Tables;
 use crate::weight::weight;
@@ -38,7 +41,8 @@ impl Cost {
             Command::PutConfigEntry(put) => {
                 let entry = &put.entry;
                 let old = tables.config_entries.size_of(&key([entry.kind().as_str(), &entry.name]));
-                cost.put_object((&entry.name, DOCUMENT), entry.size(), old, None)
+                let need = only_adds_denials(tables, entry).then_some(Need::Denial);
+                cost.put_object((&entry.name, DOCUMENT), entry.size(), old, need)
             }
             Command::PutIntention(intention) => cost.intention(tables, intention),
             Command::AssignVirtualIps(change) => {
@@ -93,11 +97,13 @@ impl Cost {
     pub(crate) fn of_txn(tables: &Tables, operations: &[TxnOp]) -> Result<Self, Excess> {
         let (mut cost, mut catalog, mut keys) = (Self::default(), Catalog::new(tables), 0);
         let mut has_deleted = false;
+        let reads = operations
+            .iter()
+            .filter_map(|it| if let TxnOp::Read(read) = it { Some(read) } else { None });
+        Self::check_trees(tables, reads)?;
         for operation in operations {
             match operation {
-                TxnOp::Read(TxnRead::KvTree { prefix }) => {
-                    cost.work(RESULT_STEPS * (keys + tables.kv.prefix(prefix).count() as u64))
-                }
+                TxnOp::Read(TxnRead::KvTree { .. }) => cost.work(RESULT_STEPS * (keys + 1)),
                 TxnOp::Read(_) => cost.work(RESULT_STEPS),
                 TxnOp::Kv(change) => {
                     keys += 1;
@@ -125,6 +131,32 @@ impl Cost {
         Ok(cost)
     }
 
+    /// Bounds the work of reading trees that overlap. It assumes that they contain all keys, because
+    /// their real sizes would reveal the names of keys that the caller cannot read.
+    pub(crate) fn check_trees<'a>(
+        tables: &Tables,
+        reads: impl Iterator<Item = &'a TxnRead>,
+    ) -> Result<(), Excess> {
+        let mut prefixes: Vec<&[u8]> = reads
+            .filter_map(|it| {
+                if let TxnRead::KvTree { prefix } = it { Some(prefix.as_bytes()) } else { None }
+            })
+            .collect();
+        prefixes.sort_unstable();
+        let (mut enclosing, mut overlap) = (Vec::<&[u8]>::new(), 0_usize);
+        for prefix in prefixes {
+            while enclosing.last().is_some_and(|it| !prefix.starts_with(it)) {
+                enclosing.pop();
+            }
+            enclosing.push(prefix);
+            overlap = overlap.max(enclosing.len());
+        }
+        REREAD.check(
+            "the overlap of these trees",
+            overlap.saturating_sub(2).saturating_mul(tables.kv.len()),
+        )
+    }
+
     fn change_key(
         &mut self,
         tables: &Tables,
@@ -138,7 +170,9 @@ impl Cost {
         let holder = stored.map(|entry| &entry.session).filter(|session| !session.is_empty());
         let need = match change.verb {
             KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => return Ok(()),
-            KvVerb::Set | KvVerb::Cas if change.flags == size::SEMAPHORE_FLAGS => Some(Need::Lock),
+            KvVerb::Set | KvVerb::Cas if change.flags == size::SEMAPHORE_FLAGS => {
+                Some(Need::Semaphore)
+            }
             KvVerb::Set | KvVerb::Cas => {
                 // A key that stops being a lock must not keep room that it got from the reserve.
                 if stored.is_some_and(|it| it.is_essential() && (has_deleted || it.lock_index == 0))
@@ -148,9 +182,10 @@ impl Cost {
                 None
             }
             KvVerb::Lock => {
+                let is_known = new <= old && stored.is_some_and(|it| it.lock_index > 0);
                 new += size::of_lock(length);
                 old += holder.map_or(0, |_| size::of_lock(length));
-                Some(Need::Lock)
+                Some(if is_known { Need::Holder } else { Need::Lock })
             }
             KvVerb::Unlock => Some(Need::Lock),
         };
@@ -197,7 +232,12 @@ impl Cost {
                 entry.size() + size::of_repeated_in_intention(entry) + ROW
             }
         };
-        self.put_object((name, DOCUMENT), rest + weight(&source), old, None)
+        self.put_object(
+            (name, DOCUMENT),
+            rest + weight(&source),
+            old,
+            denies(&source).then_some(Need::Denial),
+        )
     }
 
     fn acl(&mut self, tables: &Tables, command: &AclCommand) -> Result<(), Excess> {
@@ -236,4 +276,19 @@ impl Cost {
         // A longer policy can be the one that takes access away.
         self.put_object((id, DOCUMENT), new, old, (old > 0).then_some(Need::Permissions))
     }
+}
+
+fn denies(source: &IntentionSource) -> bool {
+    source.action == IntentionAction::Deny
+}
+
+/// Returns whether an entry has intentions that deny, and no new source among the others.
+fn only_adds_denials(tables: &Tables, entry: &ConfigEntry) -> bool {
+    fn others(entry: &ConfigEntry) -> BTreeSet<[&String; 3]> {
+        let sources = entry.sources().iter().filter(|it| !denies(it));
+        sources.map(|it| [&it.name, &it.peer, &it.sameness_group]).collect()
+    }
+    let stored = tables.config_entry(entry.kind(), &entry.name);
+    entry.sources().iter().any(denies)
+        && others(entry).is_subset(&stored.map(|it| others(it)).unwrap_or_default())
 }

@@ -1,6 +1,6 @@
 //! Sum of the costs of a command, and its comparison with the limits.
 
-use crate::limits::{Limit, NAME, RESERVED_WRITE_BYTES_MAX, STEPS, WRITTEN};
+use crate::limits::{LOCKS_PART, Limit, NAME, RESERVED_WRITE_BYTES_MAX, STEPS, WRITTEN};
 use crate::quota::Quota;
 use crate::tables::Tables;
 
@@ -38,6 +38,13 @@ pub struct QuotaExceeded(u64);
 pub(super) enum Need {
     Session,
     Lock,
+    /// New holder of a key that was locked before and does not grow.
+    Holder,
+    /// Key with the flags of a semaphore, which needs no session.
+    Semaphore,
+    Maintenance,
+    /// Intention that denies.
+    Denial,
     Login,
     /// Change of an existing ACL object or peering.
     Permissions,
@@ -111,7 +118,10 @@ impl Cost {
         // Each need has separate room, which neither the others nor a lowered quota can take.
         let used = |need| match need {
             Need::Session => tables.sessions.size(),
-            Need::Lock => {
+            Need::Holder => tables.held_locks.size() + tables.lock_delays.size(),
+            Need::Maintenance => tables.checks.essential_size(),
+            Need::Denial => tables.config_entries.size(),
+            Need::Lock | Need::Semaphore => {
                 tables.kv.essential_size() + tables.held_locks.size() + tables.lock_delays.size()
             }
             Need::Login => tables.acl.tokens.essential_size(),
@@ -121,8 +131,9 @@ impl Cost {
             }
         };
         let is_reserved = |need| {
+            let kept = if need == Need::Semaphore { quota.reserve() / LOCKS_PART } else { 0 };
             self.growth <= RESERVED_WRITE_BYTES_MAX
-                && above.min(used(need) + self.growth) <= quota.reserve()
+                && above.min(used(need) + self.growth) <= quota.reserve() - kept
         };
         if self.growth == 0 || above == 0 || self.need.is_some_and(is_reserved) {
             Ok(())

@@ -86,7 +86,7 @@ impl Draft {
         token.create_index = old.map_or(index, |old| old.create_index);
         token.modify_index = index;
         if let Some(old) = old.cloned() {
-            self.note_revocation(index, &old);
+            self.note_revocation(index, &old, Some(&token));
         }
         self.insert_token(token);
         self.bump(Table::AclTokens, index);
@@ -96,7 +96,7 @@ impl Draft {
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.tokens.remove(&key([accessor]), &mut self.changes) {
             acl.secrets.remove(old.secret_id.secret().as_bytes(), &mut self.changes);
-            self.note_revocation(index, &old);
+            self.note_revocation(index, &old, None);
             self.bump(Table::AclTokens, index);
         }
     }

@@ -8,7 +8,7 @@ use super::{Draft, Tables};
 use crate::key::key;
 use crate::size;
 use crate::source::Table;
-use crate::weight::weight;
+use crate::weight::{escaped_char_len, weight};
 
 /// Returns whether the status of a check is that of a session.
 pub(crate) fn follows_session(check: &HealthCheck) -> bool {
@@ -19,7 +19,12 @@ pub(crate) fn follows_session(check: &HealthCheck) -> bool {
 /// full state.
 fn shorten(check: &mut HealthCheck, stored: &HealthCheck) {
     let room = size::of_output(stored) as usize;
-    check.output = check.output[..check.output.floor_char_boundary(room)].to_owned();
+    let mut used = 0;
+    let fits = |character: &char| {
+        used += escaped_char_len(*character);
+        used <= room
+    };
+    check.output = check.output.chars().take_while(fits).collect();
     if !check.service_id.is_empty() && weight(&check.service_tags) > weight(&stored.service_tags) {
         check.service_tags = stored.service_tags.clone();
     }

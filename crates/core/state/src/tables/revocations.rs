@@ -3,7 +3,7 @@
 
 use model::{AclToken, MANAGEMENT_POLICY_ID, Token};
 
-use super::{Draft, Tables};
+use super::{BOOTSTRAP, Draft, Tables};
 use crate::key::{Bytes, key};
 use crate::level::Level;
 use crate::limits::REVOCATIONS_MAX;
@@ -19,22 +19,27 @@ fn name_of(secret: &Token) -> Bytes {
 }
 
 impl Tables {
-    /// Returns whether a management token with this secret was deleted or changed.
+    /// Returns whether a management token with this secret was deleted or lost its policy.
     pub(crate) fn was_revoked(&self, secret: &Token) -> bool {
         self.indexes.get(&name_of(secret)).is_some()
     }
 }
 
 impl Draft {
-    /// Records a token that is deleted or replaced. A replacement counts too, because it can remove
-    /// the policy before the token is deleted.
-    pub(super) fn note_revocation(&mut self, index: u64, old: &AclToken) {
-        let is_management = old.policies.iter().any(|link| link.id == MANAGEMENT_POLICY_ID);
-        if self.tables.level < Level::LIMITS || !is_management || !old.auth_method.is_empty() {
+    /// Records a management token that is deleted, or whose replacement lacks the policy.
+    pub(super) fn note_revocation(&mut self, index: u64, old: &AclToken, new: Option<&AclToken>) {
+        let manages =
+            |it: &AclToken| it.policies.iter().any(|link| link.id == MANAGEMENT_POLICY_ID);
+        // It may have lost its policy before revocations were recorded.
+        let is_initial = old.description == INITIAL_TOKEN_DESCRIPTION
+            || self.tables.indexes.get(&key([BOOTSTRAP])) == Some(&old.create_index);
+        let is_kept = new.is_some_and(|it| manages(it) && it.secret_id == old.secret_id);
+        let is_revoked = (is_initial || manages(old)) && !is_kept;
+        if self.tables.level < Level::LIMITS || !is_revoked || !old.auth_method.is_empty() {
             return;
         }
         let has_room = self.tables.indexes.prefix(&key([REVOKED])).count() < REVOCATIONS_MAX;
-        if has_room || old.description == INITIAL_TOKEN_DESCRIPTION {
+        if has_room || is_initial {
             self.tables.indexes.insert(&name_of(&old.secret_id), index, &mut self.changes);
         }
     }

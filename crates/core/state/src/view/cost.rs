@@ -1,6 +1,6 @@
 //! Size of the state, and costs of commands in it.
 
-use model::TxnOp;
+use model::{TxnOp, TxnRead};
 
 use super::View;
 use crate::{Command, Cost, Excess, Quota, QuotaExceeded};
@@ -32,6 +32,14 @@ impl View {
     /// Returns the first exceeded limit.
     pub fn txn_cost(&self, operations: &[TxnOp]) -> Result<Cost, Excess> {
         Cost::of_txn(&self.tables, operations)
+    }
+
+    /// Checks the work of a read-only transaction.
+    ///
+    /// # Errors
+    /// Returns an error if its trees overlap too often.
+    pub fn check_trees(&self, reads: &[TxnRead]) -> Result<(), Excess> {
+        Cost::check_trees(&self.tables, reads.iter())
     }
 
     /// Checks that this state has room for a command.
