@@ -1,6 +1,6 @@
 //! Status of the node: the Raft configuration and the `raft` section of `consul info`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use model::{RaftConfiguration, RaftServer};
@@ -8,6 +8,16 @@ use openraft::{Instant as _, LogIdOptionExt, ServerState};
 
 use super::node::RaftNode;
 use super::types::PeerId;
+
+/// Returns the voters of the latest configuration, without those whose promotion is not committed.
+/// A change has two steps, and until its end a new voter cannot stand in for an old one.
+fn settled_voters(latest: &[BTreeSet<PeerId>], committed: &[BTreeSet<PeerId>]) -> BTreeSet<PeerId> {
+    match (latest, committed) {
+        ([voters], [old, _]) => voters & old,
+        ([voters, ..], _) => voters.clone(),
+        ([], _) => BTreeSet::new(),
+    }
+}
 
 impl RaftNode {
     /// Returns the configuration in the format of `/v1/operator/raft/configuration`. As in Consul,
@@ -17,7 +27,10 @@ impl RaftNode {
     pub fn configuration(&self) -> RaftConfiguration {
         let metrics = self.metrics();
         let members = &metrics.membership_config;
-        let voters: Vec<_> = members.voter_ids().collect();
+        let voters = settled_voters(
+            members.get_joint_config(),
+            metrics.committed_membership_config.get_joint_config(),
+        );
         let leader = self.leadership().current().leader.map(|(id, _)| id);
         let servers = members.nodes().map(|(id, peer)| {
             let server = id.to_server_id();
@@ -124,5 +137,21 @@ impl RaftNode {
             ("term", metrics.current_term.to_string()),
         ];
         pairs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promoted_server_is_reported_as_a_voter_after_both_steps() {
+        let joint = [2, 3].map(|count: u64| (1..=count).map(PeerId::from).collect());
+        let (old, new) = joint.split_at(1);
+        let steps = [(&joint[..], old), (&joint, &joint), (new, &joint), (new, new)];
+        assert_eq!(
+            steps.map(|(latest, committed)| settled_voters(latest, committed).len()),
+            [2, 2, 2, 3]
+        );
     }
 }
