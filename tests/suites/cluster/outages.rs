@@ -201,10 +201,11 @@ fn servers_whose_raft_data_was_removed_form_a_new_cluster_only_together() {
             for server in &cluster.servers {
                 until("value", || server.request("GET", "/v1/kv/later?raw&stale", b""));
             }
-            // The leader stops last, so that it has every entry.
+            // The leader stops last and closes its log, so that it has every entry.
             let leader = cluster.leader();
             cluster.servers.swap(0, leader);
-            cluster.servers.iter_mut().rev().for_each(Agent::kill);
+            cluster.servers[1..].iter_mut().for_each(Agent::kill);
+            cluster.servers[0].terminate();
             for server in &cluster.servers[kept..] {
                 std::fs::remove_dir_all(server.data_dir().join("raft")).unwrap();
             }
