@@ -229,7 +229,8 @@ pub fn inside(namespace: &str, arguments: &[&str]) -> Result<Command> {
     command
         .arg(format!("--net=/run/netns/{namespace}"))
         .arg("--")
-        .arg(std::env::current_exe()?)
+        // Unlike the path of the program, this link survives a build during a long run.
+        .arg(format!("/proc/{}/exe", std::process::id()))
         .args(arguments);
     Ok(command)
 }
