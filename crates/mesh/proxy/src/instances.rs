@@ -9,6 +9,7 @@ use client::{Client, QueryOptions};
 use model::{ChainTarget, CheckServiceNode, DiscoveryChain};
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -241,7 +242,8 @@ impl Instances {
                             ..ChainTarget::default()
                         }))
                     };
-                    self.set(ONLY, read_rows(nodes.into_iter().flatten(), is_remote, names_of));
+                    let json = nodes.map_or("", RawValue::get).as_bytes();
+                    self.set(ONLY, read_rows(rows(json), is_remote, names_of));
                     sleep(QUERY_INTERVAL).await;
                 }
                 Err(error) => {
@@ -309,9 +311,11 @@ fn service_and_server_name(target: &ChainTarget) -> (String, String) {
 /// Result of a prepared query.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Execution {
+struct Execution<'a> {
     datacenter: String,
-    nodes: Option<Vec<CheckServiceNode>>,
+    /// Rows, which are decoded one by one, so that an invalid one costs no other.
+    #[serde(borrow)]
+    nodes: Option<&'a RawValue>,
 }
 
 /// Reads rows of `/v1/health`, or those of an executed query. `names_of` returns the service and

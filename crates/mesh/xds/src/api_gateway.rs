@@ -246,7 +246,10 @@ fn bindings(snapshot: &Snapshot<'_>, gateway: &ApiGateway) -> Vec<Vec<Binding>> 
     }
     let compute = |(_, listener, route): &(usize, &ApiListener, &Route<'_>)| {
         let (mut rules, mut providers) = (Vec::new(), BTreeSet::new());
-        for rule in &route.entry.decode::<HttpRoute>().unwrap_or_default().rules {
+        let Some(decoded) = route.entry.decode::<HttpRoute>() else {
+            return Binding::closed(listener, route);
+        };
+        for rule in &decoded.rules {
             let tokens = required_tokens(listener, rule);
             providers.extend(tokens.iter().copied().flat_map(jwt::provider_names));
             rules.extend(envoy_routes(snapshot, gateway, rule, &tokens));
@@ -256,10 +259,7 @@ fn bindings(snapshot: &Snapshot<'_>, gateway: &ApiGateway) -> Vec<Vec<Binding>> 
     let results = meter::each(&pairs, RESULTS_PART, |it| &it.2.entry.name, compute, Binding::bytes);
     let mut all: Vec<Vec<Binding>> = gateway.listeners.iter().map(|_| Vec::new()).collect();
     for ((at, listener, route), binding) in pairs.iter().zip(results) {
-        all[*at].push(binding.unwrap_or_else(|| {
-            let first = Rule { rank: FIRST, route: gateway::closed_route() };
-            Binding::new(listener, route, BTreeSet::new(), &[first])
-        }));
+        all[*at].push(binding.unwrap_or_else(|| Binding::closed(listener, route)));
     }
     all
 }
@@ -279,6 +279,12 @@ impl Binding {
         };
         let hosts = host_names(&listener.hostname, &route.hostnames).into_iter().map(of_host);
         Self { providers, hosts: hosts.collect() }
+    }
+
+    /// Refuses all requests for the hosts of a route.
+    fn closed(listener: &ApiListener, route: &Route<'_>) -> Self {
+        let first = Rule { rank: FIRST, route: gateway::closed_route() };
+        Self::new(listener, route, BTreeSet::new(), &[first])
     }
 
     fn bytes(&self) -> usize {

@@ -17,7 +17,7 @@ use server::acl::objects::WriteSet;
 use server::request::{Request, RequestError, Response};
 use tokio::sync::{Notify, watch};
 
-use super::author::{Author, LocalNode};
+use super::author::{Author, Grant, LocalNode};
 use super::build::{
     BuiltCheck, Rules, build_service, build_service_as, build_service_checks,
     build_standalone_check,
@@ -295,7 +295,9 @@ impl LocalAgent {
                 is_sidecar: true,
             });
         }
-        self.admit(author, &all)?;
+        if self.admit(author, &all)? == Grant::Registration {
+            all.iter_mut().flat_map(|it| &mut it.checks).for_each(|it| it.spec.is_restricted = true);
+        }
         let ids = all
             .iter()
             .flat_map(|it| &it.checks)
@@ -307,19 +309,23 @@ impl LocalAgent {
         Ok(ids)
     }
 
-    /// Authorizes services with their checks, before any of them is registered.
-    fn admit(&self, author: &Author, all: &[Registration]) -> Result<(), LocalError> {
+    /// Authorizes services with their checks, before any of them is registered. Returns the weakest
+    /// grant.
+    fn admit(&self, author: &Author, all: &[Registration]) -> Result<Grant, LocalError> {
+        let mut weakest = Grant::Objects;
         let added: Vec<&NodeService> =
             all.iter().map(|registration| &registration.service).collect();
         for Registration { service, checks, is_sidecar, .. } in all {
             let caller = if *is_sidecar { &author.sidecar } else { &author.caller };
-            self.authorize(caller, &added, |written, node| {
+            let grant = self.authorize(caller, &added, |written, node| {
                 written.put_service(node, service);
                 checks.iter().for_each(|check| node.put_check(written, check));
             })?;
+            weakest = weakest.min(grant);
         }
         let mut checks = all.iter().flat_map(|registration| &registration.checks);
-        checks.try_for_each(|check| self.allow_script(&check.spec, author.source))
+        checks.try_for_each(|check| self.allow_script(&check.spec, author.source))?;
+        Ok(weakest)
     }
 
     /// Authorizes the objects that `collect` adds to a write set. The caller must hold the locks of
@@ -329,7 +335,7 @@ impl LocalAgent {
         caller: &Caller,
         added: &[&NodeService],
         collect: impl FnOnce(&mut WriteSet, &LocalNode<'_>),
-    ) -> Result<(), LocalError> {
+    ) -> Result<Grant, LocalError> {
         let node = &self.settings.node.node;
         self.with_registry(|registry| {
             LocalNode { node, registry, added, is_privileged: false.into() }
@@ -517,9 +523,10 @@ impl LocalAgent {
                 known.ok_or_else(|| LocalError::UnknownServiceOfCheck(spec.service_id.clone()))?;
             Ok::<_, LocalError>(Some((entry.service.clone(), entry.token.clone())))
         })?;
-        let built =
+        let mut built =
             build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
-        self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
+        let grant = self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
+        built.spec.is_restricted |= grant == Grant::Registration;
         self.allow_script(&built.spec, source)?;
         let owner = service.as_ref().map(|(service, _)| &**service);
         self.with_registry(|registry| {

@@ -42,6 +42,15 @@ impl Author {
     }
 }
 
+/// Permission by which a change is allowed, from weak to strong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Grant {
+    /// Only the rule `registration`, which callers without a token can have.
+    Registration,
+    /// Write access to the services and the node.
+    Objects,
+}
+
 /// Registrations of this agent, with the services that the same request adds.
 pub(crate) struct LocalNode<'a> {
     pub(crate) node: &'a NodeName,
@@ -57,16 +66,18 @@ impl LocalNode<'_> {
         &self,
         caller: &Caller,
         collect: impl FnOnce(&mut WriteSet, &Self),
-    ) -> Result<(), LocalError> {
+    ) -> Result<Grant, LocalError> {
         if caller.is_unrestricted() {
-            return Ok(());
+            return Ok(Grant::Objects);
         }
         let mut written = WriteSet::default();
         collect(&mut written, self);
-        let result = if self.is_privileged.get() || !self.added.iter().copied().all(is_ordinary) {
-            objects::authorize(caller, &written)
-        } else {
-            registration::authorize(caller, &written, self)
+        let is_covered = !self.is_privileged.get() && self.added.iter().copied().all(is_ordinary);
+        let result = match objects::authorize(caller, &written) {
+            Err(_) if is_covered => {
+                registration::authorize(caller, &written, self).map(|()| Grant::Registration)
+            }
+            result => result.map(|()| Grant::Objects),
         };
         result.map_err(LocalError::Unauthorized)
     }

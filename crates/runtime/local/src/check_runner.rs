@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use client::dial::Reach;
 use client::tls::TlsSettings;
 use model::{CheckId, HealthCheck, Status, Token};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -100,7 +101,7 @@ impl Runner {
         let running = match spec.probe() {
             Ok(Probe::Ttl(ttl)) => RunningCheck::Ttl(Ttl::new(ttl, now)),
             Ok(Probe::Repeated(action, timing)) => {
-                self.spawn(id, action, token.clone(), timing, output_max)
+                self.spawn(id, (action, spec.reach()), token.clone(), timing, output_max)
             }
             Ok(Probe::Alias { node, service }) => {
                 let alias = Alias { id: id.clone(), node, service };
@@ -122,7 +123,7 @@ impl Runner {
     fn spawn(
         &self,
         id: &CheckId,
-        action: Action,
+        (action, reach): (Action, Reach),
         token: Token,
         timing: Timing,
         output_max: usize,
@@ -153,9 +154,12 @@ impl Runner {
                     tokio::time::sleep(EXPOSE_DELAY.min(timing.interval)).await;
                 }
                 let action = routed.as_ref().unwrap_or(&action);
-                let outcome = context.run(action, &token, timing.timeout, output_max).await;
+                let outcome = context.run(action, reach, &token, timing.timeout, output_max).await;
                 let Some(local) = local.upgrade() else { return };
-                if let Some(status) = thresholds.take(outcome.status) {
+                let current = local.with_registry(|registry| {
+                    registry.checks().get(&id)?.check.status.as_str().parse().ok()
+                });
+                if let Some(status) = thresholds.take(outcome.status, current.unwrap_or(Status::Critical)) {
                     let held = damper.take(status, Instant::now());
                     let output = match held == status {
                         true => outcome.output,

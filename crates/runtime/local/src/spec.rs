@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use client::dial::Reach;
 use model::{
     CheckId, ConnectSettings, Locality, NodeService, Open, ProxySettings, ServiceAddress,
     ServiceId, ServiceKind, ServiceName, ServicePort, Status, TextMap, Token, Weights,
@@ -255,6 +256,10 @@ pub struct CheckSpec {
     /// Maximum size of stored output in bytes; 0 uses the agent's limit.
     #[serde(deserialize_with = "null_as_default")]
     pub output_max_size: i64,
+    /// Set by the agent if only the rule `registration` has allowed the check; see [`Self::reach`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub is_restricted: bool,
 }
 
 /// Check definition with its service.
@@ -273,6 +278,12 @@ impl CheckSpec {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns the addresses that the check may connect to.
+    #[must_use]
+    pub fn reach(&self) -> Reach {
+        if self.is_restricted { Reach::Remote } else { Reach::Any }
     }
 
     /// Returns whether the initial status is valid or absent.

@@ -2,9 +2,11 @@
 
 use std::fmt::Display;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use model::valid::Host;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
@@ -33,6 +35,36 @@ pub struct TlsChoice {
     pub skip_verify: bool,
 }
 
+/// Addresses to which a connection may lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// All addresses.
+    Any,
+    /// No loopback, link-local or unspecified address, whichever name leads to it.
+    Remote,
+}
+
+impl Reach {
+    /// Returns the allowed addresses of a host, at least one.
+    ///
+    /// # Errors
+    /// If the host has none.
+    pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+        let found = tokio::net::lookup_host((host, port)).await.into_iter().flatten();
+        let is_remote =
+            |it: &SocketAddr| Host::parse(&it.ip().to_string()).is_some_and(|it| !it.is_local());
+        let (allowed, others): (Vec<_>, Vec<_>) =
+            found.partition(|it| self == Self::Any || is_remote(it));
+        match others.first() {
+            _ if !allowed.is_empty() => Ok(allowed),
+            Some(local) => Err(format!(
+                "{local} is a loopback or link-local address: use another one, or register with a token that has service:write or node:write"
+            )),
+            None => Err(format!("lookup {host}: no such host")),
+        }
+    }
+}
+
 /// Connection with or without TLS.
 pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
@@ -43,6 +75,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 pub struct CheckTls {
     settings: TlsSettings,
     proxies: &'static Proxies,
+    reach: Reach,
     /// TLS configurations by certificate verification and by HTTP/2 support.
     configs: Mutex<[[Option<Arc<ClientConfig>>; 2]; 2]>,
 }
@@ -57,7 +90,16 @@ impl CheckTls {
     /// Creates the settings with these proxies instead of those in the environment.
     #[must_use]
     pub fn with_proxies(settings: TlsSettings, proxies: &'static Proxies) -> Self {
-        Self { settings, proxies, configs: Mutex::default() }
+        Self { settings, proxies, reach: Reach::Any, configs: Mutex::default() }
+    }
+
+    /// Creates the settings for targets that an untrusted party chooses. Connections only lead to
+    /// [remote](Reach::Remote) addresses, without the client certificate. They use no proxy, which
+    /// would resolve names itself.
+    #[must_use]
+    pub fn restricted(settings: TlsSettings) -> Self {
+        let settings = TlsSettings { cert_file: None, key_file: None, ..settings };
+        Self { reach: Reach::Remote, ..Self::new(settings) }
     }
 
     fn config(&self, skip_verify: bool, h2: bool) -> Result<Arc<ClientConfig>, String> {
@@ -80,7 +122,8 @@ impl CheckTls {
         tls: Option<&TlsChoice>,
         h2: bool,
     ) -> Result<Box<dyn Wire>, String> {
-        self.secure(dial(host, port).await?, host, tls, h2).await
+        let stream = dial_within(Duration::MAX, self.reach, host, port).await?;
+        self.secure(stream, host, tls, h2).await
     }
 
     /// Connects for an HTTP request, through the proxy in the environment if there is one for this
@@ -91,6 +134,9 @@ impl CheckTls {
         port: u16,
         tls: Option<&TlsChoice>,
     ) -> Result<(Box<dyn Wire>, Option<&'static Proxy>), String> {
+        if self.reach != Reach::Any {
+            return Ok((self.connect(host, port, tls, false).await?, None));
+        }
         let (stream, proxy) = dial_http(self.proxies, host, port, tls.is_some()).await?;
         Ok((self.secure(stream, host, tls, false).await?, proxy))
     }
@@ -149,18 +195,18 @@ pub async fn dial_http(
 
 /// Connects to a host by name or address, for as long as the system tries. Errors use Go's wording.
 pub async fn dial(host: &str, port: u16) -> Result<TcpStream, String> {
-    dial_within(Duration::MAX, host, port).await
+    dial_within(Duration::MAX, Reach::Any, host, port).await
 }
 
 /// Same as [`dial`], with a limit for the TCP handshake with each address of the host.
 pub(crate) async fn dial_within(
     limit: Duration,
+    reach: Reach,
     host: &str,
     port: u16,
 ) -> Result<TcpStream, String> {
-    let no_host = || format!("dial tcp: lookup {host}: no such host");
     let mut first = None;
-    for address in tokio::net::lookup_host((host, port)).await.map_err(|_| no_host())? {
+    for address in reach.resolve(host, port).await.map_err(|it| format!("dial tcp: {it}"))? {
         let cause = match timeout(limit, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => match tune(&stream) {
                 Ok(()) => return Ok(stream),
@@ -171,7 +217,7 @@ pub(crate) async fn dial_within(
         };
         first = first.or(Some(format!("dial tcp {address}: {cause}")));
     }
-    Err(first.unwrap_or_else(no_host))
+    Err(first.unwrap_or_default())
 }
 
 /// Disables Nagle's algorithm, which would delay small requests, and enables keepalive probes.
@@ -196,6 +242,15 @@ pub fn split(address: &str) -> Result<(&str, u16), String> {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn local_addresses_are_out_of_reach_in_any_spelling() {
+        for host in ["localhost", "127.1", "0", "::1", "::", "::ffff:169.254.169.254", "fe80::1"] {
+            let refusal = Reach::Remote.resolve(host, 80).await.expect_err(host);
+            assert!(refusal.contains("loopback or link-local"), "{host}: {refusal}");
+        }
+        assert!(Reach::Remote.resolve("192.0.2.1", 80).await.is_ok());
+    }
+
     /// A socket whose queue is full ignores further connections, as an address that does not exist
     /// does.
     #[tokio::test]
@@ -208,7 +263,7 @@ mod tests {
             socket.local_addr().ok().and_then(|address| address.as_socket()).expect("an address");
         let mut accepted = Vec::new();
         let refused = loop {
-            match dial_within(Duration::from_millis(200), "127.0.0.1", address.port()).await {
+            match dial_within(Duration::from_millis(200), Reach::Any, "127.0.0.1", address.port()).await {
                 Ok(stream) => accepted.push(stream),
                 Err(cause) => break cause,
             }

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 
-use crate::dial::{Wire, dial_within};
+use crate::dial::{Reach, Wire, dial_within};
 use crate::error::{AddressError, Error, LARGER_THAN, connection_error_text, os_error_text};
 use crate::proxy::{Proxies, Proxy};
 use crate::query::{QueryOptions, QueryResponse, Target};
@@ -567,10 +567,10 @@ impl<'a> Call<'a> {
         let (host, port) = shared.endpoint();
         let proxy = self.proxy()?;
         let mut stream = match proxy {
-            Some(proxy) => dial_within(CONNECT_TIMEOUT, &proxy.host, proxy.port)
+            Some(proxy) => dial_within(CONNECT_TIMEOUT, Reach::Any, &proxy.host, proxy.port)
                 .await
                 .map_err(|cause| format!("proxyconnect tcp: {cause}"))?,
-            None => dial_within(CONNECT_TIMEOUT, host, port).await?,
+            None => dial_within(CONNECT_TIMEOUT, Reach::Any, host, port).await?,
         };
         let Connector::Tls(first, tls) = &shared.way else { return Ok(Box::new(stream)) };
         if let Some(proxy) = proxy {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use budget::Pool;
 use budget::limits::POOL_LANES;
-use client::dial::CheckTls;
+use client::dial::{CheckTls, Reach};
 use client::tls::TlsSettings;
 use model::{Status, Token, format_duration};
 use tokio::sync::Semaphore;
@@ -41,6 +41,7 @@ pub struct CheckContext {
     reserves: Vec<Semaphore>,
     hasher: RandomState,
     tls: CheckTls,
+    restricted: CheckTls,
     /// Address of the Docker daemon.
     docker: String,
 }
@@ -56,16 +57,19 @@ impl CheckContext {
             probes: Pool::of_slots(CONCURRENT_PROBES_MAX),
             reserves: (0..POOL_LANES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
             hasher: RandomState::new(),
+            restricted: CheckTls::restricted(tls.clone()),
             tls: CheckTls::new(tls),
             docker: docker.unwrap_or_else(|| docker::HOST_DEFAULT.to_owned()),
         }
     }
 
     /// Runs a check once, after waiting for a free slot. The timeout does not include the waiting
-    /// time. `token` has registered the check.
+    /// time. `token` has registered the check. With a restricted reach, the output omits the body
+    /// of a response.
     pub async fn run(
         &self,
         action: &Action,
+        reach: Reach,
         token: &Token,
         timeout: Duration,
         limit: usize,
@@ -82,31 +86,35 @@ impl CheckContext {
             permit = own.acquire() => (permit.ok(), None),
             slot = self.probes.wait_for(1, || Some(token)), if !is_program => (None, Some(slot)),
         };
+        let (dialer, body_limit) = match reach {
+            Reach::Any => (&self.tls, limit),
+            Reach::Remote => (&self.restricted, 0),
+        };
         match action {
             // HTTP and script checks handle the timeout themselves, with a more detailed message.
-            Action::Http(probe) => http::run(probe, &self.tls, timeout, limit).await,
+            Action::Http(probe) => http::run(probe, dialer, timeout, body_limit).await,
             Action::Script(args) => script::run(args, timeout, limit).await,
             Action::OsService(service) => os_service::run("systemctl", service, timeout).await,
             Action::Tcp { address, tls } => {
                 within(
                     timeout,
                     &format!("dial tcp {address}"),
-                    tcp::run(address, tls.as_ref(), &self.tls),
+                    tcp::run(address, tls.as_ref(), dialer),
                 )
                 .await
             }
             Action::Udp(address) => {
-                within(timeout, &format!("dial udp {address}"), udp::run(address)).await
+                within(timeout, &format!("dial udp {address}"), udp::run(address, reach)).await
             }
             Action::Grpc(probe) => {
                 let what = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";
-                within(timeout, what, grpc::run(probe, &self.tls)).await
+                within(timeout, what, grpc::run(probe, dialer)).await
             }
             Action::H2Ping(probe) => {
                 within(
                     timeout,
                     &format!("HTTP2 ping of {}", probe.address),
-                    h2ping::run(probe, &self.tls),
+                    h2ping::run(probe, dialer),
                 )
                 .await
             }

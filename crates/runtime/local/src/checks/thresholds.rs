@@ -19,14 +19,14 @@ impl Thresholds {
         Self { counts, good: 0, bad: 0 }
     }
 
-    /// Adds a result. Returns the status to report, if any.
-    pub fn take(&mut self, status: Status) -> Option<Status> {
+    /// Adds a result. Returns the status to report, if any. A failure never improves the `current` one.
+    pub fn take(&mut self, status: Status, current: Status) -> Option<Status> {
         if status == Status::Critical {
             (self.good, self.bad) = (0, self.bad.saturating_add(1));
             if self.bad >= self.counts.failures_before_critical {
                 return Some(Status::Critical);
             }
-            (self.bad >= self.counts.failures_before_warning).then_some(Status::Warning)
+            (self.bad >= self.counts.failures_before_warning).then_some(current.max(Status::Warning))
         } else {
             (self.good, self.bad) = (self.good.saturating_add(1), 0);
             (self.good >= self.counts.success_before_passing).then_some(status)
@@ -62,18 +62,24 @@ mod tests {
             Status::Critical,
             Status::Critical,
         ];
-        assert!(results.iter().all(|status| counted.take(*status).is_none()));
-        assert_eq!(counted.take(Status::Critical), Some(Status::Critical));
-        assert_eq!(counted.take(Status::Passing), None);
-        assert_eq!(counted.take(Status::Warning), Some(Status::Warning));
+        assert!(results.iter().all(|status| counted.take(*status, Status::Passing).is_none()));
+        assert_eq!(counted.take(Status::Critical, Status::Passing), Some(Status::Critical));
+        assert_eq!(counted.take(Status::Passing, Status::Passing), None);
+        assert_eq!(counted.take(Status::Warning, Status::Passing), Some(Status::Warning));
     }
 
     #[test]
     fn failures_warn_before_they_are_critical() {
         let mut counted = thresholds(0, 1, 3);
-        let reported: Vec<_> = (0..4).map(|_| counted.take(Status::Critical)).collect();
+        let reported: Vec<_> = (0..4).map(|_| counted.take(Status::Critical, Status::Passing)).collect();
         let (warning, critical) = (Some(Status::Warning), Some(Status::Critical));
         assert_eq!(reported, [warning, warning, critical, critical]);
+    }
+
+    #[test]
+    fn a_failure_never_improves_the_status() {
+        let reported = thresholds(0, 1, 30).take(Status::Critical, Status::Critical);
+        assert_eq!(reported, Some(Status::Critical));
     }
 
     proptest! {
@@ -94,7 +100,7 @@ mod tests {
                     Status::Critical => (run >= counts.1.min(counts.2)).then_some(Status::Warning),
                     good => (run >= counts.0).then_some(*good),
                 };
-                prop_assert_eq!(counted.take(*status), expected);
+                prop_assert_eq!(counted.take(*status, Status::Passing), expected);
             }
         }
     }

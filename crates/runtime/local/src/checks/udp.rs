@@ -3,7 +3,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use client::dial::split;
+use client::dial::{Reach, split};
 use client::os_error_text;
 use model::Status;
 use tokio::net::UdpSocket;
@@ -12,8 +12,8 @@ use super::outcome::Outcome;
 use crate::limits::UDP_SILENCE;
 
 /// Sends one datagram and waits briefly for a rejection.
-pub async fn run(address: &str) -> Outcome {
-    match send_request(address).await {
+pub async fn run(address: &str, reach: Reach) -> Outcome {
+    match send_request(address, reach).await {
         Ok(()) => {
             Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") }
         }
@@ -21,11 +21,9 @@ pub async fn run(address: &str) -> Outcome {
     }
 }
 
-async fn send_request(address: &str) -> Result<(), String> {
+async fn send_request(address: &str, reach: Reach) -> Result<(), String> {
     let (host, port) = split(address).map_err(|reason| format!("dial udp: {reason}"))?;
-    let no_host = || format!("dial udp: lookup {host}: no such host");
-    let mut found = tokio::net::lookup_host((host, port)).await.map_err(|_| no_host())?;
-    let target = found.next().ok_or_else(no_host)?;
+    let target = reach.resolve(host, port).await.map_err(|it| format!("dial udp: {it}"))?[0];
     let any = match target {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),

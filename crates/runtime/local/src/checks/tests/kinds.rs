@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use ::http::{HeaderMap, Request, Response as HttpResponse};
 use bytes::Bytes;
-use client::dial::TlsChoice;
+use client::dial::{Reach, TlsChoice};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -93,14 +93,14 @@ async fn udp_passes_unless_refused() {
     let address = silent.local_addr().expect("bound").to_string();
     let passing =
         Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") };
-    assert_eq!(udp::run(&address).await, passing);
+    assert_eq!(udp::run(&address, Reach::Any).await, passing);
     // A connected socket refuses all other senders and keeps its port from other tests.
     silent.connect("127.0.0.1:1").await.expect("connected");
     let refused =
         Outcome { status: Status::Critical, output: format!("udp {address}: connection refused") };
-    assert_eq!(udp::run(&address).await, refused);
+    assert_eq!(udp::run(&address, Reach::Any).await, refused);
     assert_eq!(
-        udp::run("nohost").await.output,
+        udp::run("nohost", Reach::Any).await.output,
         "dial udp: address nohost: missing port in address"
     );
 }
