@@ -66,13 +66,12 @@ impl AutoConfigResult {
             chain.context("the certificate of the servers")?,
             key.context("the key of the certificate")?,
         );
-        let of_servers =
-            self.trust.authorities.iter().map(|der| CertificateDer::from(der.clone())).collect();
-        Ok(RuntimeCertificates {
-            identity: Some(identity),
-            of_servers,
-            ..RuntimeCertificates::default()
-        })
+        Ok(RuntimeCertificates { identity: Some(identity), ..RuntimeCertificates::default() })
+    }
+
+    /// Returns the token that the servers have created for this agent.
+    fn token(&self) -> Option<Token> {
+        self.settings.as_ref()?.acl.tokens.agent.clone()
     }
 
     /// Returns the time of the next certificate renewal, which is the current time if the
@@ -298,7 +297,7 @@ pub async fn renew_certificate(
     tokens: Arc<Tokens>,
     mut issued: AutoConfigResult,
 ) {
-    let (mut index, mut pause) = (0, RETRY_FIRST);
+    let (mut index, mut pause, first_token) = (0, RETRY_FIRST, issued.token());
     // The renewal time has a random part, which is computed once per certificate.
     let mut renew_at = issued.renew_at();
     loop {
@@ -325,6 +324,10 @@ pub async fn renew_certificate(
                     && let Ok(Some(reissued)) =
                         Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
                 {
+                    // The servers have deleted the previous token.
+                    if let Some((first, new)) = first_token.clone().zip(reissued.token()) {
+                        tokens.replace_agent(first, new);
+                    }
                     issued = reissued;
                     renew_at = issued.renew_at();
                     take(&config, &tls, &issued);

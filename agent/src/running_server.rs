@@ -113,7 +113,7 @@ impl RunningServer {
                 .with_quota(quota)
                 .with_rates(rates.clone())
                 .with_mesh(&config.connect)
-                .with_auto_config(AutoConfigServer::new(config, tls)?)
+                .with_auto_config(AutoConfigServer::new(config)?)
                 .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
                 .with_source(migration::Source::of(config).context("migration")?)
                 .with_replicator(Replicator::of(config));

@@ -269,3 +269,21 @@ fn settings_that_servers_do_not_share_are_never_applied() {
     works(&agent, "two");
     assert_eq!(agent.get_json("/v1/agent/self")["DebugConfig"]["EnableRemoteScriptChecks"], false);
 }
+
+#[test]
+fn an_authority_that_was_removed_from_the_files_is_no_longer_trusted() {
+    let (authority, signer) = (authority(), Signer::new());
+    let server = server(&authority, &authorization(&signer));
+    let mut client = configured("c1", &authority, &server, &signer.sign(&claims("c1")), "");
+    works(&client, "before");
+    client.kill();
+    std::fs::copy(TestCa::new("the next").path("ca.pem"), authority.path("ca.pem"))
+        .expect("copied");
+    client.restart();
+    eventually("a refused server", TIMEOUT, || {
+        let response = client.request("PUT", "/v1/kv/k", b"after")?;
+        assert_ne!(response.status, 200);
+        let text = response.text() + &client.log();
+        if text.contains("not in ca_file") { Ok(()) } else { Err(text) }
+    });
+}

@@ -90,9 +90,9 @@ impl VaultConnector {
     /// configuration does not send.
     pub fn open(&self, config: &Json) -> Result<Vault, VaultError> {
         let settings = VaultSettings::read(config)?;
-        if settings.access.sends_files() && self.configured.as_ref() != Some(&settings.access) {
-            let text = "this AuthMethod reads files of the server: set the same Address, TLS settings and AuthMethod in \
-                        connect.ca_config of all servers";
+        if !settings.access.is_allowed_by(self.configured.as_ref()) {
+            let text = "CertFile or this AuthMethod reads files of the server: set the same Address, TLS settings and \
+                        AuthMethod in connect.ca_config of all servers";
             return Err(VaultError::Settings(text.to_owned()));
         }
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);

@@ -179,9 +179,16 @@ impl VaultSettings {
 }
 
 impl Access {
-    /// Returns whether a login sends the contents of files.
-    pub(crate) fn sends_files(&self) -> bool {
-        matches!(&self.credential, Credential::Login(login) if !login.files.is_empty())
+    /// Returns whether it only uses files of the server as the server's `own` configuration does: a
+    /// login sends their contents, and a client certificate authenticates with them.
+    pub(crate) fn is_allowed_by(&self, own: Option<&Self>) -> bool {
+        match &self.credential {
+            Credential::Login(login) if !login.files.is_empty() => own == Some(self),
+            _ if self.tls.cert_file.is_some() => {
+                own.is_some_and(|own| own.address == self.address && own.tls == self.tls)
+            }
+            _ => true,
+        }
     }
 }
 
@@ -280,6 +287,11 @@ mod tests {
         let connector = VaultConnector::new(&own);
         assert!(connector.open(&own).is_ok());
         assert!(VaultConnector::default().open(&own).is_err());
+        let identity = with(&json!({"Token": "t", "CertFile": "own.pem", "KeyFile": "own.key"}));
+        assert!(connector.open(&identity).is_err());
+        let mut rotated = identity.clone();
+        rotated["Token"] = json!("new");
+        assert!(VaultConnector::new(&identity).open(&rotated).is_ok());
         let other_file =
             json!({"Type": "kubernetes", "Params": {"role": "ca", "token_path": "/etc/shadow"}});
         for (key, value) in [

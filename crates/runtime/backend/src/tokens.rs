@@ -86,6 +86,8 @@ pub struct PersistError {
 struct Inner {
     configured: AclTokens,
     set: StoredTokens,
+    /// A configured agent token, and the one that has replaced it.
+    replaced: Option<(Token, Token)>,
 }
 
 /// All tokens of this agent.
@@ -106,14 +108,20 @@ impl Tokens {
     pub fn open(configured: AclTokens, dir: Option<&Path>) -> std::io::Result<Self> {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
         let set = file.as_deref().map_or(Ok(None), read)?.unwrap_or_default();
-        Ok(Self { inner: RwLock::new(Inner { configured, set }), file: Mutex::new(file) })
+        Ok(Self {
+            inner: RwLock::new(Inner { configured, set, replaced: None }),
+            file: Mutex::new(file),
+        })
     }
 
     fn get(&self, kind: Kind) -> Token {
         let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
         let (set, configured) = match kind {
             Kind::Default => (&inner.set.default, &inner.configured.default),
-            Kind::Agent => (&inner.set.agent, &inner.configured.agent),
+            Kind::Agent => match &inner.replaced {
+                Some((old, new)) if *old == inner.configured.agent => (&inner.set.agent, new),
+                _ => (&inner.set.agent, &inner.configured.agent),
+            },
             Kind::Recovery => (&inner.set.recovery, &inner.configured.agent_recovery),
             Kind::Replication => (&inner.set.replication, &inner.configured.replication),
             Kind::FileRegistration => {
@@ -191,6 +199,11 @@ impl Tokens {
         Ok(())
     }
 
+    /// Uses `new` as long as the configured agent token is `old`, also after a reload.
+    pub fn replace_agent(&self, old: Token, new: Token) {
+        self.inner.write().unwrap_or_else(PoisonError::into_inner).replaced = Some((old, new));
+    }
+
     /// Applies the tokens of a new configuration. Tokens that were set over HTTP still take
     /// precedence.
     pub fn configure(&self, configured: AclTokens) {
@@ -226,6 +239,17 @@ pub fn now() -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replaced_agent_token_does_not_return_with_a_reload() {
+        let with = |agent: &str| AclTokens { agent: Token::new(agent), ..AclTokens::default() };
+        let tokens = Tokens::default();
+        tokens.replace_agent(Token::new("old"), Token::new("new"));
+        for (configured, used) in [("old", "new"), ("own", "own")] {
+            tokens.configure(with(configured));
+            assert_eq!(tokens.agent(), Token::new(used));
+        }
+    }
 
     #[test]
     fn tokens_set_over_http_are_persisted_and_take_precedence() {

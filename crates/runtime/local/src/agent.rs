@@ -296,7 +296,9 @@ impl LocalAgent {
             });
         }
         if self.admit(author, &all)? == Grant::Registration {
-            all.iter_mut().flat_map(|it| &mut it.checks).for_each(|it| it.spec.is_restricted = true);
+            all.iter_mut()
+                .flat_map(|it| &mut it.checks)
+                .for_each(|it| it.spec.is_restricted = true);
         }
         let ids = all
             .iter()
@@ -525,7 +527,8 @@ impl LocalAgent {
         })?;
         let mut built =
             build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
-        let grant = self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
+        let grant =
+            self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
         built.spec.is_restricted |= grant == Grant::Registration;
         self.allow_script(&built.spec, source)?;
         let owner = service.as_ref().map(|(service, _)| &**service);

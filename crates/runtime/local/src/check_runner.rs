@@ -159,7 +159,9 @@ impl Runner {
                 let current = local.with_registry(|registry| {
                     registry.checks().get(&id)?.check.status.as_str().parse().ok()
                 });
-                if let Some(status) = thresholds.take(outcome.status, current.unwrap_or(Status::Critical)) {
+                if let Some(status) =
+                    thresholds.take(outcome.status, current.unwrap_or(Status::Critical))
+                {
                     let held = damper.take(status, Instant::now());
                     let output = match held == status {
                         true => outcome.output,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// Request of an agent without a certificate.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AutoConfigRequest {
-    /// Trust domain and certificate authorities of the datacenter.
+    /// Trust domain and signing root of the datacenter.
     #[serde(rename = "Place")]
     TrustInfo,
     /// Certificate for an agent with a token.
@@ -60,7 +60,7 @@ pub struct TrustInfo {
     pub trust_domain: String,
     /// ID of the signing root.
     pub root: String,
-    /// Certificate authorities for server certificates, in DER format.
+    /// Unused and empty. Earlier versions require the field.
     pub authorities: Vec<Vec<u8>>,
 }
 

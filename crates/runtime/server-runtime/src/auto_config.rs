@@ -22,7 +22,6 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Server part of `auto_encrypt` and `auto_config`.
 pub struct AutoConfigServer {
-    pub(super) tls: Arc<AgentTls>,
     pub(super) gives_certificates: bool,
     /// Validation of JWTs.
     pub(super) authorizer: Option<(AclAuthMethod, Assertions)>,
@@ -41,7 +40,7 @@ impl AutoConfigServer {
     ///
     /// # Errors
     /// Returns an error if the authorization settings are invalid.
-    pub fn new(config: &Config, tls: &Arc<AgentTls>) -> Result<Option<Self>> {
+    pub fn new(config: &Config) -> Result<Option<Self>> {
         let auto_config = &config.auto_config;
         if !auto_config.is_offered() {
             return Ok(None);
@@ -60,7 +59,6 @@ impl AutoConfigServer {
         let keyring =
             config.data_dir.as_ref().filter(|_| !config.gossip_encryption.disable_keyring_file);
         Ok(Some(Self {
-            tls: tls.clone(),
             gives_certificates: auto_config.gives_certificates,
             authorizer: authorizer.transpose()?,
             settings: settings(config),

@@ -35,13 +35,10 @@ impl Server {
                 let view = self.raft().reader().load();
                 let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
                 let root = ca.active_root().ok_or(CaError::NoRoot)?.id.clone();
-                let authorities = auto_config.tls.authorities_of_servers();
-                let authorities =
-                    authorities.iter().map(|certificate| certificate.to_vec()).collect();
                 Ok(AutoConfigResponse::TrustInfo(TrustInfo {
                     trust_domain: ca.trust_domain(),
                     root,
-                    authorities,
+                    authorities: Vec::new(),
                 }))
             }
             AutoConfigRequest::Certificate { .. } if !auto_config.gives_certificates => {

@@ -263,7 +263,9 @@ mod tests {
             socket.local_addr().ok().and_then(|address| address.as_socket()).expect("an address");
         let mut accepted = Vec::new();
         let refused = loop {
-            match dial_within(Duration::from_millis(200), Reach::Any, "127.0.0.1", address.port()).await {
+            match dial_within(Duration::from_millis(200), Reach::Any, "127.0.0.1", address.port())
+                .await
+            {
                 Ok(stream) => accepted.push(stream),
                 Err(cause) => break cause,
             }

@@ -109,9 +109,7 @@ fn checks_reach_no_local_address_and_show_no_response() {
         tests::proxies::text_at(address.parse().expect("an address"), "credentials".to_owned());
     }
     let mut agent = Guarded::start();
-    let check = |id: &str, kind: &str, target: &str| {
-        json!({"CheckID": id, "Name": id, kind: target, "Interval": "1s", "IsRestricted": false})
-    };
+    let check = |id: &str, kind: &str, target: &str| json!({"CheckID": id, "Name": id, kind: target, "Interval": "1s", "IsRestricted": false});
     let checks = [
         check("local", "HTTP", "http://localhost/"),
         check("tcp", "TCP", "127.1:80"),
@@ -121,19 +119,31 @@ fn checks_reach_no_local_address_and_show_no_response() {
     for (path, rules, body) in [
         ("service", RULES, json!({"Name": "db", "Checks": checks})),
         ("check", RULES, check("alone", "GRPC", "[::ffff:127.0.0.1]:80")),
-        ("service", super::WRITE_WEB, json!({"Name": "web", "Check": check("own", "HTTP", "http://localhost/")})),
+        (
+            "service",
+            super::WRITE_WEB,
+            json!({"Name": "web", "Check": check("own", "HTTP", "http://localhost/")}),
+        ),
     ] {
-        let response = agent.call("PUT", &format!("agent/{path}/register"), &agent.token(rules), &body);
+        let response =
+            agent.call("PUT", &format!("agent/{path}/register"), &agent.token(rules), &body);
         assert_eq!(response.status, 200, "{}", response.text());
     }
     for _ in 0..2 {
         let all = tests::eventually("a result of each check", super::LIMIT, || {
             let all = agent.call("GET", "agent/checks", super::MANAGEMENT, &Value::Null).text();
             let is_done = all.contains("\"own\"") && !all.contains(r#""Output":"""#);
-            if is_done { serde_json::from_str::<Value>(&all).map_err(|it| it.to_string()) } else { Err(all) }
+            if is_done {
+                serde_json::from_str::<Value>(&all).map_err(|it| it.to_string())
+            } else {
+                Err(all)
+            }
         });
         let shows = |id: &str, text: &str| all[id]["Output"].to_string().contains(text);
-        assert!(["local", "tcp", "udp", "alone"].iter().all(|id| shows(id, "link-local address")), "{all}");
+        assert!(
+            ["local", "tcp", "udp", "alone"].iter().all(|id| shows(id, "link-local address")),
+            "{all}"
+        );
         assert!(shows("remote", "200 OK") && !shows("remote", "credentials"), "{all}");
         assert!(shows("own", "credentials"), "{all}");
         agent.0.kill();

@@ -26,7 +26,8 @@ impl Thresholds {
             if self.bad >= self.counts.failures_before_critical {
                 return Some(Status::Critical);
             }
-            (self.bad >= self.counts.failures_before_warning).then_some(current.max(Status::Warning))
+            (self.bad >= self.counts.failures_before_warning)
+                .then_some(current.max(Status::Warning))
         } else {
             (self.good, self.bad) = (self.good.saturating_add(1), 0);
             (self.good >= self.counts.success_before_passing).then_some(status)
@@ -71,7 +72,8 @@ mod tests {
     #[test]
     fn failures_warn_before_they_are_critical() {
         let mut counted = thresholds(0, 1, 3);
-        let reported: Vec<_> = (0..4).map(|_| counted.take(Status::Critical, Status::Passing)).collect();
+        let reported: Vec<_> =
+            (0..4).map(|_| counted.take(Status::Critical, Status::Passing)).collect();
         let (warning, critical) = (Some(Status::Warning), Some(Status::Critical));
         assert_eq!(reported, [warning, warning, critical, critical]);
     }

@@ -63,17 +63,10 @@ fn names(settings: &Tls) -> Names {
 }
 
 /// Creates the client configuration for a server that does not need a client certificate.
-pub(super) fn without_identity(
-    settings: &Tls,
-    given: &RuntimeCertificates,
-) -> Result<ClientConfig, TlsError> {
+pub(super) fn without_identity(settings: &Tls) -> Result<ClientConfig, TlsError> {
     let rpc = TlsProtocol { cert_file: None, key_file: None, ..settings.internal_rpc.clone() };
-    let authorities = RuntimeCertificates {
-        of_servers: given.of_servers.clone(),
-        ..RuntimeCertificates::default()
-    };
     // The response configures the agent, so the certificate of a client must never be enough.
-    client_config(&rpc, Names::OfHost, &authorities, &mut Vec::new())
+    client_config(&rpc, Names::OfHost, &RuntimeCertificates::default(), &mut Vec::new())
 }
 
 fn refused(error: &dyn std::fmt::Display) -> TlsError {
@@ -86,7 +79,7 @@ fn versions(settings: &TlsProtocol) -> &'static [&'static SupportedProtocolVersi
 }
 
 /// Returns the certificate authorities from the files and from `more`.
-pub(super) fn authorities(
+fn authorities(
     settings: &TlsProtocol,
     more: &[CertificateDer<'static>],
 ) -> Result<Authorities, TlsError> {
@@ -178,7 +171,7 @@ fn client_config(
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions(settings))
         .map_err(|error| refused(&error))?;
-    let trust = ServerTrust::new(provider, authorities(settings, &given.of_servers)?, names);
+    let trust = ServerTrust::new(provider, authorities(settings, &[])?, names);
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
     match identity(settings, given, presented)? {
         None => Ok(builder.with_no_client_auth()),

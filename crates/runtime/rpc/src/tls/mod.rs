@@ -43,13 +43,12 @@ pub struct Role {
     pub accepts_no_client_cert: bool,
 }
 
-/// Certificates and authorities received at run time, in addition to the files.
+/// Certificates and authorities received at run time, in addition to the files. Only the files
+/// verify servers, so that removing an authority from them revokes it.
 #[derive(Debug, Default)]
 pub struct RuntimeCertificates {
     /// Certificate chain and private key. A certificate from the files takes precedence.
     pub identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
-    /// Certificate authorities for server certificates.
-    pub of_servers: Vec<CertificateDer<'static>>,
     /// Certificate authorities for agents that connect to this server.
     pub of_agents: Vec<CertificateDer<'static>>,
 }
@@ -113,15 +112,6 @@ impl AgentTls {
         self.given.store(Arc::new(given));
         self.current.store(Arc::new(current));
         Ok(())
-    }
-
-    /// Returns the certificate authorities for server certificates from the files, for agents that
-    /// do not have them yet.
-    #[must_use]
-    pub fn authorities_of_servers(&self) -> Vec<CertificateDer<'static>> {
-        let settings = self.settings.load();
-        let found = build::authorities(&settings.internal_rpc, &[]);
-        found.map(|found| found.certificates().to_vec()).unwrap_or_default()
     }
 
     /// Applies new settings and reloads the files. If this fails, nothing changes.

@@ -6,12 +6,13 @@
 mod trust;
 mod validity;
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 pub use trust::{Authorities, Names, ServerTrust};
@@ -19,6 +20,8 @@ pub use validity::{Validity, validity};
 
 /// Maximum number of files in a directory of CA certificates; more are an error.
 pub const CA_FILES_MAX: usize = 1024;
+/// Maximum size of a PEM file, in bytes. The public CA certificates need about 250 KiB.
+const FILE_BYTES_MAX: usize = 8 << 20;
 
 /// CA certificates and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,13 +86,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 /// # Errors
 /// If the file cannot be read or contains no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(path, &error))?;
-    let found: Result<Vec<_>, _> = found.collect();
-    let found = found.map_err(|error| unreadable(path, &error))?;
-    if found.is_empty() {
-        return Err(TlsError::Empty { path: path.display().to_string(), what: "certificate" });
-    }
-    Ok(found)
+    read_pem(path, "certificate")
 }
 
 /// Returns the private key of a PEM file.
@@ -97,12 +94,23 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Tl
 /// # Errors
 /// If the file cannot be read or contains no key.
 pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| match error {
-        rustls_pki_types::pem::Error::NoItemsFound => {
-            TlsError::Empty { path: path.display().to_string(), what: "private key" }
-        }
-        error => unreadable(path, &error),
-    })
+    Ok(read_pem(path, "private key")?.swap_remove(0))
+}
+
+/// Returns the objects of one type in a PEM file, at least one. Errors never quote the file, because
+/// a client of the API can choose the path.
+fn read_pem<T: PemObject>(path: &Path, what: &'static str) -> Result<Vec<T>, TlsError> {
+    let mut bytes = Vec::new();
+    let limited = std::fs::File::open(path).map(|file| file.take(FILE_BYTES_MAX as u64 + 1));
+    limited.and_then(|mut it| it.read_to_end(&mut bytes)).map_err(|it| unreadable(path, &it))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(unreadable(path, &format!("it has more than {FILE_BYTES_MAX} bytes")));
+    }
+    match T::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if !found.is_empty() => Ok(found),
+        Ok(_) => Err(TlsError::Empty { path: path.display().to_string(), what }),
+        Err(_) => Err(unreadable(path, &"it has an incomplete or invalid PEM section")),
+    }
 }
 
 /// Returns the CA certificates in a file and in all files of a directory.
@@ -200,5 +208,22 @@ impl TlsSettings {
         config.alpn_protocols =
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         Ok(Arc::new(config))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_do_not_depend_on_the_contents_of_a_file() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let errors = |contents: &str| {
+            std::fs::write(&file, contents).expect("written");
+            let (certificates, key) = (read_certificates(file.path()), read_key(file.path()));
+            [certificates.unwrap_err().to_string(), key.unwrap_err().to_string()]
+        };
+        assert_eq!(errors("-----BEGIN secret\n"), errors("-----BEGIN other-----\n"));
+        assert!(read_key(Path::new("/dev/zero")).is_err());
     }
 }

@@ -257,9 +257,12 @@ async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
     let (context, forever) =
         (super::CheckContext::new(Default::default()), Duration::from_secs(3600));
     let tokens = Vec::from_iter((0..8).map(|number| model::Token::new(format!("token{number}"))));
-    let flood = (0..CONCURRENT_PROBES_MAX).map(|_| context.run(&endless, Reach::Any, &tokens[0], forever, 100));
+    let flood = (0..CONCURRENT_PROBES_MAX)
+        .map(|_| context.run(&endless, Reach::Any, &tokens[0], forever, 100));
     // The hash of one of them may be that of the flood.
-    let others = tokens[1..].iter().map(|token| Box::pin(context.run(&quick, Reach::Any, token, forever, 100)));
+    let others = tokens[1..]
+        .iter()
+        .map(|token| Box::pin(context.run(&quick, Reach::Any, token, forever, 100)));
     let outcome = tokio::select! {
         biased;
         _ = futures::future::join_all(flood) => panic!("the flood has ended"),

@@ -109,7 +109,7 @@ impl AgentTls {
     /// # Errors
     /// Returns an error if no certificate authorities are available to verify the server.
     pub fn dial_without_client_cert(&self) -> Result<Dial, String> {
-        let config = build::without_identity(&self.settings.load(), &self.given.load());
+        let config = build::without_identity(&self.settings.load());
         let config = config.map_err(|error| error.to_string())?;
         Ok(Dial::Tls(Arc::new(config), self.server_name(&self.role.datacenter)?))
     }
