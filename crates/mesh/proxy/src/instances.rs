@@ -9,7 +9,7 @@ use client::{Client, QueryOptions};
 use model::{ChainTarget, CheckServiceNode, DiscoveryChain};
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -242,8 +242,11 @@ impl Instances {
                             ..ChainTarget::default()
                         }))
                     };
-                    let json = nodes.map_or("", RawValue::get).as_bytes();
-                    self.set(ONLY, read_rows(rows(json), is_remote, names_of));
+                    let valid = nodes.into_iter().flatten().filter_map(|row| match row {
+                        Row::Valid(row) => Some(*row),
+                        Row::Invalid(_) => None,
+                    });
+                    self.set(ONLY, read_rows(valid, is_remote, names_of));
                     sleep(QUERY_INTERVAL).await;
                 }
                 Err(error) => {
@@ -311,11 +314,17 @@ fn service_and_server_name(target: &ChainTarget) -> (String, String) {
 /// Result of a prepared query.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Execution<'a> {
+struct Execution {
     datacenter: String,
-    /// Rows, which are decoded one by one, so that an invalid one costs no other.
-    #[serde(borrow)]
-    nodes: Option<&'a RawValue>,
+    nodes: Option<Vec<Row>>,
+}
+
+/// Instance in such a result. An invalid one costs no other.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Row {
+    Valid(Box<CheckServiceNode>),
+    Invalid(IgnoredAny),
 }
 
 /// Reads rows of `/v1/health`, or those of an executed query. `names_of` returns the service and
@@ -372,6 +381,14 @@ mod tests {
         assert_eq!(order(), ["a:1", "b:1"]);
         instances.eject("a:1");
         assert_eq!(order(), ["b:1", "a:1"], "an instance that failed is better than none");
+    }
+
+    #[test]
+    fn an_invalid_row_of_a_prepared_query_costs_no_other() {
+        let valid = json!({"Node": {"Node": "n"}, "Service": {"Service": "a"}, "Checks": []});
+        let json = json!({"Nodes": [{"Service": {"Port": "x"}}, valid]}).to_string();
+        let Execution { nodes, .. } = serde_json::from_str(&json).expect("a result");
+        assert!(matches!(nodes.as_deref(), Some([Row::Invalid(_), Row::Valid(_)])));
     }
 
     #[test]
