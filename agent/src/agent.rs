@@ -18,6 +18,9 @@ use crate::start::{self, RunningAgent};
 /// Timeout for announcing the departure to the other members.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Time in which gossip passes a new tag on to several members, which spread it further.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(1);
+
 /// Interval between checks of the configuration files with `auto_reload_config`.
 const FILES_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -207,7 +210,20 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
             if let Some(server) = &parts.server {
                 server.hand_over().await;
             }
+            if !config.restart_grace.is_zero() {
+                announce_restart(&parts.lan, config.restart_grace).await;
+            }
         }
+    }
+}
+
+/// Asks the leader to keep this node healthy for a while.
+async fn announce_restart(lan: &serf::Pool, grace: Duration) {
+    let mut tags = serf::member_tags::agent_member(&lan.local()).tags;
+    tags.insert(server::leader::restarts::TAG.to_owned(), grace.as_secs().to_string());
+    match lan.set_tags(&tags).await {
+        Ok(()) => tokio::time::sleep(ANNOUNCEMENT_TIME).await,
+        Err(error) => tracing::warn!(target: "agent::agent", %error, "cannot announce the restart"),
     }
 }
 

@@ -6,6 +6,7 @@ refused:
   - {datacenter: dc2}
   - {domain: example}
   - {acl: {enabled: false}}
+  - {federation: {primaryDatacenter: dc2, cluster: {name: consul, namespace: default}}}
   - {gossip: {encrypted: false}}
   - {server: {replicas: 2}}
   - {server: {storage: {className: other}}}
@@ -52,7 +53,6 @@ wrong:
   - {client: {extraConfig: {log_levl: debug}}}
   - {client: {podTemplate: {spec: {priorityClassname: high}}}}
   - {client: {resources: {requests: {memory: 1Gi}, limits: {memory: 1Mi}}}}
-  - {federation: {primaryDatacenter: dc2, cluster: {name: consul, namespace: default}}}
   - {gossip: {secretRef: {name: junk, key: key}}}
   - {server: {replicas: 4, allowEvenReplicas: true}}
   - {server: {extraConfig: {session_ttl_min: soon}}}

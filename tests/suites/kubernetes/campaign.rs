@@ -245,7 +245,11 @@ impl Probes {
                     "the instance has left the catalog or is unhealthy"
                 );
             }
-            ensure!(!self.resolve("web")?.contains("NXDOMAIN"), "DNS denies the instance");
+            ensure!(
+                !self.resolve("web")?.contains("NXDOMAIN"),
+                "DNS denies the instance: {:?}",
+                self.get("/v1/health/service/web")
+            );
         }
         Ok(())
     }

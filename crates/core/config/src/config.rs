@@ -112,6 +112,8 @@ pub struct Config {
     pub rejoin_after_leave: bool,
     /// Leave the cluster on SIGTERM; defaults to true on clients and false on servers.
     pub leave_on_terminate: bool,
+    /// Time for which the node stays healthy after the agent stops without leaving.
+    pub restart_grace: Duration,
     /// Stop without leaving on SIGINT; defaults to true on servers and false on clients.
     pub skip_leave_on_interrupt: bool,
 

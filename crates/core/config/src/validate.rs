@@ -157,6 +157,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         retry_max_wan: reader.at_least_zero("retry_max_wan"),
         rejoin_after_leave: reader.flag("rejoin_after_leave"),
         leave_on_terminate: reader.some_flag("leave_on_terminate").unwrap_or(!server),
+        restart_grace: reader.duration("restart_grace"),
         skip_leave_on_interrupt: reader.some_flag("skip_leave_on_interrupt").unwrap_or(server),
         log_level: log_level(reader),
         log_json: reader.flag("log_json"),

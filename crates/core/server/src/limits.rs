@@ -11,6 +11,8 @@ pub const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 /// Time for which a leader keeps a node that it has never seen in gossip. Agents retry to join
 /// every 30 s.
 pub const UNKNOWN_NODE_GRACE: Duration = Duration::from_secs(120);
+/// Longest time for which the node of a restarting agent stays healthy after gossip has lost it.
+pub const RESTART_GRACE_MAX: Duration = Duration::from_secs(120);
 
 /// Length at which the text of an error is cut, in bytes. It can repeat the request.
 pub const ERROR_BYTES_MAX: usize = 32 << 10;

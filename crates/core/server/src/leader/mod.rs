@@ -5,5 +5,6 @@ pub mod expiry;
 pub mod failure_limiter;
 pub mod lock_delays;
 pub mod reconcile;
+pub mod restarts;
 pub mod session_timers;
 pub mod tombstones;

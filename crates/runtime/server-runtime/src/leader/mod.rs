@@ -22,6 +22,7 @@ use server::acl::{self, Context};
 use server::leader::expiry::{self, Step};
 use server::leader::failure_limiter::{FailureLimiter, Plan};
 use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
+use server::leader::restarts::Restarts;
 use server::leader::tombstones::{TombstoneReaper, reap_early};
 use server::request::{Consistency, Write};
 use server::validity::{InvalidRow, invalid_rows};
@@ -126,8 +127,13 @@ async fn lead(context: &LeaderContext) {
     let started = Instant::now();
     let mut next_pass = started;
     let limiter = FailureLimiter::new(context.failure_limit_percent);
-    let mut members =
-        Members { limiter, unknown: UnknownNodes::default(), started, is_limiting: false };
+    let mut members = Members {
+        limiter,
+        unknown: UnknownNodes::default(),
+        restarts: Restarts::default(),
+        started,
+        is_limiting: false,
+    };
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next_pass) => {
@@ -178,6 +184,7 @@ async fn write_autopilot(context: &LeaderContext) {
 struct Members {
     limiter: FailureLimiter,
     unknown: UnknownNodes,
+    restarts: Restarts,
     /// Start of the leadership, used as time zero of the failure limit.
     started: Instant,
     /// The limit is active; used to log changes only once.
@@ -207,7 +214,8 @@ impl Members {
         BARRIERS.count();
         context.raft.ready_to_read(Consistency::Consistent).await.ok()?;
         BARRIER.since(started);
-        let (members, former_servers) = members(&context.lan);
+        let (mut members, former_servers) = members(&context.lan);
+        let restart_ends = self.restarts.excuse(&mut members, self.started.elapsed());
         let view = context.raft.reader().view();
         let mut writes = reconcile(&view, &members, &context.node, &context.datacenter);
         let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
@@ -235,7 +243,12 @@ impl Members {
             self.limiter.turned(self.started.elapsed());
         }
         is_complete.then_some(
-            plan.again_at.into_iter().chain(grace_ends).min().map(|at| self.started + at),
+            plan.again_at
+                .into_iter()
+                .chain(grace_ends)
+                .chain(restart_ends)
+                .min()
+                .map(|at| self.started + at),
         )
     }
 
