@@ -12,6 +12,7 @@ refused:
   - {server: {storage: {className: other}}}
   - {server: {storage: {ephemeral: true}}}
   - {dns: {service: {clusterIP: 10.96.0.53}}}
+  - {server: {extraConfig: {verify_incoming: true}}}
   - {tls: {mode: None, http: Plain}}
   - {tls: {certificateDuration: 1m}}
 

@@ -243,9 +243,14 @@ fn settings_of_the_operator_are_reserved() {
             );
         }
     }
-    for (key, value) in
-        [("server", "false"), ("bootstrap_expect", "1"), ("data_dir", "/tmp"), ("node_id", "x")]
-    {
+    for (key, value) in [
+        ("server", "false"),
+        ("bootstrap_expect", "1"),
+        ("data_dir", "/tmp"),
+        ("node_id", "x"),
+        ("verify_incoming", "true"),
+        ("ca_file", "/missing"),
+    ] {
         let cluster = cluster(&format!("{{server: {{extraConfig: {{{key}: {value}}}}}}}"));
         let problems = operator::cluster::validate::validate(&cluster);
         assert_eq!(

@@ -3,7 +3,8 @@
 use operator_api::{AclPolicy, Anonymous, ConsulClusterSpec, HttpMode, TlsMode};
 
 /// Settings in `extraConfig` that can remove a protection, each with the value that keeps it.
-const PROTECTIONS: [(&str, &str); 11] = [
+const PROTECTIONS: [(&str, &str); 8] = [
+    ("acl_agent_master_token", ""),
     ("acl_token", ""),
     ("acl_default_policy", "deny"),
     ("acl_down_policy", "extend-cache"),
@@ -11,10 +12,6 @@ const PROTECTIONS: [(&str, &str); 11] = [
     ("enable_script_checks", "false"),
     ("encrypt_verify_incoming", "true"),
     ("encrypt_verify_outgoing", "true"),
-    ("verify_incoming", "true"),
-    ("verify_incoming_rpc", "true"),
-    ("verify_outgoing", "true"),
-    ("verify_server_hostname", "true"),
 ];
 
 /// Returns what is open, each with a reason and a message. The most serious comes first.

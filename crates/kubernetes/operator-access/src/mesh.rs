@@ -90,6 +90,13 @@ pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
             "any pod can register services and nodes: set spec.acl.anonymous to None or CatalogRead",
         ),
         (
+            [&spec.server.extra_config, &spec.client.extra_config]
+                .iter()
+                .any(|extra| extra.get("acl_token").is_some_and(|token| token != "")),
+            "AnonymousAccess",
+            "any pod acts with the default token of the agents: remove acl_token from extraConfig",
+        ),
+        (
             spec.mesh.plaintext == Plaintext::Allowed,
             "PlaintextAllowed",
             "callers outside of the mesh are not checked: set spec.mesh.plaintext to Refused",

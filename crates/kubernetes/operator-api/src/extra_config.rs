@@ -9,14 +9,22 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Keys that the operator manages, with the JSON type that the agent expects.
+/// Keys that the operator manages, with the JSON type that the agent expects. They include the older
+/// names of settings in `acl` and `tls`, which all agents would reload at once.
 pub const RESERVED: &[(&str, &str)] = &[
     ("acl", "object"),
+    ("acl_agent_token", "string"),
+    ("acl_datacenter", "string"),
+    ("acl_master_token", "string"),
+    ("acl_replication_token", "string"),
     ("advertise_addr", "string"),
     ("auto_reload_config", "boolean"),
     ("bind_addr", "string"),
     ("bootstrap", "boolean"),
     ("bootstrap_expect", "integer"),
+    ("ca_file", "string"),
+    ("ca_path", "string"),
+    ("cert_file", "string"),
     ("client_addr", "string"),
     ("data_dir", "string"),
     ("datacenter", "string"),
@@ -24,6 +32,7 @@ pub const RESERVED: &[(&str, &str)] = &[
     ("domain", "string"),
     ("encrypt", "string"),
     ("encrypt_also", "array"),
+    ("key_file", "string"),
     ("leave_on_terminate", "boolean"),
     ("log_json", "boolean"),
     ("log_level", "string"),
@@ -38,6 +47,11 @@ pub const RESERVED: &[(&str, &str)] = &[
     ("retry_join_wan", "array"),
     ("server", "boolean"),
     ("tls", "object"),
+    ("verify_incoming", "boolean"),
+    ("verify_incoming_https", "boolean"),
+    ("verify_incoming_rpc", "boolean"),
+    ("verify_outgoing", "boolean"),
+    ("verify_server_hostname", "boolean"),
 ];
 
 /// Agent settings as JSON.
