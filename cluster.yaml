@@ -8,6 +8,7 @@ metadata:
 spec:
   acl:
     enabled: true
+    onlyIfNew: true # ACLs cannot be turned off again, so an existing cluster without them refuses this file
     anonymous: Applications # discovery, registration, keys and sessions need no token; administration does
   tls:
     http: Both # HTTP on port 8500; the operator and backups use HTTPS on port 8501

@@ -63,8 +63,8 @@ cluster:
   create: false
   name: consul
   # Spec of the cluster, see `kubectl explain consulcluster.spec`.
-  # Without `acl`, a new cluster gets acl: {enabled: true, anonymous: Applications} and tls: {http: Both}, unless it
-  # has `join`, `migration` or `federation`.
+  # A new cluster has the defaults acl.enabled: true and tls.http: Both, and without any `acl` also
+  # acl.anonymous: Applications, unless it has `join`, `migration` or `federation`.
   spec: {}
 
 # Exposes the web UI at /ui and the HTTP API of the cluster `cluster.name` outside of Kubernetes. Clients can do

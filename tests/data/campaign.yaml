@@ -23,7 +23,7 @@ valid:
   - {inheritedMetadata: {labels: {team: a}, annotations: {note: b}}, server: {podTemplate: {metadata: {labels: {tier: c}}}}, acl: {defaultPolicy: allow}}
   - {paused: true}
   - {deletionPolicy: Delete}
-  - {acl: {anonymous: CatalogRead}}
+  - {acl: {anonymous: CatalogRead, onlyIfNew: true}}
   - {bootstrap: {fromBackup: {store: {volume: {claim: missing, folder: a}}, file: a.snap, resources: {limits: {cpu: 1}, requests: {cpu: 1}}, podTemplate: {metadata: {}, spec: {}}}}}
   - {bootstrap: {fromBackup: {store: {s3: {bucket: a, prefix: b, endpoint: "https://s3.example", region: c, credentials: junk, encrypt: true}}, file: a.snap}}}
   - {client: {updateMaxUnavailable: 2, data: HostPath}}

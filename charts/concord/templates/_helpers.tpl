@@ -64,19 +64,26 @@ securityContext: {{ mergeOverwrite $security .Values.operator.securityContext | 
 {{- /* Spec of the cluster. ACLs cannot be turned off again, so an existing cluster does not get the defaults. */}}
 {{- define "concord.spec" -}}
 {{- $spec := deepCopy .Values.cluster.spec }}
-{{- if and .Values.cluster.create (not (hasKey $spec "acl")) }}
 {{- $live := dict }}
-{{- if .Capabilities.APIVersions.Has "concord.dev/v1alpha1" }}
+{{- if and .Values.cluster.create (.Capabilities.APIVersions.Has "concord.dev/v1alpha1") }}
 {{- $live = lookup "concord.dev/v1alpha1" "ConsulCluster" .Release.Namespace .Values.cluster.name }}
 {{- end }}
 {{- /* A cluster that joins others must have their settings. */}}
-{{- $joins := or $spec.join $spec.migration $spec.federation }}
-{{- if or (not (or $live $joins)) (eq (dig "spec" "acl" "anonymous" "" $live) "Applications") }}
-{{- $_ := set $spec "acl" (dict "enabled" true "anonymous" "Applications") }}
-{{- if ne (dig "tls" "mode" "" $spec) "None" }}
+{{- $isNew := not (or $live $spec.join $spec.migration $spec.federation) }}
+{{- $acl := $spec.acl | default dict }}
+{{- if and (or $isNew (dig "spec" "acl" "enabled" false $live)) (not (hasKey $acl "enabled")) }}
+{{- if not $acl }}
+{{- $_ := set $acl "anonymous" (dig "spec" "acl" "anonymous" "Applications" $live) }}
+{{- end }}
+{{- /* `helm template` takes every cluster for a new one, so the API server decides. */}}
+{{- if $isNew }}
+{{- $_ := set $acl "onlyIfNew" true }}
+{{- end }}
+{{- $_ := set $spec "acl" (set $acl "enabled" true) }}
+{{- end }}
+{{- $hasHTTPS := or (and $isNew $acl.enabled) (ne (dig "spec" "tls" "http" "Plain" $live) "Plain") }}
+{{- if and $hasHTTPS (ne (dig "tls" "mode" "" $spec) "None") }}
 {{- $spec = merge $spec (dict "tls" (dict "http" "Both")) }}
-{{- end }}
-{{- end }}
 {{- end }}
 {{- if ne .Values.image.pullPolicy "IfNotPresent" }}
 {{- $spec = merge $spec (dict "image" (dict "pullPolicy" .Values.image.pullPolicy)) }}

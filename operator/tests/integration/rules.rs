@@ -151,6 +151,10 @@ fn certificates_expire_before_their_ca() {
 #[test]
 fn acls_cannot_be_disabled() {
     change_accepted("{}", "{acl: {enabled: true}}");
+    let default = "{acl: {enabled: true, onlyIfNew: true}}";
+    accepted(default);
+    change_accepted(default, default);
+    change_refused("{}", default, "this cluster exists without ACLs");
     change_refused("{acl: {enabled: true}}", "{}", "spec.acl.enabled cannot be taken back");
 }
 

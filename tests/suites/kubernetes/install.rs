@@ -114,12 +114,15 @@ fn has_the_values_of_the_chart(environment: &Environment) -> Result<()> {
     }
     let digest = format!("sha256:{}", "0".repeat(64));
     let values = format!(
-        "cluster.create=true,assignedUsers=true,image.digest={digest},operator.env[0].name=EXTRA"
+        "cluster.create=true,assignedUsers=true,image.digest={digest},operator.env[0].name=EXTRA,\
+         cluster.spec.acl.anonymous=None"
     );
     let output = Command::new(&environment.helm)
         .args(["template", &environment.file("charts/concord"), "--set", &values])
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
+    // One value of a section does not remove the other defaults.
+    ensure!(text.contains("onlyIfNew: true") && text.contains("http: Both"), "{output:?}");
     ensure!(
         text.contains(&digest) && text.contains("EXTRA") && !text.contains("runAsUser"),
         "{output:?}"
