@@ -128,7 +128,7 @@ pub async fn reconcile(
         }
         outcome.gossip_since = stored.secret_values.gossip.as_ref().map(|keys| keys.since.clone());
     }
-    outcome.problems.extend(stored.rejected.iter().cloned());
+    report_unused(context, cluster, &stored, &mut outcome);
     outcome.refused.extend(context.stored_messages("action", cluster));
     outcome.missing = missing_pods(context, cluster, &observed, &plan_state).await?;
     // The status is written before the action is executed, so that another operator knows what was
@@ -145,6 +145,21 @@ pub async fn reconcile(
         false if !outcome.refused.is_empty() => REQUEUE_FAILED,
         false => REQUEUE_WORKING,
     })
+}
+
+/// Reports the keys and certificates that do not reach the agents.
+fn report_unused(
+    context: &Context,
+    cluster: &ConsulCluster,
+    stored: &StoredSecrets,
+    outcome: &mut Outcome,
+) {
+    outcome.problems.extend(stored.rejected.iter().cloned());
+    if context.has_lasted("issuer", cluster, stored.unissued.is_some(), FAILURE_GRACE) {
+        outcome.refused.extend(stored.unissued.iter().map(|invalid| {
+            format!("cert-manager has issued no usable certificates: {invalid}; see `kubectl describe certificates`")
+        }));
+    }
 }
 
 /// Returns the plan, and the reason why a cluster without data does not get its backup, if any.

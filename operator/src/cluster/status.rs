@@ -1,5 +1,6 @@
 //! Status of a cluster, derived from the observed state. Pure: the time is an argument.
 
+use agent_certificates::{Certificates, Invalid};
 use operator_access::{exposure, mesh};
 use operator_api::names::Names;
 use operator_api::status::Endpoints;
@@ -31,9 +32,8 @@ pub struct Outcome {
     pub client_data: Option<Result<(), String>>,
     /// Reason why volumes cannot grow, if any.
     pub storage: Option<String>,
-    /// Expiration time of the first certificate, in seconds since 1970, or the reason why the
-    /// agents cannot use their certificates; `None` without TLS.
-    pub certificates: Option<Result<i64, agent_certificates::Invalid>>,
+    /// Certificates of the agents, or the reason why they cannot use them; `None` without TLS.
+    pub certificates: Option<Result<Certificates, Invalid>>,
     /// Result of a lookup through CoreDNS; `None` if the operator does not manage it.
     pub lookup: Option<Result<(), String>>,
     /// Number of client agents that the cluster does not wait for.
@@ -44,6 +44,12 @@ pub struct Outcome {
     pub gossip_since: Option<String>,
     /// Progress of the migration; `None` if it was not asked for.
     pub migration: Option<operator_api::MigrationProgress>,
+}
+
+impl Outcome {
+    fn valid_certificates(&self) -> Option<&Certificates> {
+        self.certificates.as_ref()?.as_ref().ok()
+    }
 }
 
 /// Returns the status to write. `now` is in seconds since 1970.
@@ -80,7 +86,7 @@ pub fn status(
         recovery: plan_state.recovery.clone(),
         seeding: plan_state.seeding.clone(),
         absent_clients: outcome.absent_clients,
-        certificates_expire: outcome.certificates.clone().and_then(Result::ok).map(time_text),
+        certificates_expire: outcome.valid_certificates().map(|it| time_text(it.expires())),
         gossip_key_since: outcome.gossip_since.clone(),
         servers_ready: format!("{}/{}", observed.healthy_count(), spec.server.replicas),
         clients_ready: if spec.client.enabled {
@@ -232,8 +238,12 @@ impl StatusInputs<'_> {
 
     /// Returns what is open. A spec only counts once all agents have used it.
     fn secure(&self, is_ready: bool) -> ConditionUpdate {
-        let (reasons, messages): (Vec<_>, Vec<_>) =
-            exposure::gaps(&self.cluster.spec, &self.outcome.anonymous).into_iter().unzip();
+        let mut gaps = exposure::gaps(&self.cluster.spec, &self.outcome.anonymous);
+        if self.outcome.valid_certificates().is_some_and(Certificates::clients_have_server_name) {
+            let message = "each node can act as a server: give the client agents a certificate without the name of the servers";
+            gaps.push(("SharedCertificate", message.to_owned()));
+        }
+        let (reasons, messages): (Vec<_>, Vec<_>) = gaps.into_iter().unzip();
         let was_secure = self.cluster.status.as_ref().is_some_and(|old| is_true(old, "Secure"));
         let is_applied = is_ready && self.outcome.acl.is_some();
         match reasons.first() {
@@ -276,7 +286,9 @@ impl StatusInputs<'_> {
         Some(match (self.outcome.certificates.as_ref()?, presented) {
             (Err(invalid), _) => (false, "InvalidCertificates", invalid.to_string()),
             (Ok(_), Some(message)) => (false, "HandshakeFails", message),
-            (Ok(time), None) => (true, "Certificates", format!("good until {}", time_text(*time))),
+            (Ok(valid), None) => {
+                (true, "Certificates", format!("good until {}", time_text(valid.expires())))
+            }
         })
     }
 

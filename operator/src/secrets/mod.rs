@@ -153,6 +153,8 @@ pub struct StoredSecrets {
     pub lacks_dns_token: bool,
     /// Reasons why keys or certificates of the user are not used. The agents keep their old ones.
     pub rejected: Vec<String>,
+    /// Reason why the certificates of cert-manager are not used.
+    pub unissued: Option<agent_certificates::Invalid>,
     /// The request for new keys or certificates is complete.
     pub is_fulfilled: bool,
 }
@@ -215,6 +217,9 @@ impl<'a> Store<'a> {
         }
         if cluster.spec.tls.mode == TlsMode::OperatorManaged {
             self.ensure_certificates(cluster, request, now, &mut stored).await?;
+        }
+        if cluster.spec.tls.mode == TlsMode::CertManager {
+            stored.unissued = self.copy_issued(cluster, now).await?;
         }
         if let Some(secrets) = &cluster.spec.tls.secrets {
             let rejected = self.copy_certificates(cluster, secrets, now).await?;
@@ -500,7 +505,11 @@ impl<'a> Store<'a> {
         let secret = self.names.authority_secret();
         let found = self.read(&secret).await?.and_then(|data| CertificateAuthority::of(&data));
         let is_known = |found: &CertificateAuthority| {
-            agents.is_none_or(|it| it.trusted.contains(&found.current.certificate))
+            // A certificate of another issuer has no basis.
+            agents.is_none_or(|it| {
+                it.trusted.contains(&found.current.certificate)
+                    && (!it.basis.is_empty() || found.is_changing())
+            })
         };
         match (found, agents) {
             (Some(found), _) if follows || is_known(&found) => Ok(found),
@@ -577,7 +586,8 @@ impl<'a> Store<'a> {
     }
 
     fn secret(&self, name: &str, data: &Data) -> Secret {
-        let mut secret = Secret { type_: Some("Opaque".to_owned()), ..Secret::default() };
+        // The type of a Secret cannot change, and another program may have created it.
+        let mut secret = Secret::default();
         secret.metadata.name = Some(name.to_owned());
         secret.metadata.labels = Some(self.names.labels("secret"));
         secret.metadata.annotations = Some(operator_api::objects::labels(&NEVER_PRUNED));

@@ -1,14 +1,17 @@
-//! Certificates that users provide, and the validation of those that the agents use.
+//! Certificates that users or cert-manager provide, and the validation of those that the agents use.
 //!
 //! Agents reload mounted files, so a mistake in a mounted Secret would reach all of them at once.
 //! They mount copies instead, which only change after a validation.
 
-use agent_certificates::{Certificates, FILES, Identity, Invalid};
+use agent_certificates::{AUTHORITIES, Certificates, FILES, Identity, Invalid};
 use operator_api::security::TlsSecrets;
-use operator_api::{ConsulCluster, TlsMode};
+use operator_api::{ConsulCluster, HttpMode, TlsMode};
 
 use super::data::{Data, is_sealed, sealed};
-use super::{SecretError, Store};
+use super::{SPREAD_SECONDS, SecretError, Store};
+
+/// Key of the time of the last step in a change of the CA, in seconds since 1970.
+const CHANGED: &str = "changed";
 
 /// Name and data of a Secret. Those of a missing one are empty.
 type Named = (String, Data);
@@ -29,11 +32,62 @@ impl Pair {
         let server = parse(&self.server)?;
         Certificates::new(server, self.client.as_ref().map(parse).transpose()?, name, now)
     }
+
+    /// Returns the certificates if servers can run with them.
+    fn usable(&self, cluster: &ConsulCluster, now: i64) -> Option<Certificates> {
+        let name = cluster.spec.server_name();
+        // The copy for client agents is missing or outdated when they are enabled.
+        let of_servers = || Self { server: self.server.clone(), client: None };
+        self.validate(&name, now).or_else(|_| of_servers().validate(&name, now)).ok()
+    }
+
+    /// Returns the next files on the way from `mounted` to these. If the CA differs, the agents
+    /// first trust both, then get their new certificates, and then lose the old CA. Each step has
+    /// time to reach all of them.
+    fn next_after(&self, mounted: &Self, now: i64) -> Vec<Data> {
+        let pairs = || self.iter().zip(mounted.iter()).map(|((_, new), (_, old))| (new, old));
+        let in_use = || pairs().filter(|(_, old)| !old.is_empty());
+        let trusted = |data: &Data| data.get(AUTHORITIES).map_or("", |it| it.trim()).to_owned();
+        let differs = |file: &str| in_use().any(|(new, old)| new.get(file) != old.get(file));
+        let is_trusted = in_use().all(|(new, old)| trusted(old).contains(&trusted(new)));
+        let changed = in_use().filter_map(|(_, old)| old.get(CHANGED)?.parse::<i64>().ok()).max();
+        let is_spread = changed.is_none_or(|at| now - at >= SPREAD_SECONDS);
+        let has_new_certificates = FILES.iter().any(|it| *it != AUTHORITIES && differs(it));
+        let next = |(new, old): (&Data, &Data)| {
+            let step = |certificate: &Data, trusted: String| {
+                let more = [(AUTHORITIES, trusted + "\n"), (CHANGED, now.to_string())];
+                files(certificate)
+                    .into_iter()
+                    .chain(more.map(|(key, it)| (key.to_owned(), it)))
+                    .collect()
+            };
+            match () {
+                () if old.is_empty() || !differs(AUTHORITIES) => files(new),
+                () if !trusted(old).contains(&trusted(new)) => {
+                    step(old, format!("{}\n{}", trusted(old), trusted(new)))
+                }
+                () if !is_trusted || !is_spread => old.clone(),
+                () if has_new_certificates => step(new, trusted(old)),
+                () => files(new),
+            }
+        };
+        pairs().map(next).collect()
+    }
+}
+
+fn is_running(cluster: &ConsulCluster) -> bool {
+    !cluster.spec.hibernate && cluster.status.as_ref().is_some_and(|it| it.bootstrapped)
+}
+
+/// Returns the data that the agents use.
+fn files(data: &Data) -> Data {
+    let mut files = data.clone();
+    files.retain(|file, _| FILES.contains(&file.as_str()));
+    files
 }
 
 impl Store<'_> {
-    /// Returns the time at which the first mounted certificate expires, or its defect; `None`
-    /// without TLS.
+    /// Returns the mounted certificates, or their defect; `None` without TLS.
     ///
     /// # Errors
     /// Fails when a Secret cannot be read.
@@ -41,12 +95,36 @@ impl Store<'_> {
         &self,
         cluster: &ConsulCluster,
         now: i64,
-    ) -> Result<Option<Result<i64, Invalid>>, SecretError> {
+    ) -> Result<Option<Result<Certificates, Invalid>>, SecretError> {
         if cluster.spec.tls.mode == TlsMode::None {
             return Ok(None);
         }
-        let name = cluster.spec.server_name();
-        Ok(Some(self.mounted(cluster).await?.validate(&name, now).map(|it| it.expires())))
+        Ok(Some(self.mounted(cluster).await?.validate(&cluster.spec.server_name(), now)))
+    }
+
+    /// Copies the certificates of cert-manager to the mounted Secrets. Returns the reason if they
+    /// cannot be used.
+    pub(super) async fn copy_issued(
+        &self,
+        cluster: &ConsulCluster,
+        now: i64,
+    ) -> Result<Option<Invalid>, SecretError> {
+        let [server, client] = ["server", "client"].map(|it| self.names.issued_secret(it));
+        let issued = self.pair(cluster, TlsSecrets { server, client }).await?;
+        if let Err(invalid) = issued.validate(&cluster.spec.server_name(), now) {
+            return Ok(Some(invalid));
+        }
+        let mounted = self.mounted(cluster).await?;
+        let next = match mounted.usable(cluster, now).filter(|_| is_running(cluster)) {
+            Some(_) => issued.next_after(&mounted, now),
+            None => issued.iter().map(|(_, data)| files(data)).collect(),
+        };
+        for (next, (target, old)) in next.into_iter().zip(mounted.iter()) {
+            if files(&next) != files(old) {
+                self.write(target, &sealed(next)).await?;
+            }
+        }
+        Ok(None)
     }
 
     /// Copies the user's certificates to the mounted Secrets. Returns the reason if the agents keep
@@ -60,15 +138,17 @@ impl Store<'_> {
         let name = cluster.spec.server_name();
         let provided = self.pair(cluster, secrets.clone()).await?;
         let mounted = self.mounted(cluster).await?;
-        let is_running =
-            !cluster.spec.hibernate && cluster.status.as_ref().is_some_and(|it| it.bootstrapped);
-        // The copy for client agents is missing or outdated when they are enabled.
-        let of_servers = || Pair { server: mounted.server.clone(), client: None };
-        let old = mounted.validate(&name, now).or_else(|_| of_servers().validate(&name, now));
-        match (provided.validate(&name, now), old) {
-            (Err(invalid), Err(_)) => return Err(SecretError::InvalidCertificate(invalid)),
-            (Err(invalid), Ok(_)) => return Ok(Some(SecretError::InvalidCertificate(invalid))),
-            (Ok(new), Ok(old)) if is_running => {
+        let new = provided.validate(&name, now).and_then(|new| {
+            // Node proxies and Envoy verify this name.
+            if cluster.spec.tls.http == HttpMode::Only {
+                new.check_client_name(&self.names.agent_host())?;
+            }
+            Ok(new)
+        });
+        match (new, mounted.usable(cluster, now)) {
+            (Err(invalid), None) => return Err(SecretError::InvalidCertificate(invalid)),
+            (Err(invalid), Some(_)) => return Ok(Some(SecretError::InvalidCertificate(invalid))),
+            (Ok(new), Some(old)) if is_running(cluster) => {
                 if let Err(invalid) = new.can_replace(&old) {
                     return Ok(Some(SecretError::OtherAuthority(invalid)));
                 }
@@ -76,8 +156,7 @@ impl Store<'_> {
             (Ok(_), _) => {}
         }
         for ((source, data), (target, old)) in provided.iter().zip(mounted.iter()) {
-            let mut files = data.clone();
-            files.retain(|file, _| FILES.contains(&file.as_str()));
+            let files = files(data);
             if source == target || files.iter().all(|(file, text)| old.get(file) == Some(text)) {
                 continue;
             }
@@ -101,5 +180,31 @@ impl Store<'_> {
             false => None,
         };
         Ok(Pair { server: (names.server, server), client: client.map(|data| (names.client, data)) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_authority_is_trusted_before_it_is_used() {
+        let pair = |data: Data| Pair { server: (String::new(), data), client: None };
+        let of = |name: &str| pair(FILES.map(|it| (it.to_owned(), format!("{name}\n"))).into());
+        let (issued, mut mounted) = (of("new"), of("old"));
+        for (now, trusted, used) in [
+            (0, "old\nnew\n", "old\n"),
+            (SPREAD_SECONDS - 1, "old\nnew\n", "old\n"),
+            (SPREAD_SECONDS, "old\nnew\n", "new\n"),
+            (2 * SPREAD_SECONDS - 1, "old\nnew\n", "new\n"),
+            (2 * SPREAD_SECONDS, "new\n", "new\n"),
+        ] {
+            mounted = pair(issued.next_after(&mounted, now).remove(0));
+            assert_eq!(
+                FILES.map(|it| mounted.server.1[it].as_str()),
+                [trusted, used, used],
+                "{now}"
+            );
+        }
     }
 }

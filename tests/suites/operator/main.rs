@@ -48,6 +48,7 @@ const CASES: &[Case] = &[
     ("a_restore_waits_for_its_cluster", recreated::early_restore),
     ("a_forgotten_restore_fails", recreated::forgotten_restore),
     ("a_wrong_certificate_reaches_no_agent", mistakes::certificates),
+    ("a_wrong_issuer_reaches_no_agent", mistakes::issuer),
     ("a_presented_certificate_is_checked", mistakes::presented_certificate),
     ("a_wrong_gossip_key_reaches_no_agent", mistakes::gossip_key),
     ("a_wrong_volume_size_can_be_reverted", mistakes::volume_size),

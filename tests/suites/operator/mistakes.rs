@@ -77,6 +77,47 @@ pub fn certificates(world: &World) {
     world.delete(&path);
 }
 
+/// Checks that the certificates of cert-manager are validated, and that the mode can be left.
+pub fn issuer(world: &World) {
+    let (namespace, old, new) = (world.namespace("issuer"), authority(), authority());
+    let secret = |name: &str| format!("/api/v1/namespaces/{namespace}/secrets/{name}");
+    let good = certificate(&old, SERVER_NAME, 2100);
+    // Earlier versions let cert-manager write the mounted Secret.
+    for name in ["c-server-tls", "c-server-issued"] {
+        let metadata = json!({"name": name, "namespace": namespace});
+        world.create(&json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "metadata": metadata, "stringData": good}));
+    }
+    let tls = json!({"mode": "CertManager", "issuerRef": {"name": "x"}});
+    let path = cluster(world, &namespace, "c", &json!({"tls": tls, "client": {"enabled": false}}));
+    wait_for_condition(world, &path, "TLSReady", "True", "");
+    world.patch(&format!("{path}/status"), &json!({"status": {"bootstrapped": true}}));
+    let issue = |data: Value| world.patch(&secret("c-server-issued"), &json!({"stringData": data}));
+    let keeps_its_certificate = |authorities: usize| {
+        eventually("the trusted authorities", TIMEOUT, || {
+            let data = world.call("GET", &secret("c-server-tls"), None)?["data"].take();
+            let file = |name: &str| decoded(data[name].as_str().expect("a file"));
+            assert_eq!(file("tls.crt"), good["tls.crt"]);
+            let found = file("ca.crt").matches("BEGIN").count();
+            if found == authorities { Ok(()) } else { Err(found.to_string()) }
+        });
+    };
+    issue(certificate(&old, "consul.example", 2100));
+    wait_for_condition(
+        world,
+        &path,
+        "Stalled",
+        "True",
+        "c-server-issued has a certificate without",
+    );
+    keeps_its_certificate(1);
+    issue(certificate(&new, SERVER_NAME, 2100));
+    keeps_its_certificate(2);
+    world.patch(&path, &json!({"spec": {"tls": {"mode": "OperatorManaged", "issuerRef": null}}}));
+    keeps_its_certificate(3);
+    world.wait_for(&path, "Stalled", "NoProblem");
+    world.delete(&path);
+}
+
 /// Checks that the condition follows the certificate that a server presents, and not only its Secret.
 pub fn presented_certificate(world: &World) {
     let (namespace, ca) = (world.namespace("presented"), authority());

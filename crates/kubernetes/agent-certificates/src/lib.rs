@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
 
 /// Key of the trusted CAs in a Secret.
-const AUTHORITIES: &str = "ca.crt";
+pub const AUTHORITIES: &str = "ca.crt";
 /// Key of the certificate and its intermediates.
 const CHAIN: &str = "tls.crt";
 /// Key of the private key.
@@ -56,8 +56,8 @@ pub enum Defect {
     /// The certificate is not valid yet.
     #[error("has a certificate that is not valid yet")]
     Early,
-    /// The certificate lacks the name of the servers.
-    #[error("has a certificate without the DNS name {0}, which servers need")]
+    /// The certificate lacks a name by which the agents are verified.
+    #[error("has a certificate without the DNS name {0}, which these agents need")]
     WrongName(String),
     /// The agents with the named Secret do not trust the issuer.
     #[error("has a certificate whose CA is not in {AUTHORITIES} of the Secret {0}")]
@@ -130,6 +130,12 @@ impl Identity {
         Ok(())
     }
 
+    fn has_name(&self, name: &str) -> bool {
+        let parsed =
+            ParsedCertificate::try_from(&self.leaf).ok().zip(ServerName::try_from(name).ok());
+        parsed.is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
+    }
+
     fn refused_by(&self, peer: &Self, name: &str, error: rustls::Error) -> Invalid {
         use CertificateError as Cause;
         let rustls::Error::InvalidCertificate(cause) = &error else {
@@ -180,6 +186,21 @@ impl Certificates {
     #[must_use]
     pub fn expires(&self) -> i64 {
         self.client.iter().fold(self.server.expires, |first, it| first.min(it.expires))
+    }
+
+    /// Checks that client agents can serve HTTPS under a name.
+    ///
+    /// # Errors
+    /// Fails when their certificate lacks it.
+    pub fn check_client_name(&self, name: &str) -> Result<(), Invalid> {
+        let wrong = self.client.as_ref().filter(|client| !client.has_name(name));
+        wrong.map_or(Ok(()), |client| Err(client.invalid(Defect::WrongName(name.to_owned()))))
+    }
+
+    /// Returns whether the certificate of the client agents lets them act as servers.
+    #[must_use]
+    pub fn clients_have_server_name(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.has_name(&self.name))
     }
 
     /// Checks that the cluster works while some agents have these certificates and others the old

@@ -57,6 +57,17 @@ fn each_defect_is_named() {
 }
 
 #[test]
+fn the_names_of_client_agents_are_checked() {
+    let ca = authority();
+    let server = secret(&ca, &[&ca], |_| {});
+    let same = check(&server, &server).unwrap();
+    assert!(same.clients_have_server_name() && same.check_client_name(NAME).is_ok());
+    assert_eq!(same.check_client_name("a").unwrap_err().defect, Defect::WrongName("a".into()));
+    let nameless = secret(&ca, &[&ca], |it| it.subject_alt_names.clear());
+    assert!(!check(&server, &nameless).unwrap().clients_have_server_name());
+}
+
+#[test]
 fn no_step_of_a_change_of_the_ca_can_be_skipped() {
     let (old, new) = (authority(), authority());
     let both = [&old, &new];

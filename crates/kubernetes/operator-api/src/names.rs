@@ -107,6 +107,11 @@ impl Names {
         format!("{}-{component}-tls", self.cluster)
     }
 
+    /// Returns the name of the Secret in which cert-manager stores that certificate.
+    pub fn issued_secret(&self, component: &str) -> String {
+        format!("{}-{component}-issued", self.cluster)
+    }
+
     /// Returns the name of the Secret with the confidential settings of the agents of a component.
     pub fn settings_secret(&self, component: &str) -> String {
         format!("{}-{component}-settings", self.cluster)

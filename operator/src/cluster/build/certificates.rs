@@ -1,5 +1,5 @@
-//! Certificate requests to cert-manager, for `spec.tls.mode: CertManager`. The resulting Secrets
-//! have the same names and keys as the operator's own.
+//! Certificate requests to cert-manager, for `spec.tls.mode: CertManager`. The agents mount validated
+//! copies of the resulting Secrets.
 
 use serde_json::{Value, json};
 
@@ -13,13 +13,12 @@ pub fn request(input: &Input<'_>, component: &str) -> Value {
     let all = std::iter::once(&subject.name).chain(&subject.others);
     let (addresses, dns): (Vec<&String>, Vec<&String>) =
         all.partition(|name| name.parse::<std::net::IpAddr>().is_ok());
-    let secret = names.certificate_secret(component);
     json!({
         "apiVersion": "cert-manager.io/v1",
         "kind": "Certificate",
-        "metadata": {"name": secret, "labels": names.labels(component)},
+        "metadata": {"name": names.certificate_secret(component), "labels": names.labels(component)},
         "spec": {
-            "secretName": secret,
+            "secretName": names.issued_secret(component),
             "commonName": subject.name,
             "dnsNames": dns,
             "ipAddresses": addresses,

@@ -55,10 +55,9 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(spec.client.enabled, service_account(names, "client"));
     objects.want_if(spec.client.enabled, config::client(input));
     objects.want_if(spec.client.enabled, config::secret(input, "client"));
-    if spec.tls.mode == TlsMode::CertManager {
-        objects
-            .desired
-            .extend(["server", "client"].map(|component| certificates::request(input, component)));
+    for component in ["server", "client"] {
+        let is_requested = spec.tls.mode == TlsMode::CertManager;
+        objects.want_if(is_requested, certificates::request(input, component));
     }
     let is_limited = spec.disruption.enabled && spec.server.replicas >= 3;
     objects.want_if(is_limited, workloads::disruption_budget(input));

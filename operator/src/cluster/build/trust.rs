@@ -12,7 +12,7 @@ const PUBLIC_DIR: &str = "/etc/ssl/certs";
 
 /// Lets the command line in a pod verify the agents of a component. The pod gets no private key.
 pub fn verify_agents(pod: &mut PodSpec, names: &Names, spec: &ConsulClusterSpec, component: &str) {
-    let dir = mount(pod, "agent-ca", &names.certificate_secret(component), CA_KEY);
+    let dir = mount(pod, "agent-ca", &names.certificate_secret(component), CA_KEY, None);
     let name = if component == "server" { spec.server_name() } else { names.agent_host() };
     set(pod, "CONSUL_CACERT", &format!("{dir}/{CA_KEY}"));
     set(pod, "CONSUL_TLS_SERVER_NAME", &name);
@@ -21,16 +21,18 @@ pub fn verify_agents(pod: &mut PodSpec, names: &Names, spec: &ConsulClusterSpec,
 /// Adds `spec.tls.extraAuthorities` to the CA certificates of the system.
 pub fn add_authorities(pod: &mut PodSpec, spec: &ConsulClusterSpec) {
     if let Some(source) = &spec.tls.extra_authorities {
-        let dir = mount(pod, "authorities", &source.name, &source.key);
+        // If the user deletes the Secret, pods must still start.
+        let dir = mount(pod, "authorities", &source.name, &source.key, Some(true));
         set(pod, "SSL_CERT_DIR", &format!("{PUBLIC_DIR}:{dir}"));
     }
 }
 
 /// Mounts one key of a Secret in all containers. Returns the directory.
-fn mount(pod: &mut PodSpec, name: &str, secret: &str, key: &str) -> String {
+fn mount(pod: &mut PodSpec, name: &str, secret: &str, key: &str, optional: Option<bool>) -> String {
     let dir = format!("/consul/{name}");
     let source = SecretVolumeSource {
         secret_name: some(secret),
+        optional,
         items: Some(vec![KeyToPath { key: key.into(), path: CA_KEY.into(), mode: None }]),
         ..Default::default()
     };
