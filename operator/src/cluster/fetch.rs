@@ -62,6 +62,17 @@ impl Observed {
             .map(|server| server.node.as_str())
     }
 
+    /// Returns whether a server knows a leader, which it reports without a token.
+    pub fn is_led(&self) -> bool {
+        self.pods.iter().any(|pod| pod.own_view == Some(OwnView::Led))
+    }
+
+    /// Returns whether a server has confirmed that it has no data, or its volume is lost.
+    pub fn lacks_data(&self, pod: &ServerPod) -> bool {
+        let is_its = |claim: &Claim| claim.name.strip_prefix("data-") == Some(&*pod.name);
+        pod.is_empty() || self.claims.iter().any(|claim| claim.lost && is_its(claim))
+    }
+
     /// Returns the names of the workloads that still replace their pods. Client agents that are not
     /// ready do not count, so that a failed node does not stop an upgrade.
     pub fn updating(&self, names: &Names) -> Vec<String> {

@@ -6,16 +6,16 @@ use std::time::Duration;
 use operator_api::ConsulCluster;
 
 use super::context::Context;
-use super::fetch::Observed;
+use super::fetch::{Observed, Workload};
 
 /// Interval of DNS lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a DNS lookup.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
-/// Time after which the cluster no longer waits for a few client agents.
+/// Time after which the cluster no longer waits for a few client agents or node proxies.
 const ABSENCE_MIN: Duration = Duration::from_secs(45);
-/// One in this many client agents can be absent.
-const CLIENTS_PER_ABSENT: i32 = 10;
+/// One in this many of them can be absent.
+const PODS_PER_ABSENT: i32 = 10;
 
 /// Resolves the servers through the DNS server of Kubernetes, as any pod does. Returns the reason
 /// if this fails.
@@ -43,15 +43,23 @@ pub async fn lookup_failure(
     context.stored_messages(KEY, cluster).pop()
 }
 
-/// Returns the number of client agents that the cluster does not wait for, because their nodes are
-/// the cause: few are affected, and all others work with the same template.
-pub fn absent_clients(context: &Context, cluster: &ConsulCluster, observed: &Observed) -> i32 {
-    let clients = &observed.clients;
-    let absent = (clients.desired - clients.ready).max(0);
-    let is_few = (1..=(clients.desired / CLIENTS_PER_ABSENT).max(1)).contains(&absent);
-    let others_work = clients.current && clients.updated >= clients.ready && clients.ready > absent;
-    if context.has_lasted("absent clients", cluster, is_few && others_work, ABSENCE_MIN) {
+/// Returns the number of pods of a DaemonSet that the cluster does not wait for, because their nodes
+/// are the cause: few are affected, and all others work with the same template. `before` is the last
+/// result, which stays during an update.
+pub fn absent(
+    context: &Context,
+    cluster: &ConsulCluster,
+    what: &str,
+    pods: &Workload,
+    before: i32,
+) -> i32 {
+    let absent = (pods.desired - pods.ready).max(0);
+    let is_few = (1..=(pods.desired / PODS_PER_ABSENT).max(1)).contains(&absent);
+    // Of two pods, the working one may be the one with the old template.
+    let needed = if pods.ready > absent { pods.ready } else { pods.desired };
+    let others_work = pods.current && pods.ready > 0 && pods.updated >= needed;
+    if context.has_lasted(what, cluster, is_few && others_work, ABSENCE_MIN) {
         return absent;
     }
-    cluster.status.as_ref().map_or(0, |status| status.absent_clients.min(absent))
+    before.min(absent)
 }

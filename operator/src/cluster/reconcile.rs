@@ -8,7 +8,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use operator_api::names::{MANAGER, Names};
 use operator_api::status::RequestResult;
-use operator_api::{ClientData, ConsulCluster, ConsulClusterStatus, CoreDnsMode};
+use operator_api::{ClientData, Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode};
 use serde_json::json;
 
 use crate::cluster::act::act;
@@ -79,7 +79,7 @@ pub async fn reconcile(
     let plan_state = plan_state.revised(&observed);
     report_cut_off(&observed, access);
     let consul = LazyClient::new(&context.client, cluster, &context.trust);
-    Box::pin(measure(context, cluster, &observed, &mut outcome, now)).await?;
+    Box::pin(measure(context, cluster, access, &observed, &mut outcome, now)).await?;
     let mut decided = Plan { plan_state: plan_state.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
         release(context, cluster).await?;
@@ -411,7 +411,7 @@ async fn update_status(
         Plan { plan_state, ..Plan::default() },
         Outcome { not_permitted, missing, ..Outcome::default() },
     );
-    Box::pin(measure(context, cluster, &observed, &mut outcome, now)).await?;
+    Box::pin(measure(context, cluster, &access, &observed, &mut outcome, now)).await?;
     report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now))
         .await?;
     Ok(REQUEUE_READY)
@@ -421,6 +421,7 @@ async fn update_status(
 async fn measure(
     context: &Context,
     cluster: &ConsulCluster,
+    access: &Access,
     observed: &Observed,
     outcome: &mut Outcome,
     now: i64,
@@ -428,7 +429,11 @@ async fn measure(
     let (names, dns) = (Names::of(cluster), &cluster.spec.dns);
     outcome.certificates =
         Store::new(&context.client, &names).check_certificates(cluster, now).await?;
-    outcome.absent_clients = probes::absent_clients(context, cluster, observed);
+    outcome.rejected_token = tokens::rejection(context, cluster, access, observed).await;
+    let old = cluster.status.clone().unwrap_or_default();
+    let absent = |what, workload, before| probes::absent(context, cluster, what, workload, before);
+    outcome.absent_clients = absent("absent clients", &observed.clients, old.absent_clients);
+    outcome.absent_proxies = absent("absent proxies", &observed.mesh, old.absent_proxies);
     if dns.service.enabled
         && dns.core_dns.mode == CoreDnsMode::Patch
         && outcome.not_permitted.is_none()
@@ -530,7 +535,8 @@ fn changes(old: &ConsulClusterStatus, new: &ConsulClusterStatus) -> Vec<(Reason,
     if is_true(new, "Ready") && !is_true(old, "Ready") {
         messages.push((Reason::Ready, "every server and client agent is ready".to_owned()));
     }
-    if is_true(old, "Available") && !is_true(new, "Available") {
+    let is_false = |it: &Condition| it.type_ == "Available" && it.status == "False";
+    if is_true(old, "Available") && new.conditions.iter().any(is_false) {
         messages.push((Reason::LeaderLost, "no server knows a leader".to_owned()));
     }
     if old.replicas != 0 && old.replicas != new.replicas {

@@ -10,6 +10,20 @@ use super::build::{Defaults, image, version};
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_text};
 
+/// Message of a condition that needs the report of a leader.
+const NO_REPORT: &str = "no leader responds to the operator";
+/// Conditions that are only true or false right after an observation.
+const MEASURED: [&str; 8] = [
+    "Available",
+    "Degraded",
+    "QuorumLost",
+    "DNSReady",
+    "ACLReady",
+    "TLSReady",
+    "StorageReady",
+    "PrimaryReachable",
+];
+
 /// Results of a reconciliation, besides the observed state and the decisions.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -25,6 +39,8 @@ pub struct Outcome {
     pub core_dns: Option<Result<(), String>>,
     /// Status of policies and tokens; `None` without ACLs.
     pub acl: Option<Result<(), String>>,
+    /// Message for servers that reject the management token.
+    pub rejected_token: Option<String>,
     /// Policies, roles and identities of the anonymous token.
     pub anonymous: Vec<String>,
     /// Result of checking that client agents can store data on their nodes; `None` if this is not
@@ -38,6 +54,8 @@ pub struct Outcome {
     pub lookup: Option<Result<(), String>>,
     /// Number of client agents that the cluster does not wait for.
     pub absent_clients: i32,
+    /// The same for node proxies.
+    pub absent_proxies: i32,
     /// Reason why a cluster without data does not get its backup.
     pub restore: Option<String>,
     /// Time since which the current gossip key is in use.
@@ -86,6 +104,7 @@ pub fn status(
         recovery: plan_state.recovery.clone(),
         seeding: plan_state.seeding.clone(),
         absent_clients: outcome.absent_clients,
+        absent_proxies: outcome.absent_proxies,
         certificates_expire: outcome.valid_certificates().map(|it| time_text(it.expires())),
         gossip_key_since: outcome.gossip_since.clone(),
         servers_ready: format!("{}/{}", observed.healthy_count(), spec.server.replicas),
@@ -119,7 +138,7 @@ pub fn status(
 }
 
 /// Returns the status after a reconciliation that failed before it observed or decided anything. It
-/// keeps the previous information.
+/// keeps the previous information, but no measured condition.
 pub fn failed(cluster: &ConsulCluster, message: &str, now: &str) -> ConsulClusterStatus {
     let old = cluster.status.clone().unwrap_or_default();
     let mut new = ConsulClusterStatus {
@@ -127,6 +146,12 @@ pub fn failed(cluster: &ConsulCluster, message: &str, now: &str) -> ConsulCluste
         phase: if old.bootstrapped { old.phase.clone() } else { "Failed".to_owned() },
         ..old.clone()
     };
+    for it in &mut new.conditions {
+        if MEASURED.contains(&it.type_.as_str()) && it.status != "Unknown" {
+            (it.status, it.reason) = ("Unknown".to_owned(), "Failed".to_owned());
+            (it.message, it.last_transition_time) = ("see Stalled".to_owned(), now.to_owned());
+        }
+    }
     for (type_, state) in [("Ready", false), ("Stalled", true)] {
         let verdict = (state, "Failed", message.to_owned());
         new.conditions.retain(|condition| condition.type_ != type_);
@@ -323,6 +348,9 @@ impl StatusInputs<'_> {
                 (false, "AwaitingBackup", "the cluster has no data yet".to_owned())
             }
             Some(leader) => (true, "LeaderElected", format!("{leader} leads")),
+            None if self.outcome.rejected_token.is_some() && self.plan_state.seeding.is_none() => {
+                (true, "LeaderElected", "the servers report a leader".to_owned())
+            }
             None => (false, "NoLeader", "no server knows a leader".to_owned()),
         }
     }
@@ -341,8 +369,13 @@ impl StatusInputs<'_> {
                     (self.outcome.absent_clients, self.outcome.missing.join("; "));
                 (true, "ClientsAbsent", format!("nodes without a client agent: {count}; {causes}"))
             }
+            Some(_) if self.outcome.absent_proxies > 0 => {
+                let (count, causes) =
+                    (self.outcome.absent_proxies, self.outcome.missing.join("; "));
+                (true, "ProxiesAbsent", format!("nodes without a node proxy: {count}; {causes}"))
+            }
             Some(left) => (false, "AsPlanned", format!("failure tolerance: {left}")),
-            None => (!self.cluster.spec.hibernate, "NoLeader", "no server leads".to_owned()),
+            None => (!self.cluster.spec.hibernate, "NoLeader", NO_REPORT.to_owned()),
         }
     }
 
@@ -358,6 +391,7 @@ impl StatusInputs<'_> {
                 "NoServerAnswers",
                 format!("no server of {primary} responds; using replicated data"),
             ),
+            None if self.observed.raft.is_none() => (false, "NoLeader", NO_REPORT.to_owned()),
             None => (false, "NeverJoined", format!("no server of {primary} is known")),
         }
     }
@@ -394,6 +428,9 @@ impl StatusInputs<'_> {
         if !self.outcome.problems.is_empty() {
             return (true, "InvalidSpec", self.outcome.problems.join("; "));
         }
+        if let Some(message) = &self.outcome.rejected_token {
+            return (true, "TokenRejected", message.clone());
+        }
         if let Some(message) = &self.outcome.restore {
             return (true, "RestoreFailed", message.clone());
         }
@@ -422,6 +459,9 @@ impl StatusInputs<'_> {
         }
         if !outcome.refused.is_empty() {
             return (false, "Refused", outcome.refused.join("; "));
+        }
+        if let Some(message) = &outcome.rejected_token {
+            return (false, "TokenRejected", message.clone());
         }
         if let Some(verdict @ (false, ..)) = self.tls() {
             return verdict;
@@ -476,7 +516,7 @@ impl StatusInputs<'_> {
             && !(mesh.exists
                 && mesh.current
                 && mesh.desired > 0
-                && mesh.ready + outcome.absent_clients >= mesh.desired)
+                && mesh.ready + outcome.absent_clients.max(outcome.absent_proxies) >= mesh.desired)
         {
             return (
                 false,

@@ -9,12 +9,12 @@ use operator_api::names::Names;
 use operator_api::status::RequestResult;
 use operator_api::{Anonymous, ConsulCluster, ConsulClusterSpec};
 
-use super::context::Context;
+use super::context::{Context, FAILURE_GRACE};
 use super::fetch::Observed;
 use super::plan::time_text;
 use super::request::{Act, Request};
 use super::status::{Outcome, is_true};
-use crate::connect::{ConnectError, LazyClient};
+use crate::connect::{Access, ConnectError, LazyClient};
 use crate::secrets::acl::{self, AclError};
 use crate::secrets::rotation::{Rotation, Step, TokenPair};
 use crate::secrets::{SecretError, Store, StoredSecrets};
@@ -26,7 +26,7 @@ const ANONYMOUS: &str = "anonymous token";
 
 #[derive(Debug, thiserror::Error)]
 enum TokenError {
-    #[error("no server leads")]
+    #[error("no leader responds to the operator")]
     NoLeader,
     #[error("the cluster waits for a backup")]
     Seeding,
@@ -83,6 +83,29 @@ pub async fn ensure(
     })
 }
 
+/// Returns the message for a cluster whose servers have a leader, but reject the management token.
+pub async fn rejection(
+    context: &Context,
+    cluster: &ConsulCluster,
+    access: &Access,
+    observed: &Observed,
+) -> Option<String> {
+    let is_rejected = match access.ready_server() {
+        Ok(client) if cluster.spec.acl.enabled && observed.raft.is_none() && observed.is_led() => {
+            acl::is_known(&client).await == Some(false)
+        }
+        _ => false,
+    };
+    // A new leader needs a moment to create the token.
+    context.has_lasted("rejected token", cluster, is_rejected, FAILURE_GRACE).then(|| {
+        format!(
+            "the servers reject the management token, so their state is unknown: store a valid one in the Secret {}, or in \
+             that of spec.acl.managementToken; without any, see the reset in docs/acl.md",
+            Names::of(cluster).management_token()
+        )
+    })
+}
+
 /// Returns the reason why the tokens of a cluster cannot be rotated on request, if any.
 fn refusal(spec: &ConsulClusterSpec) -> Option<&'static str> {
     let are_own = spec.acl.management_token.is_some() && spec.acl.agent_token.is_some();
@@ -125,7 +148,13 @@ impl Upkeep<'_> {
             Step::Idle | Step::Wait => {}
             Step::Record => store.write_rotation(&rotation).await?,
             Step::Switch(next) => {
-                acl::issue(client, next).await?;
+                if let Err(error) = acl::issue(client, next).await {
+                    // The other changes of the spec may close access.
+                    self.check(&current, &rotation).await.unwrap_or_else(|error| {
+                        tracing::debug!("the current tokens do not work either: {error}");
+                    });
+                    return Err(error.into());
+                }
                 rotation.retire(acl::accessors(client, &current).await?);
                 store.write_rotation(&rotation).await?;
                 store.write_tokens(next).await?;

@@ -92,6 +92,7 @@ impl Purpose {
 pub struct KnownToken {
     accessor: String,
     policies: Vec<String>,
+    expires: bool,
 }
 
 impl KnownToken {
@@ -100,7 +101,24 @@ impl KnownToken {
         Self {
             accessor: text(&token["AccessorID"]),
             policies: items(&token["Policies"]).map(|link| text(&link["ID"])).collect(),
+            expires: token["ExpirationTime"].is_string(),
         }
+    }
+
+    /// Checks that the token of a field of `spec.acl` has a policy, given by ID and name, for good.
+    fn require(&self, field: &'static str, id: &str, name: &'static str) -> Result<(), AclError> {
+        if !self.policies.iter().any(|it| it == id) {
+            return Err(AclError::Insufficient(field, name));
+        }
+        if self.expires { Err(AclError::Expiring(field)) } else { Ok(()) }
+    }
+
+    /// Checks that the token can be the management token of the operator.
+    ///
+    /// # Errors
+    /// Fails when it lacks the policy, or expires.
+    pub fn require_management(&self) -> Result<(), AclError> {
+        self.require("managementToken", model::MANAGEMENT_POLICY_ID, "global-management")
     }
 }
 
@@ -119,6 +137,9 @@ pub enum AclError {
     /// The user's token exists, but could not replace the current one.
     #[error("spec.acl.{0} names an existing token without the policy {1}: store a new UUID there")]
     Insufficient(&'static str, &'static str),
+    /// The user's token expires, which would lock the operator or the agents out.
+    #[error("spec.acl.{0} names a token that expires: store a new UUID there")]
+    Expiring(&'static str),
     /// The datacenter lacks the token of the agents.
     #[error("the tokens of the primary datacenter have not been replicated yet")]
     NotReplicated,
@@ -230,15 +251,16 @@ pub async fn issue(client: &Client, next: &TokenPair) -> Result<(), AclError> {
         let (policy, secret) =
             (policy(client, purpose.policy()).await?, purpose.secret(&next.agent));
         match find(client, &secret).await? {
-            Some(known) if known.policies.iter().any(|id| policy["ID"] == *id) => {}
-            Some(_) => return Err(AclError::Insufficient("agentToken", purpose.policy().0)),
+            Some(known) => {
+                let id = policy["ID"].as_str().unwrap_or_default();
+                known.require("agentToken", id, purpose.policy().0)?;
+            }
             None if policy["Description"] == issued_note(&secret) => return Err(AclError::Revoked),
             None => create(client, purpose, &secret).await?,
         }
     }
     match find(client, &next.management).await? {
-        Some(known) if known.policies.iter().any(|id| id == model::MANAGEMENT_POLICY_ID) => {}
-        Some(_) => return Err(AclError::Insufficient("managementToken", "global-management")),
+        Some(known) => known.require_management()?,
         None => {
             let token = json!({
                 "SecretID": next.management.secret(),

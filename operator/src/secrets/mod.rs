@@ -331,6 +331,12 @@ impl<'a> Store<'a> {
             None => self.token(&self.names.management_token(), text(&own.management)).await?,
             in_use => self.management(cluster, in_use).await?,
         };
+        if let Some(own) = own.management.as_ref().filter(|own| **own != values.management)
+            && self.replaces_rejected(cluster, own).await
+        {
+            self.write_token(&self.names.management_token(), own).await?;
+            values.management = own.clone();
+        }
         values.agent = self
             .token(&self.names.agent_token(), in_use.agent.clone().or(text(&own.agent)))
             .await?;
@@ -351,6 +357,14 @@ impl<'a> Store<'a> {
         };
         stored.own_tokens = own;
         Ok(())
+    }
+
+    /// Returns whether the servers reject the current management token, and accept that of the user.
+    /// A rotation would need the current one.
+    async fn replaces_rejected(&self, cluster: &ConsulCluster, own: &Token) -> bool {
+        let Ok(client) = connect(&self.client, cluster).await else { return false };
+        acl::is_known(&client).await == Some(false)
+            && matches!(acl::find(&client, own).await, Ok(Some(it)) if it.require_management().is_ok())
     }
 
     async fn exists(&self, cluster: &ConsulCluster, token: &Token) -> bool {
@@ -398,9 +412,12 @@ impl<'a> Store<'a> {
     /// # Errors
     /// Fails when the API server refuses the request.
     pub async fn write_tokens(&self, tokens: &TokenPair) -> Result<(), SecretError> {
-        let data = |token: &Token| Data::from([(TOKEN_KEY.to_owned(), token.secret().to_owned())]);
-        self.write(&self.names.management_token(), &data(&tokens.management)).await?;
-        self.write(&self.names.agent_token(), &data(&tokens.agent)).await
+        self.write_token(&self.names.management_token(), &tokens.management).await?;
+        self.write_token(&self.names.agent_token(), &tokens.agent).await
+    }
+
+    async fn write_token(&self, name: &str, token: &Token) -> Result<(), SecretError> {
+        self.write(name, &Data::from([(TOKEN_KEY.to_owned(), token.secret().to_owned())])).await
     }
 
     /// Returns the management token. If the Secret was changed, its token is used if the servers

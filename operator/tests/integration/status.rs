@@ -99,6 +99,7 @@ fn a_failed_reconciliation_keeps_the_previous_status() {
         (Some("consul-server-0"), "Running", count)
     );
     assert_eq!(condition(&new, "Stalled"), "True Failed: Kubernetes refuses: no");
+    assert_eq!(condition(&new, "Available"), "Unknown Failed: see Stalled");
 }
 
 #[test]

@@ -50,6 +50,7 @@ const CASES: &[Case] = &[
     ("a_wrong_certificate_reaches_no_agent", mistakes::certificates),
     ("a_wrong_issuer_reaches_no_agent", mistakes::issuer),
     ("a_presented_certificate_is_checked", mistakes::presented_certificate),
+    ("a_lost_management_token_can_be_replaced", mistakes::management_token),
     ("a_wrong_gossip_key_reaches_no_agent", mistakes::gossip_key),
     ("a_wrong_volume_size_can_be_reverted", mistakes::volume_size),
     ("only_local_volumes_are_lost_with_a_node", mistakes::lost_volumes),

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use tests::eventually;
 
 use super::declared::decoded;
+use super::operations::start_pod;
 use super::problems::{cluster, wait_for_condition};
 use super::world::{TIMEOUT, World};
 
@@ -141,6 +142,38 @@ pub fn presented_certificate(world: &World) {
     drop(outdated);
     let _corrected = world.start_https_server(&good);
     wait_for_condition(world, &path, "TLSReady", "True", "");
+    world.delete(&path);
+}
+
+/// Checks that a token that expires is not used, and that a deleted one is reported and can be replaced.
+pub fn management_token(world: &World) {
+    let namespace = world.namespace("management-token");
+    let create = |lifetime: &str| {
+        let token = json!({"Policies": [{"Name": "global-management"}], "ExpirationTTL": lifetime});
+        world.consul("PUT", "/v1/acl/token", &token.to_string()).json()
+    };
+    let [first, expiring, last] = ["0s", "1h", "0s"].map(create);
+    let secret = |name: &str| format!("/api/v1/namespaces/{namespace}/secrets/{name}");
+    let store = |token: &Value| {
+        world.patch(&secret("own"), &json!({"stringData": {"token": token["SecretID"]}}))
+    };
+    world.secret(&namespace, "own", &json!({"token": first["SecretID"]}));
+    let acl = json!({"enabled": true, "anonymous": "None", "managementToken": {"name": "own", "key": "token"}});
+    let spec = json!({"acl": acl, "server": {"replicas": 1}, "client": {"enabled": false}});
+    let path = cluster(world, &namespace, "consul", &spec);
+    start_pod(world, &namespace);
+    world.wait_for(&path, "ACLReady", "TokensValid");
+    store(&expiring);
+    wait_for_condition(world, &path, "ACLReady", "False", "a token that expires");
+    world.consul(
+        "DELETE",
+        &format!("/v1/acl/token/{}", first["AccessorID"].as_str().expect("an ID")),
+        "",
+    );
+    world.wait_for(&path, "Stalled", "TokenRejected");
+    wait_for_condition(world, &path, "Available", "True", "");
+    store(&last);
+    world.wait_for(&path, "ACLReady", "TokensValid");
     world.delete(&path);
 }
 

@@ -52,6 +52,8 @@ pub struct ConsulClusterStatus {
     /// Number of client agents that do not work on their nodes, and that the cluster does not wait
     /// for.
     pub absent_clients: i32,
+    /// The same for the node proxies of the mesh.
+    pub absent_proxies: i32,
     /// Requested version of the agents.
     pub version: String,
     /// Image of the agents.

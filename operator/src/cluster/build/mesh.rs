@@ -36,8 +36,10 @@ const GRACE_SECONDS: i64 = 40;
 /// refused.
 pub fn node_proxies(input: &Input<'_>) -> DaemonSet {
     let names = &input.names;
+    // Kubernetes counts the new pod of each node on which none works.
+    let absent = input.cluster.status.as_ref().map_or(0, |status| status.absent_proxies);
     let update = RollingUpdateDaemonSet {
-        max_surge: Some(IntOrString::Int(1)),
+        max_surge: Some(IntOrString::Int(1 + absent)),
         max_unavailable: Some(IntOrString::Int(0)),
     };
     let template = pods::template(names, "mesh", None, pod(input));
