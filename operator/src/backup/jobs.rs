@@ -27,13 +27,14 @@ use crate::resources::once::{self, Origin};
 
 /// Interval for checking operations that wait for a pod, a quota or a backup.
 const REQUEUE_WAITING: Duration = Duration::from_secs(5);
+/// Time in seconds after which a task that has not begun fails. A forgotten restore must not replace
+/// the data when its obstacle disappears days later, and a backup must not stop its schedule for good.
+const DELAY_MAX: i64 = 3600;
 
 /// A task that a pod executes once.
 pub(super) trait Work: NamespacedResource {
     /// Maximum number of attempts.
     const ATTEMPTS_MAX: u32;
-    /// Time in seconds after which a task that has not begun fails, if any.
-    const DELAY_MAX: Option<i64>;
 
     fn status(&self) -> Option<&WorkStatus>;
 
@@ -46,7 +47,6 @@ pub(super) trait Work: NamespacedResource {
 
 impl Work for ConsulBackup {
     const ATTEMPTS_MAX: u32 = 3;
-    const DELAY_MAX: Option<i64> = None;
 
     fn status(&self) -> Option<&WorkStatus> {
         self.status.as_ref()
@@ -61,8 +61,6 @@ impl Work for ConsulBackup {
 impl Work for ConsulRestore {
     /// A second attempt could overwrite data that was written after the first one.
     const ATTEMPTS_MAX: u32 = 1;
-    /// A forgotten restore must not replace the data when its obstacle disappears days later.
-    const DELAY_MAX: Option<i64> = Some(3600);
 
     fn status(&self) -> Option<&WorkStatus> {
         self.status.as_ref()
@@ -208,9 +206,8 @@ async fn cancel_overdue<K: Work>(
         Some(created) if status.started_at.is_empty() => created.0.as_second(),
         _ => time_seconds(&status.started_at),
     };
-    let limit = K::DELAY_MAX.filter(|_| !has_begun);
     let failure =
-        limit.and_then(|limit| overdue(&status, since, limit, Timestamp::now().as_second()));
+        overdue(&status, since, DELAY_MAX, Timestamp::now().as_second()).filter(|_| !has_begun);
     if let Some(pod) = pod.filter(|_| failure.is_some()) {
         // The deletion fails if the pod has reported progress in the meantime.
         let preconditions =

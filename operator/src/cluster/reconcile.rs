@@ -39,6 +39,8 @@ const REQUEUE_WORKING: Duration = Duration::from_millis(500);
 const REQUEUE_READY: Duration = Duration::from_secs(5);
 /// Interval for checking whether client agents can store their data on their nodes.
 const CLIENT_DATA_INTERVAL: Duration = Duration::from_secs(60);
+/// Time in which empty servers with the right settings form a cluster.
+const EMPTY_MAX: Duration = Duration::from_secs(60);
 /// Interval for finding client agents of removed nodes.
 const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -174,6 +176,9 @@ async fn decide(
     let mut desired = PlanSpec::of(cluster, request, now);
     let state = PlanState::of(cluster).revised(observed);
     desired.has_restore = seeding::is_restore_pending(context, cluster, observed, &state).await?;
+    let is_empty = observed.pods.iter().all(|pod| pod.is_empty() && !pod.terminating);
+    desired.stays_empty =
+        context.has_lasted("empty", cluster, is_empty && !observed.pods.is_empty(), EMPTY_MAX);
     let mut decided = plan(&desired, observed, &state, now);
     let failure = match observed.raft {
         Some(_) => seeding::advance(context, cluster, consul, &mut decided.plan_state, now).await,

@@ -4,6 +4,8 @@
 //! The empty state gets a marker, which the restore removes with everything else. The state itself
 //! thus shows whether it may be replaced or served, even if the resource is recreated.
 
+use std::time::Duration;
+
 use consul_objects::{self as objects, Access, DesiredState, ObjectLocation};
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use kube::{Resource, ResourceExt};
@@ -24,6 +26,8 @@ use crate::secrets::acl::EMPTY_STATE_MARKER as MARKER;
 
 /// Time in seconds after which a failed restore is repeated.
 const RETRY_SECONDS: i64 = 30;
+/// Interval for checking that a cluster that serves requests has no marker.
+const MARKER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Reports whether a `ConsulRestore` waits for a cluster that has lost its majority.
 ///
@@ -55,6 +59,14 @@ pub async fn advance(
     state: &mut PlanState,
     now: i64,
 ) -> Option<String> {
+    if state.seeding.is_none() {
+        let is_pending = !context.stored_messages(MARKER, cluster).is_empty();
+        if context.is_due("marker", cluster, MARKER_INTERVAL) || is_pending {
+            let failure = remove_marker(cluster, consul).await.err().map(|it| it.to_string());
+            context.remember(MARKER, cluster, Vec::from_iter(failure));
+        }
+        return None;
+    }
     let result = step(context, cluster, consul, state, now).await;
     let lasts = context.has_lasted("seeding", cluster, result.is_err(), FAILURE_GRACE);
     result.unwrap_or_else(|error| lasts.then(|| error.to_string()))
@@ -81,6 +93,15 @@ async fn step(
         }
     }
     Ok(None)
+}
+
+/// Removes the marker of an abandoned restore, so that the data that clients write is never replaced.
+async fn remove_marker(cluster: &ConsulCluster, consul: &LazyClient<'_>) -> Result<(), ActError> {
+    let (consul, location) = (consul.get().await?, marker(cluster).location);
+    if let Some(live) = objects::read(consul, &location).await? {
+        objects::remove(consul, &location, &live).await?;
+    }
+    Ok(())
 }
 
 /// Returns the marker. With ACLs, it is a policy, so that only callers who may restore a snapshot

@@ -160,9 +160,12 @@ pub fn management_token(world: &World) {
     world.secret(&namespace, "own", &json!({"token": first["SecretID"]}));
     let acl = json!({"enabled": true, "anonymous": "None", "managementToken": {"name": "own", "key": "token"}});
     let spec = json!({"acl": acl, "server": {"replicas": 1}, "client": {"enabled": false}});
+    // An abandoned restore has left its marker, which would let a later one replace the data.
+    world.consul("PUT", "/v1/acl/policy", r#"{"Name": "concord-awaits-backup"}"#);
     let path = cluster(world, &namespace, "consul", &spec);
     start_pod(world, &namespace);
     world.wait_for(&path, "ACLReady", "TokensValid");
+    world.wait_for_consul("/v1/acl/policies", |all| !all.text().contains("concord-awaits-backup"));
     store(&expiring);
     wait_for_condition(world, &path, "ACLReady", "False", "a token that expires");
     world.consul(

@@ -44,6 +44,8 @@ pub struct PlanSpec {
     pub ephemeral: bool,
     /// A confirmed restore waits for the cluster.
     pub has_restore: bool,
+    /// All servers have reported for a while that they belong to no cluster.
+    pub stays_empty: bool,
     /// Time in seconds for which the status has shown no leader.
     pub outage: i64,
     /// One-time operation, if requested.
@@ -73,6 +75,7 @@ impl PlanSpec {
             foreign_certificates: spec.tls.mode != TlsMode::OperatorManaged,
             ephemeral: spec.server.storage.ephemeral,
             has_restore: false,
+            stays_empty: false,
             outage: outage.map_or(0, |it| now - time_seconds(&it.last_transition_time)),
             request,
         }
@@ -107,6 +110,10 @@ impl PlanState {
         if self.removing.as_ref().is_some_and(is_needed) {
             self.cancel_removal();
         }
+        // A recovery that has lost another server starts again with the remaining ones.
+        let lost = observed.pods.iter().filter(|pod| observed.lacks_data(pod)).count();
+        let size = observed.pods.len().max(usize::try_from(self.size).unwrap_or_default());
+        self.recovery.take_if(|it| observed.raft.is_none() && it.peers.len() + lost > size);
         self
     }
 

@@ -40,15 +40,9 @@ pub fn without_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestO
 /// Returns whether the majority of the servers is lost: each server has reported its ID or has no
 /// data, and too few of the last voters are among them.
 pub fn is_lost(observed: &Observed, voters: &[String], size: i32) -> bool {
-    let without_data = |pod: &ServerPod| {
-        observed
-            .claims
-            .iter()
-            .any(|claim| claim.lost && claim.name.strip_prefix("data-") == Some(&*pod.name))
-    };
     let complete = i32::try_from(observed.pods.len()).is_ok_and(|count| count >= size)
-        && observed.pods.iter().all(|pod| pod.id.is_some() || pod.is_empty() || without_data(pod))
-        && observed.pods.iter().all(|pod| pod.own_view != Some(OwnView::Led));
+        && observed.pods.iter().all(|pod| pod.id.is_some() || observed.lacks_data(pod))
+        && !observed.is_led();
     let left = survivors(observed, voters).len();
     observed.raft.is_none() && complete && !voters.is_empty() && left * 2 <= voters.len()
 }
@@ -136,15 +130,18 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
     RaftRecovery { id, peers }
 }
 
-/// Restarts all servers if their number changed before the cluster was bootstrapped, because they
-/// still wait for the old number.
+/// Restarts all servers of a cluster that was never bootstrapped if they have outdated settings: they
+/// wait for another number of servers, or a backup tool has started them with those of the old cluster.
 fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
-    let desired = inputs.desired.replicas;
+    let (desired, state) = (inputs.desired, inputs.plan_state);
     let waits = inputs.observed.pods.iter().any(|pod| pod.address.is_none());
-    if inputs.plan_state.bootstrapped || inputs.plan_state.size == desired || !waits {
-        return None;
-    }
+    let is_resized = !state.bootstrapped && state.size != desired.replicas && waits;
+    let is_stuck = desired.stays_empty
+        && !desired.has_others
+        && !state.bootstrapped
+        && state.seeding.is_none()
+        && inputs.all_pods(|pod| pod.is_empty() && !pod.terminating);
     let pods = inputs.observed.pods.iter().map(|pod| pod.name.clone()).collect();
     let step = Step::new("Bootstrap", "RestartBootstrap", "", Action::Restart { pods });
-    Some(Step { size: Some(desired), ..step })
+    (is_resized || is_stuck).then_some(Step { size: Some(desired.replicas), ..step })
 }

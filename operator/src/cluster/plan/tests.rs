@@ -413,3 +413,42 @@ fn a_restore_deletes_no_volume_whose_node_may_return() {
         assert_eq!(matches!(action, Action::DeleteVolume { .. }), deletes, "{action:?}");
     }
 }
+
+#[test]
+fn a_cluster_whose_volumes_may_return_does_not_count_as_empty() {
+    let mut lost = leaderless(&[(OwnView::Empty, "new"); 3]);
+    (lost.claims[2].lost, lost.pods[2].own_view, lost.pods[2].id) = (true, None, None);
+    lost.pods[2].unschedulable_since = Some(NOW);
+    let restore = PlanSpec { has_restore: true, ..desired(3) };
+    let waiting = plan(&restore, &lost, &plan_state(3), NOW).plan_state;
+    assert!(waiting.seeding.is_none() && waiting.forbids_bootstrap(), "{waiting:?}");
+    assert!(matches!(
+        plan(&restore, &lost, &waiting, NOW + 300).action,
+        Action::DeleteVolume { .. }
+    ));
+}
+
+#[test]
+fn only_new_servers_that_stay_empty_are_restarted() {
+    let empty = leaderless(&[(OwnView::Empty, "new"); 3]);
+    let restarts = |stays_empty, state: &PlanState| {
+        plan(&PlanSpec { stays_empty, ..desired(3) }, &empty, state, NOW).action != Action::None
+    };
+    assert!(restarts(true, &PlanState::default()));
+    assert!(!restarts(false, &PlanState::default()) && !restarts(true, &plan_state(3)));
+}
+
+#[test]
+fn a_recovery_that_loses_another_server_starts_again() {
+    let mut views = [(OwnView::Empty, "new"); 5];
+    views[..2].fill((OwnView::Leaderless, "new"));
+    let restore = PlanSpec { has_restore: true, ..desired(5) };
+    let next = |views: &[_], state: PlanState| {
+        let observed = leaderless(views);
+        plan(&restore, &observed, &state.revised(&observed), NOW).plan_state
+    };
+    let first = next(&views, plan_state(5));
+    assert_eq!(next(&views, first.clone()).recovery, first.recovery);
+    views[1].0 = OwnView::Empty;
+    assert_eq!(next(&views, first).recovery.unwrap().peers, ["id-0@10.0.0.0:8300"]);
+}
