@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
 use tests::pki::TestCa;
 use tests::{Agent, Program, dns, eventually};
 
@@ -234,4 +235,35 @@ fn garbage(random: &mut SmallRng) -> Vec<Vec<u8>> {
             record
         })
         .collect()
+}
+
+#[test]
+fn abandoned_slow_writes_do_not_queue_up() {
+    const REQUESTS: u64 = 60;
+    let agent = Agent::server(&Program::ours(), &[]);
+    for part in 0..5 {
+        let set = |number| json!({"KV": {"Verb": "set", "Key": format!("a/{part}/{number}")}});
+        agent.put_with_retry("/v1/txn", &json!(Vec::from_iter((0..8000).map(set))).to_string());
+    }
+    let index = || {
+        agent.put("/v1/kv/probe", &rand::random::<u64>().to_string());
+        agent.get_json("/v1/kv/probe")[0]["ModifyIndex"].as_u64().expect("an index")
+    };
+    let before = index();
+    let open = Vec::from_iter((0..REQUESTS).map(|number| {
+        let (to, from) = if number % 2 == 0 { ("b", "a") } else { ("a", "b") };
+        let mut stream = TcpStream::connect(agent.address().port(8500)).expect("connected");
+        write!(stream, "PUT /v1/kv/{to}/?move-from={from}/ HTTP/1.1\r\nHost: a\r\n\r\n")
+            .expect("sent");
+        stream
+    }));
+    eventually("the first response", TIMEOUT, || {
+        let has_data = |stream: &TcpStream| {
+            stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_ok()
+        };
+        if open.iter().any(has_data) { Ok(()) } else { Err("none".to_owned()) }
+    });
+    drop(open);
+    let ahead = index() - before;
+    assert!(ahead < REQUESTS / 2, "a write has waited for {ahead} others");
 }

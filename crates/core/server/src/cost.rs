@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::entry::EntryBody;
 use model::{ConfigEntry, HealthCheck, Node, PreparedQuery, Registration, ServiceQuery, WILDCARD};
 use state::limits::{DOCUMENT, ENCODED, NAME};
-use state::{Command, ImportServices, Level, Quota, View};
+use state::{Command, Cost, ImportServices, Level, Quota, View};
 pub use state::{Excess, check_check_limits, check_service_limits, weight};
 
 use crate::acl::{Caller, objects};
@@ -27,6 +27,16 @@ pub fn admit(
     command: &Command,
     quota: Quota,
 ) -> Result<Vec<u8>, RequestError> {
+    admit_with_cost(view, caller, command, quota).map(|(encoded, _)| encoded)
+}
+
+/// Like [`admit`], and also returns the cost.
+pub(crate) fn admit_with_cost(
+    view: &View,
+    caller: &Caller,
+    command: &Command,
+    quota: Quota,
+) -> Result<(Vec<u8>, Cost), RequestError> {
     let cost = view
         .cost(command)
         .map_err(|excess| denial(view, caller, command).unwrap_or(excess.into()))?;
@@ -45,7 +55,7 @@ pub fn admit(
         return Err(RequestError::new(ErrorKind::BadRequest, text));
     }
     view.check_quota(&cost, quota).map_err(|error| RequestError::failed(error.to_string()))?;
-    Ok(if view.level() >= Level::LIMITS { quota.attach(&encoded) } else { encoded })
+    Ok((if view.level() >= Level::LIMITS { quota.attach(&encoded) } else { encoded }, cost))
 }
 
 /// Divides an import for which the state has no room, so that a service that grows does not hold up

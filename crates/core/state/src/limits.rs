@@ -118,6 +118,9 @@ pub const STEPS: Limit = Limit { max: 4 << 20, unit: "steps", ..WRITTEN };
 /// Steps for updating an instance, without its checks.
 pub const JOIN_STEPS: u64 = 64;
 
+/// Steps for copying, moving or deleting a row.
+pub const ROW_STEPS: u64 = 32;
+
 /// Steps for a result of a transaction.
 pub const RESULT_STEPS: u64 = 4;
 

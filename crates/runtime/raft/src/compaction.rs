@@ -3,6 +3,8 @@
 //! openraft's own policy cannot be changed while it runs, but a reload must be able to keep more
 //! entries for a follower that does not catch up.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::LogIdOptionExt as _;
@@ -23,6 +25,9 @@ const INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// ones it has fewer, or repeated writes of one large value would fill the disk.
 const ENTRY_BYTES: u64 = 16 * 1024;
 
+/// Time for applying the log, in milliseconds, after which a snapshot is due. A start needs it again.
+const REPLAY_MS_MAX: u64 = 10_000;
+
 /// Settings that can be changed while the server runs; [`RaftSettings`] has their initial values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
@@ -38,6 +43,7 @@ pub struct Compaction {
 pub(crate) fn start(
     raft: openraft::Raft<TypeConfig, StateMachine>,
     storage: Storage,
+    replay_ms: Arc<AtomicU64>,
     settings: &RaftSettings,
 ) -> watch::Sender<Compaction> {
     let (sender, receiver) = watch::channel(Compaction {
@@ -45,13 +51,14 @@ pub(crate) fn start(
         interval: settings.snapshot_interval,
         trailing_logs: settings.trailing_logs,
     });
-    tokio::spawn(run(raft, storage, receiver));
+    tokio::spawn(run(raft, storage, replay_ms, receiver));
     sender
 }
 
 async fn run(
     raft: openraft::Raft<TypeConfig, StateMachine>,
     storage: Storage,
+    replay_ms: Arc<AtomicU64>,
     mut settings: watch::Receiver<Compaction>,
 ) -> Option<()> {
     loop {
@@ -80,6 +87,7 @@ async fn run(
         }
         if applied.unwrap_or(0).saturating_sub(covered.unwrap_or(0)) >= threshold.max(1)
             || excess.min(applied) > covered
+            || (replay_ms.load(Ordering::Relaxed) >= REPLAY_MS_MAX && applied > covered)
         {
             raft.trigger().snapshot().await.ok()?;
         }

@@ -168,7 +168,7 @@ impl RaftNode {
             let reader = store.reader();
             let survey = Survey::new(settings.level, pool.clone());
             let machine = StateMachine::new(store, snapshots.clone(), survey.clone());
-            let staging = Arc::clone(&machine.staging);
+            let (staging, replay_ms) = (machine.staging.clone(), machine.replay_ms.clone());
             let cluster = OwnCluster::default();
             let contact = Arc::<Contact>::default();
             let network = Network::new(pool, directory.clone(), cluster.clone(), contact.clone());
@@ -198,6 +198,7 @@ impl RaftNode {
                 compaction: super::compaction::start(
                     raft.clone(),
                     Storage { log: log.clone(), snapshots: snapshots.clone() },
+                    replay_ms,
                     &settings,
                 ),
                 raft,

@@ -44,6 +44,8 @@ pub struct StateMachine {
     snapshots: SnapshotStore,
     pub(crate) staging: Arc<Staging>,
     survey: Arc<Survey>,
+    /// Time of the slow commands since the last snapshot, in milliseconds.
+    pub(crate) replay_ms: Arc<AtomicU64>,
 }
 
 impl StateMachine {
@@ -58,6 +60,7 @@ impl StateMachine {
             membership: StoredMembership::default(),
             snapshots,
             survey,
+            replay_ms: Arc::default(),
         }
     }
 
@@ -134,6 +137,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                         let outcome = self.apply_command(index, bytes).await?;
                         let took = started.elapsed();
                         APPLIED.took(took);
+                        self.replay_ms.fetch_add(took.as_millis() as u64, Ordering::Relaxed);
                         metrics::applied(index, took);
                         telemetry::measure(&["fsm.", noun].concat(), &[], took);
                         Some(outcome)
@@ -168,6 +172,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        self.replay_ms.store(0, Ordering::Relaxed);
         let meta =
             SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         let state = self.store.as_ref().map(Store::snapshot);

@@ -59,7 +59,7 @@ impl Server {
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Some((_, encoded)) = command {
-            let outcome = match self.propose_counted(token, encoded, 0).await {
+            let outcome = match self.propose_counted(token, encoded, 0, 0).await {
                 Ok(Outcome::Outdated) => return Attempt::Retry,
                 Ok(outcome) => outcome,
                 Err(propose_error) => return propose_error.into(),

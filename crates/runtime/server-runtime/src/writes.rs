@@ -2,14 +2,14 @@
 
 use std::sync::PoisonError;
 
-use budget::Transit;
+use budget::{Pool, Transit};
 use model::{EntryKind, Token, TxnOp, TxnRead};
 use raft::node::ProposeError;
 use server::acl::{Caller, rows};
 use server::endpoint::{self, Prepared};
 use server::limits::TREE_RESULT_PART;
 use server::request::{Consistency, ErrorKind, MeshWrite, RequestError, Response, Write};
-use state::{Outcome, View};
+use state::{Cost, Outcome, View};
 
 use crate::metrics;
 use crate::server::{Attempt, Server, busy};
@@ -42,26 +42,27 @@ impl Server {
         }
     }
 
-    /// Proposes a command when there is memory for it and its result. A canceled request does not
-    /// withdraw its command, so a task keeps the memory.
+    /// Proposes a command when there is memory for it and its result, and room for its `steps` in the
+    /// queue. A canceled request does not withdraw its command, so a task keeps both.
     pub(super) async fn propose_counted(
         &self,
         token: &Token,
         command: Vec<u8>,
-        result_bytes: usize,
+        result_bytes: u64,
+        steps: u64,
     ) -> Result<Outcome, ProposeError> {
-        let taken = Transit::get()
-            .proposed
-            .take(result_bytes.saturating_add(command.len()), || {
-                backend::authentication::account(token)
-            })
-            .await;
-        let share = taken.map_err(|error| ProposeError::Failed(busy(error)))?;
-        if share.is_empty() {
+        let take = async |pool: &'static Pool, amount: u64| {
+            let amount = usize::try_from(amount).unwrap_or(usize::MAX);
+            let taken = pool.take(amount, || backend::authentication::account(token)).await;
+            taken.map_err(|error| ProposeError::Failed(busy(error)))
+        };
+        let work = take(&Transit::get().queued_steps, steps).await?;
+        let memory = take(&Transit::get().proposed, result_bytes + command.len() as u64).await?;
+        if work.is_empty() && memory.is_empty() {
             return self.raft.propose(command.into()).await;
         }
         let raft = self.raft.clone();
-        let task = tokio::spawn(async move { (raft.propose(command.into()).await, share) });
+        let task = tokio::spawn(async move { (raft.propose(command.into()).await, work, memory) });
         task.await
             .map_err(|error| {
                 ProposeError::Failed(RequestError::new(ErrorKind::Unknown, error.to_string()))
@@ -69,16 +70,13 @@ impl Server {
             .0
     }
 
-    /// Estimates the memory for the result of a write. Only trees make it much larger than the request.
-    fn result_bytes(&self, write: &Write) -> usize {
+    /// Estimates the memory for the result of a write. That of a transaction has the rows that it
+    /// writes, and the trees that it reads.
+    fn result_bytes(&self, write: &Write, cost: &Cost) -> u64 {
+        let Write::Txn(operations) = write else { return 0 };
         let is_tree = |operation: &TxnOp| matches!(operation, TxnOp::Read(TxnRead::KvTree { .. }));
-        match write {
-            Write::Txn(operations) if operations.iter().any(is_tree) => {
-                usize::try_from(self.raft.reader().load().size() / TREE_RESULT_PART)
-                    .unwrap_or(usize::MAX)
-            }
-            _ => 0,
-        }
+        let trees = operations.iter().any(is_tree).then(|| self.raft.reader().load().size());
+        cost.written() + trees.unwrap_or(0) / TREE_RESULT_PART
     }
 
     pub(super) async fn try_write(&self, token: &Token, write: &Write) -> Attempt {
@@ -114,8 +112,8 @@ impl Server {
         } else {
             prepare(&self.raft.reader().load())
         };
-        let (caller, command) = match prepared {
-            Ok((caller, Prepared::Propose(command))) => (caller, command),
+        let (caller, command, cost) = match prepared {
+            Ok((caller, Prepared::Propose(command, cost))) => (caller, command, cost),
             Ok((_, Prepared::Respond(response))) => return self.handle_on_leader(response).await,
             Err(error) => return Attempt::Done(Err(error)),
         };
@@ -128,7 +126,9 @@ impl Server {
             return Attempt::Done(Ok(Response::Written(true)));
         }
         let started = std::time::Instant::now();
-        let proposed = self.propose_counted(token, command, self.result_bytes(write)).await;
+        let proposed = self
+            .propose_counted(token, command, self.result_bytes(write, &cost), cost.delay())
+            .await;
         metrics::written(write, started);
         match proposed {
             Ok(Outcome::Outdated) => Attempt::Retry,

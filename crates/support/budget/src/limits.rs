@@ -79,6 +79,15 @@ pub const MESSAGE_FREE_BYTES: usize = 16 << 10;
 /// Estimated memory up to which decoded data counts as small, in bytes.
 pub const DECODED_FREE_BYTES: usize = 128 << 10;
 
+/// Steps of all commands that wait to be applied: about a tenth of a second.
+pub const QUEUED_STEPS: usize = 2 << 20;
+
+/// Steps up to which a command does not count toward that.
+pub const FREE_STEPS: usize = 4 << 10;
+
+/// Divisor of the memory that gives the budget for DNS responses that wait for their aliases.
+pub const ALIASES_PART: usize = 32;
+
 /// Number of groups into which the callers of a pool are divided.
 pub const POOL_LANES: usize = 256;
 

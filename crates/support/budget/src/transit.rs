@@ -6,9 +6,10 @@ use std::hash::Hash;
 use std::sync::OnceLock;
 
 use crate::limits::{
-    CALL_BYTES_MIN, CALL_PART, DECODED_FREE_BYTES, FURTHER_QUERIES_PART, MEMORY_BYTES_DEFAULT,
-    MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES, PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART,
-    REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART, RUNNING_PART, WAITING_PART,
+    ALIASES_PART, CALL_BYTES_MIN, CALL_PART, DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART,
+    MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES, PROXY_BYTES_MAX, PROXY_INPUTS_PART,
+    PROXY_PART, QUEUED_STEPS, REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART, RUNNING_PART,
+    WAITING_PART,
 };
 use crate::pool::{Exhausted, Pool, Share};
 use crate::responses::Responses;
@@ -34,6 +35,10 @@ pub struct Transit {
     pub imported: Pool,
     /// Commands and their results, until they are applied.
     pub proposed: Pool,
+    /// Work of those commands, in steps instead of bytes. Each delays all later ones.
+    pub queued_steps: Pool,
+    /// Records of DNS responses that wait for the addresses of aliases. Nobody waits for this pool.
+    pub aliases: Pool,
     /// Rows that change streams have not sent yet.
     pub streamed: Pool,
     /// Encoded responses that are not sent yet.
@@ -120,6 +125,8 @@ impl Transit {
             further_queries: Pool::with_reserves(memory / FURTHER_QUERIES_PART),
             imported: pool(),
             proposed: Pool::new(memory / REQUESTS_PART, MESSAGE_FREE_BYTES),
+            queued_steps: Pool::new(QUEUED_STEPS, FREE_STEPS),
+            aliases: Pool::with_reserves(memory / ALIASES_PART),
             streamed: pool(),
             responses: Responses::new(memory / RESPONSES_PART),
             call_bytes_max: (memory / CALL_PART).max(CALL_BYTES_MIN),

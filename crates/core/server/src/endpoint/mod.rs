@@ -460,8 +460,8 @@ fn encode(response: &Rows, query: &Query, max: usize) -> Result<QueryResult, Req
 /// Result of a valid write.
 #[derive(Clone, Debug)]
 pub enum Prepared {
-    /// Propose this command.
-    Propose(Vec<u8>),
+    /// Propose this command, which has this cost.
+    Propose(Vec<u8>, state::Cost),
     /// Return this response without changing anything.
     Respond(Response),
 }
@@ -535,7 +535,8 @@ pub fn prepare_write(
     if is_empty && !caller.is_unrestricted() {
         return Ok(Prepared::Respond(Response::Written(true)));
     }
-    cost::admit(view, caller, &command, context.quota).map(Prepared::Propose)
+    let (encoded, cost) = cost::admit_with_cost(view, caller, &command, context.quota)?;
+    Ok(Prepared::Propose(encoded, cost))
 }
 
 /// Returns the response to a write from the outcome of its command.

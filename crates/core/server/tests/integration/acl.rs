@@ -371,7 +371,7 @@ impl World {
 
     fn proposal(&self, secret: &str, write: &Write) -> Vec<u8> {
         match self.fixture.prepare(&self.caller(secret, NOW).expect("known"), write) {
-            Ok(Prepared::Propose(command)) => command,
+            Ok(Prepared::Propose(command, _)) => command,
             other => panic!("not proposed: {other:?}"),
         }
     }

@@ -102,7 +102,7 @@ impl Fixture {
 
     pub fn answer(&mut self, write: &Write) -> Result<Response, RequestError> {
         match self.prepare(&Caller::everything(), write)? {
-            Prepared::Propose(command) => finish_write(self.apply(&command)),
+            Prepared::Propose(command, _) => finish_write(self.apply(&command)),
             Prepared::Respond(response) => Ok(response),
         }
     }

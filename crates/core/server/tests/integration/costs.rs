@@ -31,7 +31,7 @@ fn set(key: &str, bytes: usize) -> Write {
 
 fn prepared(fixture: &Fixture, write: &Write) -> Vec<u8> {
     match fixture.prepare(&Caller::everything(), write) {
-        Ok(Prepared::Propose(command)) => command,
+        Ok(Prepared::Propose(command, _)) => command,
         other => panic!("{other:?}"),
     }
 }

@@ -18,7 +18,7 @@ const OTHER_ID: &str = "22222222-0000-4000-8000-00000000000b";
 fn writes_need<const N: usize>(fixture: &Fixture, cases: [(&str, Write); N]) {
     for (grants, write) in cases {
         needs(grants, &write, |caller| match fixture.prepare(caller, &write)? {
-            Prepared::Propose(_) => Ok(()),
+            Prepared::Propose(..) => Ok(()),
             Prepared::Respond(Response::Txn(response)) => {
                 let is_denied =
                     response.errors.iter().any(|it| it.what.starts_with("Permission denied"));
@@ -226,7 +226,7 @@ fn an_authorized_command_keeps_all_its_fields() {
     let write = Write::SessionDestroy(SESSION.into());
     let [plain, authorized] = [Caller::everything(), caller(["session:write:n1"])].map(|caller| {
         match fixture.prepare(&caller, &write) {
-            Ok(Prepared::Propose(command)) => command,
+            Ok(Prepared::Propose(command, _)) => command,
             other => panic!("not proposed: {other:?}"),
         }
     });

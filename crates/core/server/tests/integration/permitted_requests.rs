@@ -187,7 +187,7 @@ fn writes_need_exactly_their_permissions() {
             Prepared::Respond(Response::Txn(response)) if !response.errors.is_empty() => {
                 Err(server::acl::denied())
             }
-            Prepared::Respond(_) | Prepared::Propose(_) => Ok(()),
+            Prepared::Respond(_) | Prepared::Propose(..) => Ok(()),
         });
     }
 }

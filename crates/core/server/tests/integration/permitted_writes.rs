@@ -332,7 +332,7 @@ fn nothing_changes_that_the_token_may_not_write() {
             let prepared = fixture.prepare(&caller_with(&grants), &write);
             // This write overtakes the authorized one. It may be invalid.
             drop(fixture.answer(&random.write()));
-            let Ok(Prepared::Propose(command)) = prepared else { continue };
+            let Ok(Prepared::Propose(command, _)) = prepared else { continue };
             assert!(!grants.is_empty(), "seed {seed}: proposed without any permission: {write:?}");
             let before = fixture.reader.view();
             outdated += usize::from(fixture.apply(&command) == Outcome::Outdated);

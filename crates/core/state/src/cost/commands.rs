@@ -13,7 +13,9 @@ use super::total::{Cost, Excess, Need};
 use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::key::key;
-use crate::limits::{COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, REREAD, RESULT_STEPS, SEGMENT};
+use crate::limits::{
+    COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, REREAD, RESULT_STEPS, ROW_STEPS, SEGMENT,
+};
 use crate::size::{self, ROW, Row};
 use crate::tables::Tables;
 use crate::weight::weight;
@@ -102,6 +104,20 @@ impl Cost {
             .iter()
             .filter_map(|it| if let TxnOp::Read(read) = it { Some(read) } else { None });
         Self::check_trees(tables, reads)?;
+        // A later operation can fail, which undoes a deletion, so that it can be repeated.
+        let undone = operations.iter().rev().skip(1).map(|operation| match operation {
+            TxnOp::Kv(KvChange { verb: KvVerb::DeleteTree, .. }) => tables.kv.len(),
+            TxnOp::Node { verb: Delete | DeleteCas, .. }
+            | TxnOp::Service { verb: Delete | DeleteCas, .. }
+            | TxnOp::Check { verb: Delete | DeleteCas, .. } => {
+                tables.services.len()
+                    + tables.checks.len()
+                    + tables.sessions.len()
+                    + tables.held_locks.len()
+            }
+            _ => 0,
+        });
+        cost.repeatable = ROW_STEPS * undone.max().unwrap_or(0) as u64;
         for operation in operations {
             match operation {
                 TxnOp::Read(TxnRead::KvTree { .. }) => cost.work(RESULT_STEPS * (keys + 1)),
@@ -197,6 +213,7 @@ impl Cost {
     }
 
     fn copy(&mut self, tables: &Tables, copy: &KvCopy) -> Result<(), Excess> {
+        self.repeatable = ROW_STEPS * tables.kv.len() as u64;
         // A command with more keys changes nothing.
         for entry in tables.kv.prefix(&copy.from).take(COPIED_KEYS_MAX) {
             let rest = &entry.key[copy.from.len()..];

@@ -60,6 +60,9 @@ pub struct Cost {
     /// Steps of all operations except the longest one, which cannot be divided.
     steps: u64,
     longest: u64,
+    /// Steps that have no limit of their own, but that a client can repeat. They are those for the
+    /// whole table, because a command ahead of this one can move the rows.
+    pub(super) repeatable: u64,
     /// Bytes that are added to the state.
     growth: u64,
     /// Further bytes for which a command is not refused. Checks leave them out if there is no room.
@@ -73,6 +76,18 @@ impl Cost {
     #[must_use]
     pub fn growth(&self) -> u64 {
         self.growth + self.optional
+    }
+
+    /// Returns the size of all rows that the command writes, in bytes.
+    #[must_use]
+    pub fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Returns the steps for which the command can delay all later ones.
+    #[must_use]
+    pub fn delay(&self) -> u64 {
+        self.steps + self.longest + self.repeatable
     }
 
     /// Adds a row of the size `new` that replaces one of the size `old`.
