@@ -267,3 +267,25 @@ fn abandoned_slow_writes_do_not_queue_up() {
     let ahead = index() - before;
     assert!(ahead < REQUESTS / 2, "a write has waited for {ahead} others");
 }
+
+#[test]
+fn responses_that_wait_for_a_recursor_do_not_add_up() {
+    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    let recursor = format!("-recursor={}", silent.local_addr().expect("bound"));
+    let timeout = "-hcl=dns_config { recursor_timeout = \"10m\" }";
+    let agent = Agent::server(&Program::ours().with_memory(512), &["-node=n1", &recursor, timeout]);
+    let meta =
+        serde_json::Map::from_iter((0..60).map(|it| (format!("k{it}"), json!("v".repeat(15_000)))));
+    let node = json!({"Node": "large", "Address": "slow.example", "NodeMeta": meta});
+    agent.put_with_retry("/v1/catalog/register", &node.to_string());
+    let (before, socket) =
+        (resident(&agent), UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port"));
+    let small = dns::Question::parse("n1.node.consul A");
+    for id in 0..300 {
+        let packet = dns::Question::parse("large.node.consul A").packet(id);
+        socket.send_to(&packet, agent.address().port(8600)).expect("sent");
+        eventually("the next response", TIMEOUT, || small.send_request(agent.address().port(8600)));
+    }
+    let grown = resident(&agent).saturating_sub(before);
+    assert!(grown < 100, "{grown} MB");
+}

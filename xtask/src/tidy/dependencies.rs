@@ -150,7 +150,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("vault-ca", &["client", "connect-ca", "model"]),
     (
         "dns-server",
-        &["backend", "bounded-cache", "config", "dns", "model", "rpc", "server", "telemetry"],
+        &[
+            "backend",
+            "bounded-cache",
+            "budget",
+            "config",
+            "dns",
+            "model",
+            "rpc",
+            "server",
+            "telemetry",
+        ],
     ),
     (
         "raft",

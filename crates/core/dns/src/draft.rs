@@ -1,5 +1,6 @@
 //! Unencoded responses. The records are sorted so that the last ones can be omitted first.
 
+use std::collections::HashSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -25,6 +26,25 @@ pub struct Record {
     pub ttl: u32,
     /// Data.
     pub data: Data,
+}
+
+impl Record {
+    /// Returns its memory in bytes, as if it shared no name.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let of = |name: &Name| name.labels().map(|label| label.len() + 1).sum::<usize>();
+        let owner = if let Owner::Name(name) = &self.owner { of(name) } else { 0 };
+        let data = match &self.data {
+            Data::A(_) | Data::Aaaa(_) => 0,
+            Data::Cname(name)
+            | Data::Ns(name)
+            | Data::Ptr(name)
+            | Data::Srv { target: name, .. } => of(name),
+            Data::Txt(text) => text.len(),
+            Data::Soa { server, mailbox, .. } => of(server) + of(mailbox),
+        };
+        size_of::<Group>() + owner + data
+    }
 }
 
 /// Data of a record.
@@ -159,6 +179,17 @@ impl Draft {
             self.authority.push(soa(context));
         }
         self
+    }
+
+    /// Returns the memory of the records, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let mut seen = HashSet::new();
+        let shared = self.groups.iter().filter_map(|group| group.shared.as_ref());
+        let shared =
+            shared.filter(|records| seen.insert(records.as_ptr())).flat_map(|it| it.iter());
+        let own = self.groups.iter().flat_map(|it| std::iter::once(&it.answer).chain(&it.extras));
+        own.chain(shared).chain(&self.authority).chain(&self.additional).map(Record::bytes).sum()
     }
 
     pub(crate) fn push(&mut self, owner: Owner, ttl: u32, data: Data) {

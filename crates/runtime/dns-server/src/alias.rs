@@ -4,6 +4,7 @@
 //! Names in the DNS zone are looked up in the catalog, others are resolved by recursors. Only the
 //! requested address family is resolved, whereas Consul 1.8.7 adds every family it finds.
 
+use budget::{Share, Transit};
 use dns::{Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType};
 use futures::future::join_all;
 use hickory_proto::op::Message;
@@ -13,37 +14,50 @@ use super::DnsServer;
 use super::limits::{ALIASES_MAX, TARGETS_MAX};
 
 impl DnsServer {
-    /// Adds the addresses of aliases and of SRV targets outside the zone.
+    /// Adds the addresses of aliases and of SRV targets outside the zone, as far as there is memory
+    /// to keep the records while recursors respond.
     pub(super) async fn follow_aliases(&self, context: Context<'_>, mut draft: Draft) -> Draft {
+        let is_alias = |group: &Group| matches!(group.answer.data, Data::Cname(_));
+        if !draft.groups.iter().any(|group| is_alias(group) || unresolved_target(group).is_some()) {
+            return draft;
+        }
+        let Some(_own) = hold(context, draft.bytes()) else { return draft };
+        let mut held = Vec::new();
         let alias =
             draft.groups.iter().enumerate().find_map(|(at, group)| match &group.answer.data {
                 Data::Cname(name) => Some((at, name.clone())),
                 _ => None,
             });
         if let Some((at, name)) = alias {
-            let found = self.resolve(context, name).await;
+            let found = self.resolve(context, name, &mut held).await;
             let groups = found.into_iter().map(Group::from);
             draft.groups.splice(at + 1..at + 1, groups);
         }
-        let unresolved = draft.groups.iter_mut().filter_map(|group| match &group.answer.data {
-            Data::Srv { target, .. } if !has_address(&group.extras, target) => {
-                Some((target.clone(), &mut group.extras))
-            }
-            _ => None,
-        });
+        let unresolved = draft
+            .groups
+            .iter_mut()
+            .filter_map(|group| Some((unresolved_target(group)?.clone(), &mut group.extras)));
         let resolving = unresolved.take(TARGETS_MAX).map(|(target, extras)| async {
-            let found = self.resolve(context, target).await;
-            extras.splice(0..0, found);
+            let mut held = Vec::new();
+            extras.splice(0..0, self.resolve(context, target, &mut held).await);
+            held
         });
         join_all(resolving).await;
         draft
     }
 
-    /// Returns the records that lead from a name to its addresses.
-    async fn resolve(&self, context: Context<'_>, mut name: Name) -> Vec<Record> {
+    /// Returns the records that lead from a name to its addresses, and adds their memory to `held`.
+    async fn resolve(
+        &self,
+        context: Context<'_>,
+        mut name: Name,
+        held: &mut Vec<Share<'static>>,
+    ) -> Vec<Record> {
         let mut records = Vec::new();
         for _ in 0..ALIASES_MAX {
             let found = self.resolve_once(context, &name).await;
+            let Some(share) = hold(context, found.iter().map(Record::bytes).sum()) else { break };
+            held.push(share);
             let next = match found.last() {
                 Some(Record { data: Data::Cname(next), .. }) => next.clone(),
                 _ => {
@@ -80,6 +94,16 @@ impl DnsServer {
             .filter(|record| matches!(record.data, Data::A(_) | Data::Aaaa(_) | Data::Cname(_)));
         addresses.map(|record| Record { owner: Owner::Name(name.clone()), ..record }).collect()
     }
+}
+
+fn hold(context: Context<'_>, bytes: usize) -> Option<Share<'static>> {
+    Transit::get().aliases.try_take(bytes, || context.client).ok()
+}
+
+/// Returns the target of an SRV record that has no address yet.
+fn unresolved_target(group: &Group) -> Option<&Name> {
+    let Data::Srv { target, .. } = &group.answer.data else { return None };
+    (!has_address(&group.extras, target)).then_some(target)
 }
 
 fn has_address(extras: &[Record], target: &Name) -> bool {
