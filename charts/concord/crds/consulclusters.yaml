@@ -233,10 +233,16 @@ spec:
                     - key
                     - name
                     type: object
+                  onlyIfNew:
+                    description: Refuses to enable ACLs in an existing cluster. Files that have them by default set this.
+                    nullable: true
+                    type: boolean
                 type: object
                 x-kubernetes-validations:
                 - message: 'spec.acl.enabled cannot be taken back: everything would be open to everyone'
                   rule: '!oldSelf.enabled || self.enabled'
+                - message: 'this cluster exists without ACLs, which cannot be turned off again: remove spec.acl.onlyIfNew to enable them, or set cluster.spec.acl.enabled in the values of the chart'
+                  rule: oldSelf.enabled || !has(self.onlyIfNew) || !self.onlyIfNew
                 - message: 'tokens and anonymous: Applications need spec.acl.enabled'
                   rule: self.enabled || !(has(self.managementToken) || has(self.agentToken) || has(self.dnsToken) || self.anonymous == 'Applications')
               bootstrap:
@@ -379,6 +385,14 @@ spec:
                       acl:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
+                      acl_agent_token:
+                        type: string
+                      acl_datacenter:
+                        type: string
+                      acl_master_token:
+                        type: string
+                      acl_replication_token:
+                        type: string
                       advertise_addr:
                         type: string
                       auto_reload_config:
@@ -389,6 +403,12 @@ spec:
                         type: boolean
                       bootstrap_expect:
                         type: integer
+                      ca_file:
+                        type: string
+                      ca_path:
+                        type: string
+                      cert_file:
+                        type: string
                       client_addr:
                         type: string
                       data_dir:
@@ -405,6 +425,8 @@ spec:
                         items:
                           type: string
                         type: array
+                      key_file:
+                        type: string
                       leave_on_terminate:
                         type: boolean
                       log_json:
@@ -442,11 +464,29 @@ spec:
                       tls:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
+                      verify_incoming:
+                        type: boolean
+                      verify_incoming_https:
+                        type: boolean
+                      verify_incoming_rpc:
+                        type: boolean
+                      verify_outgoing:
+                        type: boolean
+                      verify_server_hostname:
+                        type: boolean
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     x-kubernetes-validations:
                     - message: 'extraConfig.acl must not be set: the operator sets it itself'
                       rule: '!has(self.acl)'
+                    - message: 'extraConfig.acl_agent_token must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_agent_token)'
+                    - message: 'extraConfig.acl_datacenter must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_datacenter)'
+                    - message: 'extraConfig.acl_master_token must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_master_token)'
+                    - message: 'extraConfig.acl_replication_token must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_replication_token)'
                     - message: 'extraConfig.advertise_addr must not be set: the operator sets it itself'
                       rule: '!has(self.advertise_addr)'
                     - message: 'extraConfig.auto_reload_config must not be set: the operator sets it itself'
@@ -457,6 +497,12 @@ spec:
                       rule: '!has(self.bootstrap)'
                     - message: 'extraConfig.bootstrap_expect must not be set: the operator sets it itself'
                       rule: '!has(self.bootstrap_expect)'
+                    - message: 'extraConfig.ca_file must not be set: the operator sets it itself'
+                      rule: '!has(self.ca_file)'
+                    - message: 'extraConfig.ca_path must not be set: the operator sets it itself'
+                      rule: '!has(self.ca_path)'
+                    - message: 'extraConfig.cert_file must not be set: the operator sets it itself'
+                      rule: '!has(self.cert_file)'
                     - message: 'extraConfig.client_addr must not be set: the operator sets it itself'
                       rule: '!has(self.client_addr)'
                     - message: 'extraConfig.data_dir must not be set: the operator sets it itself'
@@ -471,6 +517,8 @@ spec:
                       rule: '!has(self.encrypt)'
                     - message: 'extraConfig.encrypt_also must not be set: the operator sets it itself'
                       rule: '!has(self.encrypt_also)'
+                    - message: 'extraConfig.key_file must not be set: the operator sets it itself'
+                      rule: '!has(self.key_file)'
                     - message: 'extraConfig.leave_on_terminate must not be set: the operator sets it itself'
                       rule: '!has(self.leave_on_terminate)'
                     - message: 'extraConfig.log_json must not be set: the operator sets it itself'
@@ -499,6 +547,16 @@ spec:
                       rule: '!has(self.server)'
                     - message: 'extraConfig.tls must not be set: the operator sets it itself'
                       rule: '!has(self.tls)'
+                    - message: 'extraConfig.verify_incoming must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_incoming)'
+                    - message: 'extraConfig.verify_incoming_https must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_incoming_https)'
+                    - message: 'extraConfig.verify_incoming_rpc must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_incoming_rpc)'
+                    - message: 'extraConfig.verify_outgoing must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_outgoing)'
+                    - message: 'extraConfig.verify_server_hostname must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_server_hostname)'
                   network:
                     default: PodNetwork
                     description: Access to the agent for processes on the node that are not in pods.
@@ -1144,6 +1202,14 @@ spec:
                       acl:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
+                      acl_agent_token:
+                        type: string
+                      acl_datacenter:
+                        type: string
+                      acl_master_token:
+                        type: string
+                      acl_replication_token:
+                        type: string
                       advertise_addr:
                         type: string
                       auto_reload_config:
@@ -1154,6 +1220,12 @@ spec:
                         type: boolean
                       bootstrap_expect:
                         type: integer
+                      ca_file:
+                        type: string
+                      ca_path:
+                        type: string
+                      cert_file:
+                        type: string
                       client_addr:
                         type: string
                       data_dir:
@@ -1170,6 +1242,8 @@ spec:
                         items:
                           type: string
                         type: array
+                      key_file:
+                        type: string
                       leave_on_terminate:
                         type: boolean
                       log_json:
@@ -1207,11 +1281,29 @@ spec:
                       tls:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
+                      verify_incoming:
+                        type: boolean
+                      verify_incoming_https:
+                        type: boolean
+                      verify_incoming_rpc:
+                        type: boolean
+                      verify_outgoing:
+                        type: boolean
+                      verify_server_hostname:
+                        type: boolean
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     x-kubernetes-validations:
                     - message: 'extraConfig.acl must not be set: the operator sets it itself'
                       rule: '!has(self.acl)'
+                    - message: 'extraConfig.acl_agent_token must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_agent_token)'
+                    - message: 'extraConfig.acl_datacenter must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_datacenter)'
+                    - message: 'extraConfig.acl_master_token must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_master_token)'
+                    - message: 'extraConfig.acl_replication_token must not be set: the operator sets it itself'
+                      rule: '!has(self.acl_replication_token)'
                     - message: 'extraConfig.advertise_addr must not be set: the operator sets it itself'
                       rule: '!has(self.advertise_addr)'
                     - message: 'extraConfig.auto_reload_config must not be set: the operator sets it itself'
@@ -1222,6 +1314,12 @@ spec:
                       rule: '!has(self.bootstrap)'
                     - message: 'extraConfig.bootstrap_expect must not be set: the operator sets it itself'
                       rule: '!has(self.bootstrap_expect)'
+                    - message: 'extraConfig.ca_file must not be set: the operator sets it itself'
+                      rule: '!has(self.ca_file)'
+                    - message: 'extraConfig.ca_path must not be set: the operator sets it itself'
+                      rule: '!has(self.ca_path)'
+                    - message: 'extraConfig.cert_file must not be set: the operator sets it itself'
+                      rule: '!has(self.cert_file)'
                     - message: 'extraConfig.client_addr must not be set: the operator sets it itself'
                       rule: '!has(self.client_addr)'
                     - message: 'extraConfig.data_dir must not be set: the operator sets it itself'
@@ -1236,6 +1334,8 @@ spec:
                       rule: '!has(self.encrypt)'
                     - message: 'extraConfig.encrypt_also must not be set: the operator sets it itself'
                       rule: '!has(self.encrypt_also)'
+                    - message: 'extraConfig.key_file must not be set: the operator sets it itself'
+                      rule: '!has(self.key_file)'
                     - message: 'extraConfig.leave_on_terminate must not be set: the operator sets it itself'
                       rule: '!has(self.leave_on_terminate)'
                     - message: 'extraConfig.log_json must not be set: the operator sets it itself'
@@ -1264,6 +1364,16 @@ spec:
                       rule: '!has(self.server)'
                     - message: 'extraConfig.tls must not be set: the operator sets it itself'
                       rule: '!has(self.tls)'
+                    - message: 'extraConfig.verify_incoming must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_incoming)'
+                    - message: 'extraConfig.verify_incoming_https must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_incoming_https)'
+                    - message: 'extraConfig.verify_incoming_rpc must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_incoming_rpc)'
+                    - message: 'extraConfig.verify_outgoing must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_outgoing)'
+                    - message: 'extraConfig.verify_server_hostname must not be set: the operator sets it itself'
+                      rule: '!has(self.verify_server_hostname)'
                   podTemplate:
                     default: {}
                     description: Changes to the pod template of the servers.
@@ -1581,6 +1691,11 @@ spec:
                 description: |-
                   Number of client agents that do not work on their nodes, and that the cluster does not wait
                   for.
+                format: int32
+                type: integer
+              absentProxies:
+                default: 0
+                description: The same for the node proxies of the mesh.
                 format: int32
                 type: integer
               bootstrapped:

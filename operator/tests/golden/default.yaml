@@ -308,6 +308,7 @@ data:
       },
       "server": false,
       "leave_on_terminate": false,
+      "restart_grace": "30s",
       "node_id_from_name": true,
       "node_meta": {
         "concord-cluster": "prod/consul"
@@ -588,7 +589,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 2b93efd4f34bf4f8
+        concord.dev/config-hash: fde1d59ea5e5ac22
       labels:
         app.kubernetes.io/component: client
         app.kubernetes.io/instance: consul
@@ -780,6 +781,8 @@ metadata:
 # must not exist: v1 Secret consul-metrics-acl-token
 # must not exist: networking.k8s.io/v1 NetworkPolicy consul
 # must not exist: v1 Service consul-restore
+# must not exist: cert-manager.io/v1 Certificate consul-server-tls
+# must not exist: cert-manager.io/v1 Certificate consul-client-tls
 # must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh

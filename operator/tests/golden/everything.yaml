@@ -469,6 +469,7 @@ data:
       },
       "server": false,
       "leave_on_terminate": false,
+      "restart_grace": "30s",
       "node_id_from_name": true,
       "node_meta": {
         "rack": "a",
@@ -536,7 +537,7 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  secretName: consul-server-tls
+  secretName: consul-server-issued
   commonName: server.dc1.consul
   dnsNames:
   - server.dc1.consul
@@ -586,7 +587,7 @@ metadata:
     name: consul
     uid: 2f7c0a52-0000-4000-8000-000000000001
 spec:
-  secretName: consul-client-tls
+  secretName: consul-client-issued
   commonName: client.dc1.consul
   dnsNames:
   - client.dc1.consul
@@ -839,6 +840,7 @@ spec:
           items:
           - key: roots
             path: ca.crt
+          optional: true
           secretName: company
       - name: agent-ca
         secret:
@@ -894,7 +896,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: c35956c7d383cd53
+        concord.dev/config-hash: 721f9252fd092add
         example.test/owner: b
       labels:
         app.kubernetes.io/component: client
@@ -1086,6 +1088,7 @@ spec:
           items:
           - key: roots
             path: ca.crt
+          optional: true
           secretName: company
       - name: agent-ca
         secret:

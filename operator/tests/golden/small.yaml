@@ -313,6 +313,8 @@ spec:
 # must not exist: v1 ServiceAccount consul-client
 # must not exist: v1 ConfigMap consul-client
 # must not exist: v1 Secret consul-client-settings
+# must not exist: cert-manager.io/v1 Certificate consul-server-tls
+# must not exist: cert-manager.io/v1 Certificate consul-client-tls
 # must not exist: policy/v1 PodDisruptionBudget consul-server
 # must not exist: apps/v1 DaemonSet consul-client
 # must not exist: v1 Service consul-mesh
