@@ -121,6 +121,12 @@ pub const JOIN_STEPS: u64 = 64;
 /// Steps for copying, moving or deleting a row.
 pub const ROW_STEPS: u64 = 32;
 
+/// Steps that are assumed for a rare command, so that few of them can wait in the log.
+pub const OTHER_STEPS: u64 = 64 << 10;
+
+/// Size of the part of a document that one step copies, in bytes.
+pub const BYTES_PER_STEP: u64 = 4;
+
 /// Steps for a result of a transaction.
 pub const RESULT_STEPS: u64 = 4;
 

@@ -106,7 +106,8 @@ impl Server {
                 .map(|prepared| (caller, prepared))
         };
         // An unknown token is refused without waiting for a turn.
-        let prepared = if is_expensive(write) && self.caller(token).is_ok() {
+        let is_slow = is_expensive(&self.raft.reader().load(), write);
+        let prepared = if is_slow && self.caller(token).is_ok() {
             let work = async { prepare(&self.raft.reader().view()) };
             Box::pin(budget::run_expensive(self.trust(token), token, work)).await
         } else {
@@ -162,9 +163,9 @@ impl Server {
     }
 }
 
-/// Returns whether the validation of a write compiles filters or discovery chains. Intentions never
-/// wait behind those, because they can revoke access.
-fn is_expensive(write: &Write) -> bool {
+/// Returns whether the validation of a write compiles filters or discovery chains, or tries large
+/// deletions. Intentions never wait behind those, because they can revoke access.
+fn is_expensive(view: &View, write: &Write) -> bool {
     match write {
         Write::Mesh(write) => match &**write {
             MeshWrite::PutEntry { entry, .. } => entry.kind() != EntryKind::ServiceIntentions,
@@ -172,6 +173,7 @@ fn is_expensive(write: &Write) -> bool {
             _ => false,
         },
         Write::PreparedQuery(_) => true,
+        Write::Txn(operations) => view.is_slow_to_try(operations),
         _ => false,
     }
 }

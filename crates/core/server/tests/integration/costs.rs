@@ -496,3 +496,27 @@ fn a_node_has_few_segments() {
     assert_eq!(fixture.reader.load().coordinates_of("n").count(), 16);
     assert_refused(fixture.write(&Write::Coordinate(coordinate(1000))), "segments");
 }
+
+#[test]
+fn work_that_can_be_repeated_counts_in_any_order() {
+    let mut fixture = Fixture::new();
+    for number in 0..100 {
+        let command = prepared(&fixture, &set(&format!("a/{number}"), 0));
+        fixture.apply(&command);
+    }
+    let delay = |write: Write| match fixture.prepare(&Caller::everything(), &write) {
+        Ok(Prepared::Propose(_, cost)) => cost.delay(),
+        other => panic!("{other:?}"),
+    };
+    let Write::Kv(deletion) = kv(KvVerb::DeleteTree, "a/", Blob::default(), 0) else {
+        panic!("a change")
+    };
+    let (deletion, read) =
+        (TxnOp::Kv(deletion), TxnOp::Read(model::TxnRead::KvGet { key: "missing".into() }));
+    assert!(delay(Write::Txn(vec![deletion.clone()])) < 100);
+    assert!(delay(Write::Txn(vec![deletion.clone(), read.clone()])) >= 100);
+    assert!(delay(Write::Txn(vec![read, deletion])) >= 100);
+    assert!(
+        delay(entry(EntryKind::ServiceDefaults, "web", &json!({}))) >= state::limits::OTHER_STEPS
+    );
+}

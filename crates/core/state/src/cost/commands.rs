@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::ObjectVerb::{Delete, DeleteCas};
+use model::ObjectVerb::{Cas, Delete, DeleteCas, Set};
 use model::{
     AclToken, ConfigEntry, EntryKind, Intention, IntentionAction, IntentionSource, KvChange,
     KvCopy, KvVerb, Timestamp, TxnOp, TxnRead, VirtualIps,
@@ -14,7 +14,8 @@ use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::key::key;
 use crate::limits::{
-    COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, REREAD, RESULT_STEPS, ROW_STEPS, SEGMENT,
+    BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
+    RESULT_STEPS, ROW_STEPS, SEGMENT,
 };
 use crate::size::{self, ROW, Row};
 use crate::tables::Tables;
@@ -93,6 +94,7 @@ impl Cost {
             | Command::Restore(_)
             | Command::Migration(_) => Ok(()),
         }?;
+        cost.repeatable = Self::uncounted_steps(tables, command);
         Ok(cost)
     }
 
@@ -104,20 +106,7 @@ impl Cost {
             .iter()
             .filter_map(|it| if let TxnOp::Read(read) = it { Some(read) } else { None });
         Self::check_trees(tables, reads)?;
-        // A later operation can fail, which undoes a deletion, so that it can be repeated.
-        let undone = operations.iter().rev().skip(1).map(|operation| match operation {
-            TxnOp::Kv(KvChange { verb: KvVerb::DeleteTree, .. }) => tables.kv.len(),
-            TxnOp::Node { verb: Delete | DeleteCas, .. }
-            | TxnOp::Service { verb: Delete | DeleteCas, .. }
-            | TxnOp::Check { verb: Delete | DeleteCas, .. } => {
-                tables.services.len()
-                    + tables.checks.len()
-                    + tables.sessions.len()
-                    + tables.held_locks.len()
-            }
-            _ => 0,
-        });
-        cost.repeatable = ROW_STEPS * undone.max().unwrap_or(0) as u64;
+        cost.repeatable = Self::undone_steps(tables, operations);
         for operation in operations {
             match operation {
                 TxnOp::Read(TxnRead::KvTree { .. }) => cost.work(RESULT_STEPS * (keys + 1)),
@@ -146,6 +135,46 @@ impl Cost {
             }?;
         }
         Ok(cost)
+    }
+
+    /// Returns the steps of the deletions that a transaction can cause. Another operation can fail
+    /// and undo them, so that they can be repeated.
+    pub(crate) fn undone_steps(tables: &Tables, operations: &[TxnOp]) -> u64 {
+        let sessions =
+            tables.sessions.len() + tables.held_locks.len() + tables.prepared_queries.len();
+        let catalog = tables.services.len() + tables.checks.len() + sessions;
+        let rows = operations.iter().map(|operation| match operation {
+            TxnOp::Kv(KvChange { verb: KvVerb::DeleteTree, .. }) => tables.kv.len(),
+            TxnOp::Read(_) | TxnOp::Kv(_) | TxnOp::Service { verb: Set | Cas, .. } => 0,
+            // With an ID, it can replace another node.
+            TxnOp::Node { verb: Set | Cas, node } if node.id.is_empty() => 0,
+            TxnOp::Check { .. } => sessions,
+            TxnOp::Node { .. } | TxnOp::Service { .. } => catalog,
+        });
+        if operations.len() > 1 { ROW_STEPS * rows.max().unwrap_or(0) as u64 } else { 0 }
+    }
+
+    /// Returns the steps of a command that its cost does not count one by one. Only commands whose
+    /// work is counted, or in proportion to what they free, have none.
+    fn uncounted_steps(tables: &Tables, command: &Command) -> u64 {
+        match command {
+            Command::Register(_)
+            | Command::RegisterAll(_)
+            | Command::Deregister(_)
+            | Command::KvChange(_)
+            | Command::Txn(_)
+            | Command::SessionCreate(_)
+            | Command::SessionDestroy { .. } => 0,
+            Command::KvCopy(_) => ROW_STEPS * tables.kv.len() as u64,
+            // Each copies its whole entry, and can search the others.
+            Command::PutIntention(_)
+            | Command::DeleteIntention(_)
+            | Command::PutConfigEntry(_)
+            | Command::DeleteConfigEntry(_) => {
+                OTHER_STEPS + tables.config_entries.size() / BYTES_PER_STEP
+            }
+            _ => OTHER_STEPS,
+        }
     }
 
     /// Bounds the work of reading trees that overlap. It assumes that they contain all keys, because
@@ -213,7 +242,6 @@ impl Cost {
     }
 
     fn copy(&mut self, tables: &Tables, copy: &KvCopy) -> Result<(), Excess> {
-        self.repeatable = ROW_STEPS * tables.kv.len() as u64;
         // A command with more keys changes nothing.
         for entry in tables.kv.prefix(&copy.from).take(COPIED_KEYS_MAX) {
             let rest = &entry.key[copy.from.len()..];
