@@ -142,8 +142,6 @@ pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     // A stopped client agent comes back with its services. The operator removes it from the cluster
     // when its node is gone.
     settings.insert("leave_on_terminate".to_owned(), false.into());
-    // Its services stay in DNS and keep their locks while its pod is replaced.
-    settings.insert("restart_grace".to_owned(), "30s".into());
     // Envoy gets its configuration there.
     let grpc = if spec.tls.http == HttpMode::Only { "grpc_tls" } else { "grpc" };
     settings["ports"][grpc] = spec.tls.http.grpc_port().into();

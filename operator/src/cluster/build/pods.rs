@@ -73,6 +73,10 @@ pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
     };
     let resources = spec.client.resources.or(&ClientAgent::default_resources());
     let mut container = agent(input, resources, "spec.nodeName", data_mount);
+    // Its services stay in DNS and keep their locks while its pod is replaced. Agents of earlier
+    // versions would refuse this setting in their files.
+    let grace = operator_api::objects::env("CONCORD_RESTART_GRACE", "30s");
+    container.env.get_or_insert_default().push(grace);
     if spec.client.network == ClientNetwork::HostPort {
         for port in container.ports.iter_mut().flatten() {
             if [spec.tls.http.simplest().1, PORT_DNS].map(i32::from).contains(&port.container_port)

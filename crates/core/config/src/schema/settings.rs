@@ -113,7 +113,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("auto_reload_config", Bool, "false", "Reload the configuration when its files change.")
         .flag("auto-reload-config"),
     row("leave_on_terminate", Bool, "null", "Leave the cluster on SIGTERM; defaults to true on clients and false on servers."),
-    row("restart_grace", Duration, "\"0s\"", "Time for which this node stays healthy after the agent stops without leaving; at most 2m."),
+    row("restart_grace", Duration, "\"0s\"", "Time for which this node stays healthy after the agent stops without leaving, at most 2m; can also be set as CONCORD_RESTART_GRACE."),
     row(
         "skip_leave_on_interrupt",
         Bool,
