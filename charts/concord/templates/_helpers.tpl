@@ -72,11 +72,11 @@ securityContext: {{ mergeOverwrite $security .Values.operator.securityContext | 
 {{- $isNew := not (or $live $spec.join $spec.migration $spec.federation) }}
 {{- $acl := $spec.acl | default dict }}
 {{- if and (or $isNew (dig "spec" "acl" "enabled" false $live)) (not (hasKey $acl "enabled")) }}
-{{- if not $acl }}
+{{- if not (omit $acl "onlyIfNew") }}
 {{- $_ := set $acl "anonymous" (dig "spec" "acl" "anonymous" "Applications" $live) }}
 {{- end }}
 {{- /* `helm template` takes every cluster for a new one, so the API server decides. */}}
-{{- if $isNew }}
+{{- if and $isNew (not (hasKey $acl "onlyIfNew")) }}
 {{- $_ := set $acl "onlyIfNew" true }}
 {{- end }}
 {{- $_ := set $spec "acl" (set $acl "enabled" true) }}

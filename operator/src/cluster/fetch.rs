@@ -124,6 +124,16 @@ pub struct Workload {
     pub updated: i32,
 }
 
+impl Workload {
+    /// Returns whether the pods are ready and have the latest template, except for `absent` ones.
+    pub fn is_complete(&self, absent: i32) -> bool {
+        self.exists
+            && self.current
+            && self.desired > 0
+            && self.ready.min(self.updated) + absent >= self.desired
+    }
+}
+
 /// A server pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServerPod {

@@ -368,7 +368,7 @@ async fn missing_pods(
     let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
     let has_clients =
         !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
-    let has_mesh = !spec.mesh.enabled || observed.mesh.ready >= observed.mesh.desired.max(1);
+    let has_mesh = !spec.mesh.enabled || observed.mesh.is_complete(0);
     if spec.hibernate || (has_servers && has_clients && has_mesh) {
         return Ok(Vec::new());
     }

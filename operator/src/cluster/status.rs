@@ -9,6 +9,7 @@ use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, S
 use super::build::{Defaults, image, version};
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_text};
+use crate::secrets::acl::READ_POLICY;
 
 /// Message of a condition that needs the report of a leader.
 const NO_REPORT: &str = "no leader responds to the operator";
@@ -200,7 +201,7 @@ impl StatusInputs<'_> {
             (false, false) if !spec.paused && !spec.hibernate => (true, ready.1, ready.2.clone()),
             _ => (false, "Settled", "nothing to do".to_owned()),
         };
-        let secure = self.secure(ready.0);
+        let (secure, mesh_secure) = (self.secure(ready.0), self.mesh_secure(ready.0));
         let mut verdicts = vec![
             ("Ready", ready),
             ("Available", self.available()),
@@ -230,7 +231,7 @@ impl StatusInputs<'_> {
         if let Some(since) = &self.outcome.gossip_since {
             verdicts.push(("GossipEncrypted", (true, "KeyInUse", format!("since {since}"))));
         }
-        verdicts.extend(self.mesh_secure().map(|verdict| (mesh::CONDITION, verdict)));
+        verdicts.extend(mesh_secure.map(|verdict| (mesh::CONDITION, verdict)));
         if let Some(primary) = &spec.federation.primary_datacenter {
             verdicts.push(("PrimaryReachable", self.reaches(primary)));
         }
@@ -281,12 +282,24 @@ impl StatusInputs<'_> {
     }
 
     /// Returns whether intentions can be bypassed; `None` unless the cluster has the mesh.
-    fn mesh_secure(&self) -> Option<ConditionUpdate> {
+    fn mesh_secure(&self, is_ready: bool) -> Option<ConditionUpdate> {
         if self.outcome.not_permitted.is_some() || !mesh::reserves(self.cluster) {
             return None;
         }
-        let (reasons, messages): (Vec<_>, Vec<_>) =
-            mesh::gaps(&self.cluster.spec).into_iter().unzip();
+        let (outcome, mut gaps) = (self.outcome, mesh::gaps(&self.cluster.spec));
+        if let Some(grant) = outcome.anonymous.iter().find(|it| *it != READ_POLICY.0) {
+            gaps.push(("AnonymousAccess", format!("the anonymous token has {grant}")));
+        }
+        // Once it was applied, a restart or a new version takes no protection away.
+        let was_secure =
+            self.cluster.status.as_ref().is_some_and(|old| is_true(old, mesh::CONDITION));
+        if gaps.is_empty() && !was_secure && (!is_ready || outcome.acl.is_none()) {
+            gaps.push((
+                "NotApplied",
+                "not all agents and node proxies use the spec yet".to_owned(),
+            ));
+        }
+        let (reasons, messages): (Vec<_>, Vec<_>) = gaps.into_iter().unzip();
         Some(match reasons.first() {
             Some(reason) => {
                 (false, *reason, format!("the mesh is not secure: {}", messages.join("; ")))
@@ -498,13 +511,7 @@ impl StatusInputs<'_> {
             );
         }
         let clients = &observed.clients;
-        if spec.client.enabled
-            && !(clients.exists
-                && clients.desired > 0
-                && clients.current
-                && clients.ready + outcome.absent_clients >= clients.desired
-                && clients.updated + outcome.absent_clients >= clients.desired)
-        {
+        if spec.client.enabled && !clients.is_complete(outcome.absent_clients) {
             return (
                 false,
                 "ClientsNotReady",
@@ -513,15 +520,13 @@ impl StatusInputs<'_> {
         }
         let mesh = &observed.mesh;
         if spec.mesh.enabled
-            && !(mesh.exists
-                && mesh.current
-                && mesh.desired > 0
-                && mesh.ready + outcome.absent_clients.max(outcome.absent_proxies) >= mesh.desired)
+            && !mesh.is_complete(outcome.absent_clients.max(outcome.absent_proxies))
         {
+            let (ready, all, updated) = (mesh.ready, mesh.desired, mesh.updated);
             return (
                 false,
                 "MeshNotReady",
-                format!("{}/{} node proxies ready{cause}", mesh.ready, mesh.desired),
+                format!("{ready}/{all} node proxies ready, {updated} updated{cause}"),
             );
         }
         if spec.dns.service.enabled && observed.dns_address.is_none() {
@@ -530,7 +535,7 @@ impl StatusInputs<'_> {
         if let Some(Err(message)) = &outcome.acl {
             return (false, "ACLNotReady", message.clone());
         }
-        let is_open = self.mesh_secure().is_some_and(|(is_secure, ..)| !is_secure);
+        let is_open = self.mesh_secure(true).is_some_and(|(is_secure, ..)| !is_secure);
         let warning =
             if is_open { "; the mesh is not secure, see the condition MeshSecure" } else { "" };
         (true, "ClusterHealthy", format!("leader {leader}, {voters}/{replicas} voters{warning}"))

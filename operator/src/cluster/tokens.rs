@@ -92,14 +92,14 @@ pub async fn rejection(
 ) -> Option<String> {
     let is_rejected = match access.ready_server() {
         Ok(client) if cluster.spec.acl.enabled && observed.raft.is_none() && observed.is_led() => {
-            acl::is_known(&client).await == Some(false)
+            acl::is_management(&client).await == Some(false)
         }
         _ => false,
     };
     // A new leader needs a moment to create the token.
     context.has_lasted("rejected token", cluster, is_rejected, FAILURE_GRACE).then(|| {
         format!(
-            "the servers reject the management token, so their state is unknown: store a valid one in the Secret {}, or in \
+            "the servers reject the management token, so their state is unknown: store one without expiration in the Secret {}, or in \
              that of spec.acl.managementToken; without any, see the reset in docs/acl.md",
             Names::of(cluster).management_token()
         )

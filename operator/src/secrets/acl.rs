@@ -20,7 +20,7 @@ const AGENT_POLICY: (&str, &str) = (
     "node_prefix \"\" { policy = \"write\" }\nservice_prefix \"\" { policy = \"read\" }\n",
 );
 /// Policy for DNS lookups.
-const READ_POLICY: (&str, &str) = (
+pub const READ_POLICY: (&str, &str) = (
     "concord-catalog-read",
     "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n",
 );
@@ -185,18 +185,23 @@ async fn anonymous_token(client: &Client, anonymous: Anonymous) -> Result<(), Er
     Ok(())
 }
 
-/// Returns the kinds of permissions that the anonymous token has.
+/// Returns the names of the policies of the anonymous token, and the other kinds of permissions that
+/// it has.
 ///
 /// # Errors
 /// Returns the servers' error.
 pub async fn anonymous_grants(client: &Client) -> Result<Vec<String>, AclError> {
     let token = read(client, &["token", ANONYMOUS_TOKEN]).await?.unwrap_or_default();
-    let kinds =
-        ["Policies", "Roles", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies", "Rules"];
+    let kinds = ["Roles", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies", "Rules"];
     let is_set = |value: &Json| {
         items(value).next().is_some() || value.as_str().is_some_and(|it| !it.is_empty())
     };
-    Ok(kinds.into_iter().filter(|kind| is_set(&token[kind])).map(str::to_owned).collect())
+    let policies =
+        items(&token["Policies"]).map(|link| link["Name"].as_str().unwrap_or("Policies"));
+    Ok(policies
+        .chain(kinds.into_iter().filter(|kind| is_set(&token[kind])))
+        .map(str::to_owned)
+        .collect())
 }
 
 /// Ensures a token with a policy. The description of the policy records the secret that was issued,
@@ -338,10 +343,10 @@ pub async fn arrived(client: &Client, agent: &Token) -> Result<(), AclError> {
     read(client, &["token", &known.accessor]).await?.map(drop).ok_or(AclError::NotReplicated)
 }
 
-/// Reports whether the servers know the client's token; `None` if they do not respond.
-pub async fn is_known(client: &Client) -> Option<bool> {
+/// Reports whether the client's token can be the management token; `None` if the servers do not respond.
+pub async fn is_management(client: &Client) -> Option<bool> {
     match read(client, &["token", "self"]).await {
-        Ok(token) => Some(token.is_some()),
+        Ok(token) => Some(token.is_some_and(|it| KnownToken::of(&it).require_management().is_ok())),
         Err(Error::Status { status: 403, .. }) => Some(false),
         Err(_) => None,
     }

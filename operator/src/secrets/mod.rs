@@ -363,7 +363,7 @@ impl<'a> Store<'a> {
     /// A rotation would need the current one.
     async fn replaces_rejected(&self, cluster: &ConsulCluster, own: &Token) -> bool {
         let Ok(client) = connect(&self.client, cluster).await else { return false };
-        acl::is_known(&client).await == Some(false)
+        acl::is_management(&client).await == Some(false)
             && matches!(acl::find(&client, own).await, Ok(Some(it)) if it.require_management().is_ok())
     }
 
@@ -421,7 +421,7 @@ impl<'a> Store<'a> {
     }
 
     /// Returns the management token. If the Secret was changed, its token is used if the servers
-    /// know it. Otherwise, the token in use is restored, because the cluster would become
+    /// know it as one. Otherwise, the token in use is restored, because the cluster would become
     /// inaccessible.
     async fn management(
         &self,
@@ -433,11 +433,11 @@ impl<'a> Store<'a> {
         let Some(in_use) = in_use.filter(|in_use| in_use != found.secret()) else {
             return Ok(found);
         };
-        let is_known = match connect(&self.client, cluster).await {
-            Ok(client) => acl::is_known(&client).await,
+        let is_usable = match connect(&self.client, cluster).await {
+            Ok(client) => acl::is_management(&client).await,
             Err(_) => None,
         };
-        match is_known {
+        match is_usable {
             Some(true) => return Ok(found),
             Some(false) => {
                 self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?;
@@ -617,8 +617,10 @@ impl<'a> Store<'a> {
 }
 
 /// Returns the names of all managed Secrets.
-pub fn names(names: &Names) -> [String; 7] {
+pub fn names(names: &Names) -> [String; 9] {
     [
+        names.issued_secret("server"),
+        names.issued_secret("client"),
         names.gossip_secret(),
         names.authority_secret(),
         names.certificate_secret("server"),

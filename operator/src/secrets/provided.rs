@@ -138,16 +138,20 @@ impl Store<'_> {
         let name = cluster.spec.server_name();
         let provided = self.pair(cluster, secrets.clone()).await?;
         let mounted = self.mounted(cluster).await?;
-        let new = provided.validate(&name, now).and_then(|new| {
-            // Node proxies and Envoy verify this name.
-            if cluster.spec.tls.http == HttpMode::Only {
-                new.check_client_name(&self.names.agent_host())?;
+        // Node proxies and Envoy verify this name.
+        let for_https = |it: Certificates| match cluster.spec.tls.http {
+            HttpMode::Only => it.check_client_name(&self.names.agent_host()).map(|()| it),
+            HttpMode::Plain | HttpMode::Both => Ok(it),
+        };
+        match (provided.validate(&name, now).and_then(for_https), mounted.usable(cluster, now)) {
+            (Err(invalid), old) => {
+                let error = SecretError::InvalidCertificate(invalid);
+                return if old.is_some_and(|it| for_https(it).is_ok()) {
+                    Ok(Some(error))
+                } else {
+                    Err(error)
+                };
             }
-            Ok(new)
-        });
-        match (new, mounted.usable(cluster, now)) {
-            (Err(invalid), None) => return Err(SecretError::InvalidCertificate(invalid)),
-            (Err(invalid), Some(_)) => return Ok(Some(SecretError::InvalidCertificate(invalid))),
             (Ok(new), Some(old)) if is_running(cluster) => {
                 if let Err(invalid) = new.can_replace(&old) {
                     return Ok(Some(SecretError::OtherAuthority(invalid)));

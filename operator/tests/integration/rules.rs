@@ -154,6 +154,7 @@ fn acls_cannot_be_disabled() {
     let default = "{acl: {enabled: true, onlyIfNew: true}}";
     accepted(default);
     change_accepted(default, default);
+    change_accepted("{acl: {onlyIfNew: true}}", "{acl: {onlyIfNew: true}}");
     change_refused("{}", default, "this cluster exists without ACLs");
     change_refused("{acl: {enabled: true}}", "{}", "spec.acl.enabled cannot be taken back");
 }

@@ -137,3 +137,26 @@ fn the_condition_secure_names_what_is_open() {
     let edited = Outcome { anonymous: vec!["Roles".to_owned()], ..Outcome::default() };
     assert!(secure(closed, &edited).contains("the anonymous token has Roles"));
 }
+
+#[test]
+fn a_secure_mesh_is_observed() {
+    let spec = "{acl: {enabled: true}, mesh: {enabled: true, plaintext: Refused}}";
+    let cluster = ConsulCluster::new("consul", serde_yaml::from_str(spec).expect("a spec"));
+    for (grant, reason) in
+        [("concord-catalog-read", "NotApplied"), ("global-management", "AnonymousAccess")]
+    {
+        let outcome = Outcome { anonymous: vec![grant.to_owned()], ..Outcome::default() };
+        let new = status(
+            &cluster,
+            &Defaults::default(),
+            &Observed::default(),
+            &outcome,
+            &Plan::default(),
+            0,
+        );
+        let found = condition(&new, "MeshSecure");
+        assert!(found.starts_with(&format!("False {reason}:")), "{found}");
+    }
+    let stuck = Workload { exists: true, current: true, desired: 10, ready: 10, updated: 1 };
+    assert!(!stuck.is_complete(0));
+}

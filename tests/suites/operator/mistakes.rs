@@ -166,6 +166,12 @@ pub fn management_token(world: &World) {
     start_pod(world, &namespace);
     world.wait_for(&path, "ACLReady", "TokensValid");
     world.wait_for_consul("/v1/acl/policies", |all| !all.text().contains("concord-awaits-backup"));
+    // The servers would recreate a deleted one as a management token.
+    let application = world.consul("PUT", "/v1/acl/token", "{}").json();
+    let in_use = secret("consul-bootstrap-acl-token");
+    let before = world.call("GET", &in_use, None).expect("a Secret")["data"].take();
+    world.patch(&in_use, &json!({"stringData": {"token": application["SecretID"]}}));
+    wait_for_field(world, &in_use, "/data", &before);
     store(&expiring);
     wait_for_condition(world, &path, "ACLReady", "False", "a token that expires");
     world.consul(

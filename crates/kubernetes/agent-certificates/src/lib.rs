@@ -103,10 +103,15 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(bytes(KEY)).map_err(|_| malformed(KEY))?;
         CertifiedKey::from_der(chain.clone(), key, &default_provider())
             .map_err(|_| invalid(Defect::WrongKey))?;
-        let mut roots = RootCertStore::empty();
+        let (mut roots, mut last_root) = (RootCertStore::empty(), i64::MIN);
         for authority in certificates(AUTHORITIES)? {
+            let (_, parsed) = x509_parser::parse_x509_certificate(&authority)
+                .map_err(|_| malformed(AUTHORITIES))?;
+            last_root = last_root.max(parsed.validity().not_after.timestamp());
             roots.add(authority).map_err(|_| malformed(AUTHORITIES))?;
         }
+        // Agents ignore the lifetime of a CA, but their clients do not.
+        let expires = expires.min(last_root);
         let (secret, leaf) = (secret.to_owned(), chain.remove(0));
         Ok(Self { secret, roots: Arc::new(roots), leaf, intermediates: chain, expires })
     }

@@ -45,13 +45,20 @@ pub fn gaps(spec: &ConsulClusterSpec, anonymous: &[String]) -> Vec<(&'static str
     if spec.tls.http != HttpMode::Only {
         add("PlainHTTP", "port 8500 carries tokens in plain text", "set spec.tls.http to Only");
     }
+    gaps.extend(of_extra_config(spec));
+    gaps
+}
+
+/// Returns the settings in `extraConfig` that can remove a protection.
+pub(crate) fn of_extra_config(spec: &ConsulClusterSpec) -> Vec<(&'static str, String)> {
+    let mut gaps = Vec::new();
     for (field, extra) in
         [("server", &spec.server.extra_config), ("client", &spec.client.extra_config)]
     {
         for (setting, safe) in PROTECTIONS {
             if extra.get(setting).is_some_and(|value| value.to_string().trim_matches('"') != safe) {
                 let open = format!("spec.{field}.extraConfig.{setting} can remove a protection");
-                add("ExtraConfig", &open, "remove it");
+                gaps.push(("ExtraConfig", format!("{open}: remove it")));
             }
         }
     }

@@ -72,7 +72,7 @@ fn is_idle(cluster: &ConsulCluster) -> bool {
 /// Returns the settings that let callers bypass intentions, each with a reason and a message. The
 /// most serious comes first.
 #[must_use]
-pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
+pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, String)> {
     let all = [
         (
             !spec.acl.enabled,
@@ -90,13 +90,6 @@ pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
             "any pod can register services and nodes: set spec.acl.anonymous to None or CatalogRead",
         ),
         (
-            [&spec.server.extra_config, &spec.client.extra_config]
-                .iter()
-                .any(|extra| extra.get("acl_token").is_some_and(|token| token != "")),
-            "AnonymousAccess",
-            "any pod acts with the default token of the agents: remove acl_token from extraConfig",
-        ),
-        (
             spec.mesh.plaintext == Plaintext::Allowed,
             "PlaintextAllowed",
             "callers outside of the mesh are not checked: set spec.mesh.plaintext to Refused",
@@ -109,7 +102,8 @@ pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
     ];
     all.into_iter()
         .filter(|(applies, ..)| *applies)
-        .map(|(_, reason, message)| (reason, message))
+        .map(|(_, reason, message)| (reason, message.to_owned()))
+        .chain(crate::exposure::of_extra_config(spec))
         .collect()
 }
 

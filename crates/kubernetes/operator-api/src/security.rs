@@ -184,7 +184,7 @@ pub struct TlsSecrets {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("!oldSelf.enabled || self.enabled", "spec.acl.enabled cannot be taken back: everything would be open to everyone"),
-    ("oldSelf.enabled || !has(self.onlyIfNew) || !self.onlyIfNew", "this cluster exists without ACLs, which cannot be turned off again: remove spec.acl.onlyIfNew to enable them, or set cluster.spec.acl.enabled in the values of the chart"),
+    ("oldSelf.enabled || !self.enabled || !has(self.onlyIfNew) || !self.onlyIfNew", "this cluster exists without ACLs, which cannot be turned off again: remove spec.acl.onlyIfNew to enable them, or set cluster.spec.acl.enabled in the values of the chart"),
     ("self.enabled || !(has(self.managementToken) || has(self.agentToken) || has(self.dnsToken) || self.anonymous == 'Applications')", "tokens and anonymous: Applications need spec.acl.enabled"),
 ])))]
 pub struct Acl {

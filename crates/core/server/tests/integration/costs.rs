@@ -1,7 +1,8 @@
 //! Limits on the costs of writes and reads, and the quota.
 
 use model::{
-    AclAuthMethod, AclToken, Blob, ConfigEntry, EntryKind, KvChange, KvCopy, KvVerb, Session, Token,
+    AclAuthMethod, AclToken, Blob, ConfigEntry, EntryKind, KvChange, KvCopy, KvVerb, Session,
+    Token, TxnOp,
 };
 use serde_json::{Value, json};
 use server::acl::Caller;
