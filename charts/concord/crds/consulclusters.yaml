@@ -242,7 +242,7 @@ spec:
                 - message: 'spec.acl.enabled cannot be taken back: everything would be open to everyone'
                   rule: '!oldSelf.enabled || self.enabled'
                 - message: 'this cluster exists without ACLs, which cannot be turned off again: remove spec.acl.onlyIfNew to enable them, or set cluster.spec.acl.enabled in the values of the chart'
-                  rule: oldSelf.enabled || !has(self.onlyIfNew) || !self.onlyIfNew
+                  rule: oldSelf.enabled || !self.enabled || !has(self.onlyIfNew) || !self.onlyIfNew
                 - message: 'tokens and anonymous: Applications need spec.acl.enabled'
                   rule: self.enabled || !(has(self.managementToken) || has(self.agentToken) || has(self.dnsToken) || self.anonymous == 'Applications')
               bootstrap:

@@ -308,7 +308,6 @@ data:
       },
       "server": false,
       "leave_on_terminate": false,
-      "restart_grace": "30s",
       "node_id_from_name": true,
       "node_meta": {
         "concord-cluster": "prod/consul"
@@ -589,7 +588,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: fde1d59ea5e5ac22
+        concord.dev/config-hash: 2b93efd4f34bf4f8
       labels:
         app.kubernetes.io/component: client
         app.kubernetes.io/instance: consul
@@ -612,6 +611,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_RESTART_GRACE
+          value: 30s
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
         livenessProbe:

@@ -469,7 +469,6 @@ data:
       },
       "server": false,
       "leave_on_terminate": false,
-      "restart_grace": "30s",
       "node_id_from_name": true,
       "node_meta": {
         "rack": "a",
@@ -896,7 +895,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 721f9252fd092add
+        concord.dev/config-hash: c35956c7d383cd53
         example.test/owner: b
       labels:
         app.kubernetes.io/component: client
@@ -921,6 +920,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        - name: CONCORD_RESTART_GRACE
+          value: 30s
         - name: SSL_CERT_DIR
           value: /etc/ssl/certs:/consul/authorities
         - name: CONSUL_HTTP_ADDR
