@@ -289,3 +289,35 @@ fn responses_that_wait_for_a_recursor_do_not_add_up() {
     let grown = resident(&agent).saturating_sub(before);
     assert!(grown < 100, "{grown} MB");
 }
+
+#[test]
+fn checks_that_follow_a_session_update_their_instances_once() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    let cost = |node: &str, followers: usize| {
+        let check = |id| json!({"CheckID": format!("c{id}"), "Name": "c", "Type": "session", "Definition": {"SessionName": "x"}});
+        let checks = Vec::from_iter((0..64).map(|id| {
+            if id < followers {
+                check(id)
+            } else {
+                json!({"CheckID": format!("c{id}"), "Name": "c"})
+            }
+        }));
+        agent.put_with_retry(
+            "/v1/catalog/register",
+            &json!({"Node": node, "Address": "10.0.0.1", "Checks": checks}).to_string(),
+        );
+        let set = |id| json!({"Service": {"Verb": "set", "Node": node, "Service": {"ID": format!("w{id}"), "Service": node}}});
+        agent.put("/v1/txn", &json!(Vec::from_iter((0..1000).map(set))).to_string());
+        let before = tests::usage::cpu_time(agent.pid());
+        agent.put(
+            "/v1/session/create",
+            &json!({"Node": node, "Name": "x", "NodeChecks": []}).to_string(),
+        );
+        let used = tests::usage::cpu_time(agent.pid()) - before;
+        let checks = agent.get_json(&format!("/v1/health/service/{node}"))[0]["Checks"].to_string();
+        assert_eq!(checks.matches("in force").count(), followers, "{checks}");
+        used.max(Duration::from_millis(50))
+    };
+    let (one, all) = (cost("one", 1), cost("all", 64));
+    assert!(all < 16 * one, "{all:?} of CPU time instead of {one:?}");
+}

@@ -127,6 +127,9 @@ pub const OTHER_STEPS: u64 = 64 << 10;
 /// Size of the part of a document that one step copies, in bytes.
 pub const BYTES_PER_STEP: u64 = 4;
 
+/// Size of the rows that one step stores, in bytes.
+pub const WRITTEN_PER_STEP: u64 = 32;
+
 /// Steps for a result of a transaction.
 pub const RESULT_STEPS: u64 = 4;
 

@@ -59,6 +59,7 @@ impl Server {
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Some((_, encoded)) = command {
+            // No steps: a revocation must not wait behind the slow writes of its token.
             let outcome = match self.propose_counted(token, encoded, 0, 0).await {
                 Ok(Outcome::Outdated) => return Attempt::Retry,
                 Ok(outcome) => outcome,

@@ -3,12 +3,13 @@
 use std::sync::PoisonError;
 
 use budget::{Pool, Transit};
-use model::{EntryKind, Token, TxnOp, TxnRead};
+use model::{EntryKind, KvVerb, Token, TxnOp, TxnRead};
 use raft::node::ProposeError;
 use server::acl::{Caller, rows};
 use server::endpoint::{self, Prepared};
 use server::limits::TREE_RESULT_PART;
 use server::request::{Consistency, ErrorKind, MeshWrite, RequestError, Response, Write};
+use state::limits::OTHER_STEPS;
 use state::{Cost, Outcome, View};
 
 use crate::metrics;
@@ -128,7 +129,7 @@ impl Server {
         }
         let started = std::time::Instant::now();
         let proposed = self
-            .propose_counted(token, command, self.result_bytes(write, &cost), cost.delay())
+            .propose_counted(token, command, self.result_bytes(write, &cost), steps(write, &cost))
             .await;
         metrics::written(write, started);
         match proposed {
@@ -163,8 +164,29 @@ impl Server {
     }
 }
 
-/// Returns whether the validation of a write compiles filters or discovery chains, or tries large
-/// deletions. Intentions never wait behind those, because they can revoke access.
+/// Returns the steps for which a write counts in the queue. A slow write ahead of it can add the rows
+/// that it visits, so only a few can wait behind that one.
+fn steps(write: &Write, cost: &Cost) -> u64 {
+    let is_uncertain = Transit::get().queued_steps.is_in_use() && depends_on_state(write);
+    if is_uncertain { cost.delay().max(OTHER_STEPS) } else { cost.delay() }
+}
+
+/// Returns whether a write can visit more rows than it names.
+fn depends_on_state(write: &Write) -> bool {
+    match write {
+        // A tree can only be deleted once.
+        Write::Kv(_) => false,
+        Write::Txn(operations) => operations.iter().any(|operation| match operation {
+            TxnOp::Read(read) => matches!(read, TxnRead::KvTree { .. }),
+            TxnOp::Kv(change) => change.verb == KvVerb::DeleteTree,
+            TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => true,
+        }),
+        _ => true,
+    }
+}
+
+/// Returns whether the validation of a write compiles filters or discovery chains, or tries a slow
+/// transaction. Intentions never wait behind those, because they can revoke access.
 fn is_expensive(view: &View, write: &Write) -> bool {
     match write {
         Write::Mesh(write) => match &**write {
@@ -173,7 +195,9 @@ fn is_expensive(view: &View, write: &Write) -> bool {
             _ => false,
         },
         Write::PreparedQuery(_) => true,
-        Write::Txn(operations) => view.is_slow_to_try(operations),
+        Write::Txn(operations) if depends_on_state(write) => {
+            view.txn_cost(operations).is_ok_and(|cost| cost.delay() > OTHER_STEPS)
+        }
         _ => false,
     }
 }

@@ -173,6 +173,12 @@ impl Pool {
         self.acquire(demand).await
     }
 
+    /// Returns whether any caller holds a part of the pool, other than its reserve.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        self.all.available_permits() < 2 * self.half as usize
+    }
+
     /// Returns whether any caller waits for memory.
     #[must_use]
     pub fn is_wanted(&self) -> bool {

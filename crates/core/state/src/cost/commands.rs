@@ -14,7 +14,7 @@ use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::key::key;
 use crate::limits::{
-    BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
+    BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, JOIN_STEPS, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
     RESULT_STEPS, ROW_STEPS, SEGMENT,
 };
 use crate::size::{self, ROW, Row};
@@ -139,7 +139,7 @@ impl Cost {
 
     /// Returns the steps of the deletions that a transaction can cause. Another operation can fail
     /// and undo them, so that they can be repeated.
-    pub(crate) fn undone_steps(tables: &Tables, operations: &[TxnOp]) -> u64 {
+    fn undone_steps(tables: &Tables, operations: &[TxnOp]) -> u64 {
         let sessions =
             tables.sessions.len() + tables.held_locks.len() + tables.prepared_queries.len();
         let catalog = tables.services.len() + tables.checks.len() + sessions;
@@ -148,7 +148,7 @@ impl Cost {
             TxnOp::Read(_) | TxnOp::Kv(_) | TxnOp::Service { verb: Set | Cas, .. } => 0,
             // With an ID, it can replace another node.
             TxnOp::Node { verb: Set | Cas, node } if node.id.is_empty() => 0,
-            TxnOp::Check { .. } => sessions,
+            TxnOp::Check { .. } => sessions + followed_instances(tables),
             TxnOp::Node { .. } | TxnOp::Service { .. } => catalog,
         });
         if operations.len() > 1 { ROW_STEPS * rows.max().unwrap_or(0) as u64 } else { 0 }
@@ -162,9 +162,10 @@ impl Cost {
             | Command::RegisterAll(_)
             | Command::Deregister(_)
             | Command::KvChange(_)
-            | Command::Txn(_)
-            | Command::SessionCreate(_)
-            | Command::SessionDestroy { .. } => 0,
+            | Command::Txn(_) => 0,
+            Command::SessionCreate(_) | Command::SessionDestroy { .. } => {
+                JOIN_STEPS * followed_instances(tables) as u64
+            }
             Command::KvCopy(_) => ROW_STEPS * tables.kv.len() as u64,
             // Each copies its whole entry, and can search the others.
             Command::PutIntention(_)
@@ -322,6 +323,11 @@ impl Cost {
         // A longer policy can be the one that takes access away.
         self.put_object((id, DOCUMENT), new, old, (old > 0).then_some(Need::Permissions))
     }
+}
+
+/// Returns an upper bound for the instances that change with the checks that follow a session.
+fn followed_instances(tables: &Tables) -> usize {
+    if tables.session_followers.iter().next().is_none() { 0 } else { tables.services.len() }
 }
 
 fn denies(source: &IntentionSource) -> bool {

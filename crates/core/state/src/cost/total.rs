@@ -1,6 +1,8 @@
 //! Sum of the costs of a command, and its comparison with the limits.
 
-use crate::limits::{LOCKS_PART, Limit, NAME, RESERVED_WRITE_BYTES_MAX, STEPS, WRITTEN};
+use crate::limits::{
+    LOCKS_PART, Limit, NAME, RESERVED_WRITE_BYTES_MAX, STEPS, WRITTEN, WRITTEN_PER_STEP,
+};
 use crate::quota::Quota;
 use crate::tables::Tables;
 
@@ -87,7 +89,7 @@ impl Cost {
     /// Returns the steps for which the command can delay all later ones.
     #[must_use]
     pub fn delay(&self) -> u64 {
-        self.steps + self.longest + self.repeatable
+        self.steps + self.longest + self.repeatable + self.written / WRITTEN_PER_STEP
     }
 
     /// Adds a row of the size `new` that replaces one of the size `old`.

@@ -1,5 +1,6 @@
 //! Health checks by node and check ID, and additionally by service and by status.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{HealthCheck, Status};
@@ -131,9 +132,27 @@ impl Draft {
         self.invalidate_sessions_bound_to(index, node, &check.check_id);
     }
 
+    /// Runs a change of many checks that adds or removes no instance, and then updates the instances of
+    /// each affected node once. The result is the same as with an update for each check.
+    pub(crate) fn joining_once(&mut self, index: u64, change: impl FnOnce(&mut Self)) {
+        if self.unjoined.is_some() {
+            return change(self);
+        }
+        self.unjoined = Some(BTreeSet::new());
+        change(self);
+        for node in self.unjoined.take().into_iter().flatten() {
+            self.join_node(&node);
+            self.bump_services_of_node(&node, index);
+        }
+    }
+
     /// Updates the instances that include the check, either a single one or all of its node, and
     /// increases their indexes.
     fn refresh_owner(&mut self, index: u64, check: &HealthCheck) {
+        if let Some(nodes) = self.unjoined.as_mut().filter(|_| check.service_id.is_empty()) {
+            nodes.insert(check.node.clone());
+            return;
+        }
         self.join_owner(check);
         if check.service_id.is_empty() {
             self.bump_services_of_node(&check.node, index);

@@ -147,6 +147,8 @@ pub(crate) struct Draft {
     pub(crate) time: Timestamp,
     /// True if the change that is being applied must not grow existing checks.
     pub(crate) is_full: bool,
+    /// Nodes whose instances lack changed checks, while [`Self::joining_once`] runs.
+    pub(crate) unjoined: Option<BTreeSet<model::NodeName>>,
 }
 
 impl Draft {
@@ -166,6 +168,7 @@ impl Draft {
             ledger,
             time: Timestamp::default(),
             is_full: false,
+            unjoined: None,
         }
     }
 }

@@ -118,18 +118,21 @@ impl Draft {
             .cloned()
             .collect();
         let state = if status == Status::Passing { "in force" } else { "invalid" };
-        for check in found {
-            let output = format!("Session '{}' is {state}", session.name);
-            // Thousands of sessions with the same name can end at once.
-            if self.tables.level >= Level::LIMITS
-                && check.status == status
-                && check.output == output
-            {
-                continue;
+        self.joining_once(index, |draft| {
+            for check in found {
+                let output = format!("Session '{}' is {state}", session.name);
+                // Thousands of sessions with the same name can end at once.
+                if draft.tables.level >= Level::LIMITS
+                    && check.status == status
+                    && check.output == output
+                {
+                    continue;
+                }
+                let status = status.into();
+                draft
+                    .put_check(index, HealthCheck { status, output, ..HealthCheck::clone(&check) });
             }
-            let status = status.into();
-            self.put_check(index, HealthCheck { status, output, ..HealthCheck::clone(&check) });
-        }
+        });
     }
 
     fn take_away(&mut self, index: u64, locked: &Key, behavior: SessionBehavior) {
@@ -169,9 +172,11 @@ impl Draft {
             .prefix(&key([node, check]))
             .map(|session| session.id.clone())
             .collect();
-        for id in sessions {
-            self.invalidate_session(index, &id);
-        }
+        self.joining_once(index, |draft| {
+            for id in sessions {
+                draft.invalidate_session(index, &id);
+            }
+        });
     }
 
     /// Removes the lock-delays that started up to an index.

@@ -42,12 +42,6 @@ impl View {
         Cost::of_txn(&self.tables, operations)
     }
 
-    /// Returns whether the trial of a transaction can take long, because it deletes many rows.
-    #[must_use]
-    pub fn is_slow_to_try(&self, operations: &[TxnOp]) -> bool {
-        Cost::undone_steps(&self.tables, operations) > crate::limits::OTHER_STEPS
-    }
-
     /// Checks the work of a read-only transaction.
     ///
     /// # Errors
