@@ -210,7 +210,8 @@ pub async fn secret_text(
     Ok(String::from_utf8_lossy(&bytes.0).trim().to_owned())
 }
 
-fn is_ready(pod: &Pod) -> bool {
+/// Returns whether a pod is ready and stays.
+pub fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
     pod.metadata.deletion_timestamp.is_none()
         && conditions

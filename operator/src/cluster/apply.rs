@@ -17,8 +17,8 @@ use crate::kubernetes::lookup::Lookup as _;
 /// Result of applying all objects of a cluster.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The StatefulSet has a new spec, so the revisions in its status are outdated.
-    pub has_new_template: bool,
+    /// Names of the workloads with a new spec, whose observed status is outdated.
+    pub changed: Vec<String>,
     /// Existing objects of others whose names this cluster needs.
     pub foreign: Vec<String>,
     /// Objects that the API server refuses permanently, with its message.
@@ -66,8 +66,8 @@ pub async fn apply(
         let result = apply_object(&api, applied, owner, object, name, keeps_images).await;
         if object.pointer("/spec/template").is_some() {
             keeps_images |= !matches!(result, Ok(false)) || updating.iter().any(|it| it == name);
+            report.changed.extend(matches!(result, Ok(true)).then(|| name.to_owned()));
         }
-        report.has_new_template |= kind == "StatefulSet" && matches!(result, Ok(true));
         report.note(kind, name, result.map(drop))?;
     }
     for (version, kind, name) in &objects.unwanted {

@@ -3,12 +3,18 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
 use operator_api::ConsulCluster;
+use operator_api::names::Names;
 
 use super::context::Context;
 use super::fetch::{Observed, Workload};
+use crate::connect::is_ready;
 
-/// Interval of DNS lookups.
+/// Interval of DNS lookups, and of the search for stuck node proxies.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a DNS lookup.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
@@ -54,7 +60,7 @@ pub fn absent(
     before: i32,
 ) -> i32 {
     let absent = (pods.desired - pods.ready).max(0);
-    let is_few = (1..=(pods.desired / PODS_PER_ABSENT).max(1)).contains(&absent);
+    let is_few = (1..=absent_max(pods)).contains(&absent);
     // Of two pods, the working one may be the one with the old template.
     let needed = if pods.ready > absent { pods.ready } else { pods.desired };
     let others_work = pods.current && pods.ready > 0 && pods.updated >= needed;
@@ -62,4 +68,37 @@ pub fn absent(
         return absent;
     }
     before.min(absent)
+}
+
+fn absent_max(pods: &Workload) -> i32 {
+    (pods.desired / PODS_PER_ABSENT).max(1)
+}
+
+/// Returns the number of nodes on which an update waits in vain for the new node proxy, up to the
+/// number that may be absent. The DaemonSet counts them as ready, because their old proxies stay.
+pub async fn stuck_proxies(context: &Context, cluster: &ConsulCluster, proxies: &Workload) -> i32 {
+    const KEY: &str = "stuck proxies";
+    if proxies.updated >= proxies.desired {
+        context.remember(KEY, cluster, Vec::new());
+    } else if context.is_due(KEY, cluster, LOOKUP_INTERVAL) {
+        let names = Names::of(cluster);
+        let api: Api<Pod> = Api::namespaced(context.client.clone(), &names.namespace);
+        let query = format!("{},app.kubernetes.io/component=mesh", names.query());
+        let is_stuck = |pod: &&Pod| {
+            let age = pod.creation_timestamp().map(|it| Timestamp::now().duration_since(it.0));
+            pod.metadata.deletion_timestamp.is_none()
+                && !is_ready(pod)
+                && age.is_some_and(|age| age.is_positive() && age.unsigned_abs() >= ABSENCE_MIN)
+        };
+        match api.list(&ListParams::default().labels(&query)).await {
+            Ok(all) => context.remember(
+                KEY,
+                cluster,
+                all.iter().filter(is_stuck).map(Pod::name_any).collect(),
+            ),
+            Err(error) => tracing::debug!("cannot list the node proxies: {error}"),
+        }
+    }
+    let count = context.stored_messages(KEY, cluster).len();
+    i32::try_from(count).unwrap_or(i32::MAX).min(absent_max(proxies))
 }

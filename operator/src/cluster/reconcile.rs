@@ -216,7 +216,15 @@ async fn ensure_objects(
     let report =
         apply(&context.client, &context.applied, &names.namespace, &owner, &objects, &updating)
             .await?;
-    observed.servers.current &= !report.has_new_template;
+    // Those after the first one can be held back, so they are outdated too.
+    let mut is_outdated = false;
+    let Observed { servers, clients, mesh, .. } = observed;
+    for (name, workload) in
+        [(names.server(), servers), (names.client(), clients), (names.mesh(), mesh)]
+    {
+        is_outdated |= report.changed.contains(&name);
+        workload.current &= !is_outdated;
+    }
     outcome.problems.extend(report.foreign);
     outcome.refused = report.refused;
     if context.has_lasted("apply", cluster, !report.failed.is_empty(), FAILURE_GRACE) {
@@ -438,7 +446,8 @@ async fn measure(
     let old = cluster.status.clone().unwrap_or_default();
     let absent = |what, workload, before| probes::absent(context, cluster, what, workload, before);
     outcome.absent_clients = absent("absent clients", &observed.clients, old.absent_clients);
-    outcome.absent_proxies = absent("absent proxies", &observed.mesh, old.absent_proxies);
+    outcome.absent_proxies = absent("absent proxies", &observed.mesh, old.absent_proxies)
+        .max(probes::stuck_proxies(context, cluster, &observed.mesh).await);
     if dns.service.enabled
         && dns.core_dns.mode == CoreDnsMode::Patch
         && outcome.not_permitted.is_none()

@@ -293,7 +293,8 @@ impl StatusInputs<'_> {
         // Once it was applied, a restart or a new version takes no protection away.
         let was_secure =
             self.cluster.status.as_ref().is_some_and(|old| is_true(old, mesh::CONDITION));
-        if gaps.is_empty() && !was_secure && (!is_ready || outcome.acl.is_none()) {
+        let is_updated = self.observed.mesh.updated >= self.observed.mesh.desired;
+        if gaps.is_empty() && !was_secure && !(is_ready && is_updated && outcome.acl.is_some()) {
             gaps.push((
                 "NotApplied",
                 "not all agents and node proxies use the spec yet".to_owned(),
@@ -385,7 +386,11 @@ impl StatusInputs<'_> {
             Some(_) if self.outcome.absent_proxies > 0 => {
                 let (count, causes) =
                     (self.outcome.absent_proxies, self.outcome.missing.join("; "));
-                (true, "ProxiesAbsent", format!("nodes without a node proxy: {count}; {causes}"))
+                (
+                    true,
+                    "ProxiesAbsent",
+                    format!("nodes without a current node proxy: {count}; {causes}"),
+                )
             }
             Some(left) => (false, "AsPlanned", format!("failure tolerance: {left}")),
             None => (!self.cluster.spec.hibernate, "NoLeader", NO_REPORT.to_owned()),

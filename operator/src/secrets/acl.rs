@@ -131,7 +131,7 @@ fn items(list: &Json) -> impl Iterator<Item = &Json> {
 pub enum AclError {
     /// Someone has deleted the token, so its secret must not become valid again.
     #[error(
-        "the token of the agents, of DNS or of the metrics was deleted: request RotateTokens, or store a new UUID in the Secret of spec.acl.agentToken"
+        "the token of the agents, of DNS or of the metrics was deleted or has lost its policy: request RotateTokens, or store a new UUID in the Secret of spec.acl.agentToken"
     )]
     Revoked,
     /// The user's token exists, but could not replace the current one.
@@ -140,6 +140,9 @@ pub enum AclError {
     /// The user's token expires, which would lock the operator or the agents out.
     #[error("spec.acl.{0} names a token that expires: store a new UUID there")]
     Expiring(&'static str),
+    /// The user's token for the agents would give each node all permissions.
+    #[error("spec.acl.agentToken names a management token: store a new UUID there")]
+    Excessive,
     /// The datacenter lacks the token of the agents.
     #[error("the tokens of the primary datacenter have not been replicated yet")]
     NotReplicated,
@@ -211,7 +214,8 @@ async fn token(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), 
     let policy = policy(client, rules).await?;
     let issued = issued_note(secret);
     let is_issued = policy["Description"] == issued;
-    match find(client, secret).await? {
+    let known = find(client, secret).await?;
+    match known {
         Some(_) => {}
         None if is_issued => return Err(AclError::Revoked),
         None => create(client, purpose, secret).await?,
@@ -221,7 +225,14 @@ async fn token(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), 
         let noted = json!({"ID": id, "Name": rules.0, "Rules": rules.1, "Description": issued});
         client.acl_put(&["policy", id], &noted, "").await?;
     }
-    Ok(())
+    // Taking its policy away revokes a token too.
+    let is_ours = |it: &KnownToken| it.accessor.starts_with(ACCESSOR_PREFIX);
+    match known.filter(is_ours) {
+        Some(known) if known.policies.iter().all(|id| policy["ID"] != *id) => {
+            Err(AclError::Revoked)
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn create(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), Error> {
@@ -256,6 +267,7 @@ pub async fn issue(client: &Client, next: &TokenPair) -> Result<(), AclError> {
         let (policy, secret) =
             (policy(client, purpose.policy()).await?, purpose.secret(&next.agent));
         match find(client, &secret).await? {
+            Some(known) if known.require_management().is_ok() => return Err(AclError::Excessive),
             Some(known) => {
                 let id = policy["ID"].as_str().unwrap_or_default();
                 known.require("agentToken", id, purpose.policy().0)?;
@@ -350,6 +362,18 @@ pub async fn is_management(client: &Client) -> Option<bool> {
         Err(Error::Status { status: 403, .. }) => Some(false),
         Err(_) => None,
     }
+}
+
+/// Reports whether a secret can become that of the agents: it is new, or its token has their policy
+/// and is no management token. `None` if the servers do not respond.
+pub async fn suits_agents(client: &Client, secret: &Token) -> Option<bool> {
+    let Some(known) = find(client, secret).await.ok()? else { return Some(true) };
+    let policy = read(client, &["policy", "name", AGENT_POLICY.0]).await.ok()?.unwrap_or_default();
+    let id = policy["ID"].as_str().unwrap_or_default();
+    Some(
+        known.require("agentToken", id, AGENT_POLICY.0).is_ok()
+            && known.require_management().is_err(),
+    )
 }
 
 /// Ensures a policy and returns it.

@@ -340,6 +340,10 @@ impl<'a> Store<'a> {
         values.agent = self
             .token(&self.names.agent_token(), in_use.agent.clone().or(text(&own.agent)))
             .await?;
+        let old = in_use.agent.as_deref().map(Token::new).filter(|_| !spec.federation.follows());
+        if let Some(old) = old.filter(|old| *old != values.agent) {
+            values.agent = self.changed_agent_token(cluster, old, values.agent.clone()).await?;
+        }
         values.dns = match spec.acl.dns_token.as_ref().map(|dns| &dns.secret_ref) {
             None => None,
             Some(None) => Some(acl::Purpose::Dns.secret(&values.agent)),
@@ -357,6 +361,22 @@ impl<'a> Store<'a> {
         };
         stored.own_tokens = own;
         Ok(())
+    }
+
+    /// Returns the agents' token after its Secret was changed. An unsuitable one would reach all
+    /// nodes, so the Secret gets the old one back.
+    async fn changed_agent_token(
+        &self,
+        cluster: &ConsulCluster,
+        old: Token,
+        new: Token,
+    ) -> Result<Token, SecretError> {
+        let Ok(client) = connect(&self.client, cluster).await else { return Ok(old) };
+        match acl::suits_agents(&client, &new).await {
+            Some(true) => Ok(new),
+            Some(false) => self.write_token(&self.names.agent_token(), &old).await.map(|()| old),
+            None => Ok(old),
+        }
     }
 
     /// Returns whether the servers reject the current management token, and accept that of the user.

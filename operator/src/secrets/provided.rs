@@ -33,6 +33,11 @@ impl Pair {
         Certificates::new(server, self.client.as_ref().map(parse).transpose()?, name, now)
     }
 
+    /// Like [`Self::validate`], for the clients of HTTPS too.
+    fn validate_strictly(&self, name: &str, now: i64) -> Result<Certificates, Invalid> {
+        self.validate(name, now)?.check_authorities()
+    }
+
     /// Returns the certificates if servers can run with them.
     fn usable(&self, cluster: &ConsulCluster, now: i64) -> Option<Certificates> {
         let name = cluster.spec.server_name();
@@ -99,7 +104,7 @@ impl Store<'_> {
         if cluster.spec.tls.mode == TlsMode::None {
             return Ok(None);
         }
-        Ok(Some(self.mounted(cluster).await?.validate(&cluster.spec.server_name(), now)))
+        Ok(Some(self.mounted(cluster).await?.validate_strictly(&cluster.spec.server_name(), now)))
     }
 
     /// Copies the certificates of cert-manager to the mounted Secrets. Returns the reason if they
@@ -111,7 +116,7 @@ impl Store<'_> {
     ) -> Result<Option<Invalid>, SecretError> {
         let [server, client] = ["server", "client"].map(|it| self.names.issued_secret(it));
         let issued = self.pair(cluster, TlsSecrets { server, client }).await?;
-        if let Err(invalid) = issued.validate(&cluster.spec.server_name(), now) {
+        if let Err(invalid) = issued.validate_strictly(&cluster.spec.server_name(), now) {
             return Ok(Some(invalid));
         }
         let mounted = self.mounted(cluster).await?;
@@ -143,7 +148,10 @@ impl Store<'_> {
             HttpMode::Only => it.check_client_name(&self.names.agent_host()).map(|()| it),
             HttpMode::Plain | HttpMode::Both => Ok(it),
         };
-        match (provided.validate(&name, now).and_then(for_https), mounted.usable(cluster, now)) {
+        match (
+            provided.validate_strictly(&name, now).and_then(for_https),
+            mounted.usable(cluster, now),
+        ) {
             (Err(invalid), old) => {
                 let error = SecretError::InvalidCertificate(invalid);
                 return if old.is_some_and(|it| for_https(it).is_ok()) {

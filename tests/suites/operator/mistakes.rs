@@ -166,12 +166,15 @@ pub fn management_token(world: &World) {
     start_pod(world, &namespace);
     world.wait_for(&path, "ACLReady", "TokensValid");
     world.wait_for_consul("/v1/acl/policies", |all| !all.text().contains("concord-awaits-backup"));
-    // The servers would recreate a deleted one as a management token.
+    // Neither Secret takes a token of another kind.
     let application = world.consul("PUT", "/v1/acl/token", "{}").json();
-    let in_use = secret("consul-bootstrap-acl-token");
-    let before = world.call("GET", &in_use, None).expect("a Secret")["data"].take();
-    world.patch(&in_use, &json!({"stringData": {"token": application["SecretID"]}}));
-    wait_for_field(world, &in_use, "/data", &before);
+    for (name, token) in
+        [("consul-bootstrap-acl-token", &application), ("consul-agent-acl-token", &last)]
+    {
+        let before = world.call("GET", &secret(name), None).expect("a Secret")["data"].take();
+        world.patch(&secret(name), &json!({"stringData": {"token": token["SecretID"]}}));
+        wait_for_field(world, &secret(name), "/data", &before);
+    }
     store(&expiring);
     wait_for_condition(world, &path, "ACLReady", "False", "a token that expires");
     world.consul(
@@ -183,6 +186,14 @@ pub fn management_token(world: &World) {
     wait_for_condition(world, &path, "Available", "True", "");
     store(&last);
     world.wait_for(&path, "ACLReady", "TokensValid");
+    let policy = world.consul("GET", "/v1/acl/policy/name/concord-dns", "").json();
+    world.consul(
+        "DELETE",
+        &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an ID")),
+        "",
+    );
+    world.patch(&path, &json!({"spec": {"logLevel": "debug"}}));
+    wait_for_condition(world, &path, "ACLReady", "False", "has lost its policy");
     world.delete(&path);
 }
 

@@ -53,6 +53,9 @@ pub enum Defect {
     /// The certificate has expired.
     #[error("has an expired certificate; renew it")]
     Expired,
+    /// The CA of the certificate has expired.
+    #[error("has an expired CA, which clients of HTTPS refuse; renew it")]
+    ExpiredAuthority,
     /// The certificate is not valid yet.
     #[error("has a certificate that is not valid yet")]
     Early,
@@ -72,6 +75,8 @@ pub enum Defect {
 pub struct Identity {
     secret: String,
     roots: Arc<RootCertStore>,
+    /// Expiration time of each root.
+    root_ends: Vec<i64>,
     leaf: CertificateDer<'static>,
     intermediates: Vec<CertificateDer<'static>>,
     expires: i64,
@@ -103,17 +108,17 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(bytes(KEY)).map_err(|_| malformed(KEY))?;
         CertifiedKey::from_der(chain.clone(), key, &default_provider())
             .map_err(|_| invalid(Defect::WrongKey))?;
-        let (mut roots, mut last_root) = (RootCertStore::empty(), i64::MIN);
+        let (mut roots, mut root_ends) = (RootCertStore::empty(), Vec::new());
         for authority in certificates(AUTHORITIES)? {
             let (_, parsed) = x509_parser::parse_x509_certificate(&authority)
                 .map_err(|_| malformed(AUTHORITIES))?;
-            last_root = last_root.max(parsed.validity().not_after.timestamp());
+            root_ends.push(parsed.validity().not_after.timestamp());
             roots.add(authority).map_err(|_| malformed(AUTHORITIES))?;
         }
         // Agents ignore the lifetime of a CA, but their clients do not.
-        let expires = expires.min(last_root);
+        let expires = expires.min(root_ends.iter().copied().max().unwrap_or(i64::MAX));
         let (secret, leaf) = (secret.to_owned(), chain.remove(0));
-        Ok(Self { secret, roots: Arc::new(roots), leaf, intermediates: chain, expires })
+        Ok(Self { secret, roots: Arc::new(roots), root_ends, leaf, intermediates: chain, expires })
     }
 
     /// Checks that agents with this identity can connect to servers with the other one.
@@ -191,6 +196,24 @@ impl Certificates {
     #[must_use]
     pub fn expires(&self) -> i64 {
         self.client.iter().fold(self.server.expires, |first, it| first.min(it.expires))
+    }
+
+    /// Checks that the certificates also work for programs that refuse expired CAs, unlike agents.
+    ///
+    /// # Errors
+    /// Fails when a CA that they need has expired.
+    pub fn check_authorities(self) -> Result<Self, Invalid> {
+        let mut strict = self.clone();
+        for identity in std::iter::once(&mut strict.server).chain(&mut strict.client) {
+            let mut ends = identity.root_ends.iter();
+            Arc::make_mut(&mut identity.roots).roots.retain(|_| ends.next() > Some(&self.now));
+        }
+        match strict.connect_to(&strict) {
+            Ok(()) => Ok(self),
+            Err(Invalid { secret, .. }) => {
+                Err(Invalid { secret, defect: Defect::ExpiredAuthority })
+            }
+        }
     }
 
     /// Checks that client agents can serve HTTPS under a name.

@@ -68,6 +68,20 @@ fn the_names_of_client_agents_are_checked() {
 }
 
 #[test]
+fn an_expired_ca_is_found_in_a_bundle() {
+    let mut params = CertificateParams::default();
+    (params.is_ca, params.not_after) =
+        (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(2020, 1, 1));
+    let (expired, good) =
+        (Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap(), authority());
+    let defect = |by| {
+        let data = secret(by, &[&expired, &good], |_| {});
+        check(&data, &data).unwrap().check_authorities().err().map(|it| it.defect)
+    };
+    assert_eq!([defect(&good), defect(&expired)], [None, Some(Defect::ExpiredAuthority)]);
+}
+
+#[test]
 fn no_step_of_a_change_of_the_ca_can_be_skipped() {
     let (old, new) = (authority(), authority());
     let both = [&old, &new];

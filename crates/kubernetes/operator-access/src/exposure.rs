@@ -2,16 +2,16 @@
 
 use operator_api::{AclPolicy, Anonymous, ConsulClusterSpec, HttpMode, TlsMode};
 
-/// Settings in `extraConfig` that can remove a protection, each with the value that keeps it.
-const PROTECTIONS: [(&str, &str); 8] = [
-    ("acl_agent_master_token", ""),
-    ("acl_token", ""),
-    ("acl_default_policy", "deny"),
-    ("acl_down_policy", "extend-cache"),
-    ("disable_remote_exec", "true"),
-    ("enable_script_checks", "false"),
-    ("encrypt_verify_incoming", "true"),
-    ("encrypt_verify_outgoing", "true"),
+/// Settings in `extraConfig` that can remove a protection, each with the values that keep it.
+const PROTECTIONS: [(&str, &[&str]); 8] = [
+    ("acl_agent_master_token", &[""]),
+    ("acl_token", &[""]),
+    ("acl_default_policy", &["deny"]),
+    ("acl_down_policy", &["extend-cache", "async-cache", "deny"]),
+    ("disable_remote_exec", &["true"]),
+    ("enable_script_checks", &["false"]),
+    ("encrypt_verify_incoming", &["true"]),
+    ("encrypt_verify_outgoing", &["true"]),
 ];
 
 /// Returns what is open, each with a reason and a message. The most serious comes first.
@@ -56,7 +56,10 @@ pub(crate) fn of_extra_config(spec: &ConsulClusterSpec) -> Vec<(&'static str, St
         [("server", &spec.server.extra_config), ("client", &spec.client.extra_config)]
     {
         for (setting, safe) in PROTECTIONS {
-            if extra.get(setting).is_some_and(|value| value.to_string().trim_matches('"') != safe) {
+            if extra
+                .get(setting)
+                .is_some_and(|value| !safe.contains(&value.to_string().trim_matches('"')))
+            {
                 let open = format!("spec.{field}.extraConfig.{setting} can remove a protection");
                 gaps.push(("ExtraConfig", format!("{open}: remove it")));
             }
