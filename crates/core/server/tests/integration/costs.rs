@@ -521,3 +521,18 @@ fn work_that_can_be_repeated_counts_in_any_order() {
         delay(entry(EntryKind::ServiceDefaults, "web", &json!({}))) >= state::limits::OTHER_STEPS
     );
 }
+
+#[test]
+fn the_deletion_of_a_node_check_counts_the_instances_of_its_node() {
+    let mut fixture = fixture();
+    for number in 0..100 {
+        let service = json!({"ID": format!("web{number}"), "Service": "web"});
+        fixture
+            .register(on_node(&service, [json!({"CheckID": "c", "Name": "c"})]))
+            .expect("registered");
+    }
+    let deletion =
+        model::Deregistration { node: "n".into(), check_id: "c".into(), ..Default::default() };
+    let cost = fixture.reader.load().cost(&Command::Deregister(deletion)).expect("no limit");
+    assert!(cost.delay() >= 100 * state::limits::JOIN_STEPS, "{cost:?}");
+}

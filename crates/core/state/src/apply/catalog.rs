@@ -34,9 +34,11 @@ pub(crate) fn apply_register(
     if let Some(service) = registration.service.take() {
         draft.put_service(index, &registration.node, service);
     }
-    for check in checks {
-        draft.put_check(index, check);
-    }
+    draft.joining_once(index, |draft| {
+        for check in checks {
+            draft.put_check(index, check);
+        }
+    });
     Ok(true)
 }
 

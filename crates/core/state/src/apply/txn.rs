@@ -30,7 +30,7 @@ pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -
             return dry_run.settled();
         }
     }
-    run(draft, index, operations)
+    draft.joining_once(index, |draft| run(draft, index, operations))
 }
 
 /// Executes a read-only transaction.

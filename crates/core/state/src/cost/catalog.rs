@@ -292,6 +292,27 @@ impl<'a> Catalog<'a> {
         cost.work(leaving + added.join_steps(tables, node, service))
     }
 
+    /// Returns the steps for updating the instances that include a stored check.
+    pub(super) fn steps_of_check(&mut self, node: &str, id: &str) -> u64 {
+        let Some(stored) = self.tables.check(node, id) else { return 0 };
+        let added = self.nodes.entry(key([node])).or_default();
+        added.join_steps(self.tables, node, &stored.service_id)
+    }
+
+    /// Returns the steps for changing the checks of a node that follow a session.
+    pub(super) fn steps_of_followers(&mut self, node: &str) -> u64 {
+        let (tables, prefix) = (self.tables, key([node]));
+        let mut owners = std::collections::BTreeSet::new();
+        let mut steps = 0;
+        for check in tables.session_followers.prefix(&prefix) {
+            steps += weight(&**check) / crate::limits::BYTES_PER_STEP;
+            if owners.insert(&check.service_id) {
+                steps += self.steps_of_check(node, &check.check_id);
+            }
+        }
+        steps
+    }
+
     pub(super) fn delete_check(
         &mut self,
         cost: &mut Cost,
@@ -299,8 +320,6 @@ impl<'a> Catalog<'a> {
     ) -> Result<(), Excess> {
         self.note_deletion();
         // Deleting a check that this command has written costs as much as writing it did.
-        let Some(stored) = self.tables.check(&check.node, &check.check_id) else { return Ok(()) };
-        let added = self.nodes.entry(key([&check.node])).or_default();
-        cost.work(added.join_steps(self.tables, &check.node, &stored.service_id))
+        cost.work(self.steps_of_check(&check.node, &check.check_id))
     }
 }

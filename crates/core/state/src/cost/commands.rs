@@ -14,7 +14,7 @@ use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::key::key;
 use crate::limits::{
-    BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, JOIN_STEPS, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
+    BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
     RESULT_STEPS, ROW_STEPS, SEGMENT,
 };
 use crate::size::{self, ROW, Row};
@@ -106,7 +106,12 @@ impl Cost {
             .iter()
             .filter_map(|it| if let TxnOp::Read(read) = it { Some(read) } else { None });
         Self::check_trees(tables, reads)?;
-        cost.repeatable = Self::undone_steps(tables, operations);
+        let nodes = operations.iter().filter_map(|operation| match operation {
+            TxnOp::Check { check, .. } => Some(&check.node),
+            TxnOp::Service { node, .. } => Some(node),
+            TxnOp::Read(_) | TxnOp::Kv(_) | TxnOp::Node { .. } => None,
+        });
+        cost.repeatable = Self::undone_steps(tables, operations) + follower_steps(tables, nodes);
         for operation in operations {
             match operation {
                 TxnOp::Read(TxnRead::KvTree { .. }) => cost.work(RESULT_STEPS * (keys + 1)),
@@ -140,31 +145,37 @@ impl Cost {
     /// Returns the steps of the deletions that a transaction can cause. Another operation can fail
     /// and undo them, so that they can be repeated.
     fn undone_steps(tables: &Tables, operations: &[TxnOp]) -> u64 {
-        let sessions =
-            tables.sessions.len() + tables.held_locks.len() + tables.prepared_queries.len();
-        let catalog = tables.services.len() + tables.checks.len() + sessions;
-        let rows = operations.iter().map(|operation| match operation {
-            TxnOp::Kv(KvChange { verb: KvVerb::DeleteTree, .. }) => tables.kv.len(),
+        // A session has a row for each of its checks.
+        let sessions = tables.sessions.size() / BYTES_PER_STEP
+            + ROW_STEPS * (tables.held_locks.len() + tables.prepared_queries.len()) as u64;
+        let catalog = ROW_STEPS * (tables.services.len() + tables.checks.len()) as u64 + sessions;
+        let steps = operations.iter().map(|operation| match operation {
+            TxnOp::Kv(KvChange { verb: KvVerb::DeleteTree, .. }) => {
+                ROW_STEPS * tables.kv.len() as u64
+            }
             TxnOp::Read(_) | TxnOp::Kv(_) | TxnOp::Service { verb: Set | Cas, .. } => 0,
             // With an ID, it can replace another node.
             TxnOp::Node { verb: Set | Cas, node } if node.id.is_empty() => 0,
-            TxnOp::Check { .. } => sessions + followed_instances(tables),
+            TxnOp::Check { .. } => sessions,
             TxnOp::Node { .. } | TxnOp::Service { .. } => catalog,
         });
-        if operations.len() > 1 { ROW_STEPS * rows.max().unwrap_or(0) as u64 } else { 0 }
+        if operations.len() > 1 { steps.max().unwrap_or(0) } else { 0 }
     }
 
     /// Returns the steps of a command that its cost does not count one by one. Only commands whose
     /// work is counted, or in proportion to what they free, have none.
     fn uncounted_steps(tables: &Tables, command: &Command) -> u64 {
         match command {
-            Command::Register(_)
-            | Command::RegisterAll(_)
-            | Command::Deregister(_)
-            | Command::KvChange(_)
-            | Command::Txn(_) => 0,
-            Command::SessionCreate(_) | Command::SessionDestroy { .. } => {
-                JOIN_STEPS * followed_instances(tables) as u64
+            Command::KvChange(_) | Command::Txn(_) => 0,
+            Command::Register(one) => follower_steps(tables, [&one.node]),
+            Command::RegisterAll(all) => follower_steps(tables, all.iter().map(|it| &it.node)),
+            Command::Deregister(it) => {
+                Catalog::new(tables).steps_of_check(&it.node, &it.check_id)
+                    + follower_steps(tables, [&it.node])
+            }
+            Command::SessionCreate(session) => follower_steps(tables, [&session.node]),
+            Command::SessionDestroy { id } => {
+                follower_steps(tables, tables.session(id).map(|it| &it.node))
             }
             Command::KvCopy(_) => ROW_STEPS * tables.kv.len() as u64,
             // Each copies its whole entry, and can search the others.
@@ -325,9 +336,17 @@ impl Cost {
     }
 }
 
-/// Returns an upper bound for the instances that change with the checks that follow a session.
-fn followed_instances(tables: &Tables) -> usize {
-    if tables.session_followers.iter().next().is_none() { 0 } else { tables.services.len() }
+/// Returns the steps for changing the checks that follow the sessions of some nodes.
+fn follower_steps<'a>(
+    tables: &Tables,
+    nodes: impl IntoIterator<Item = &'a model::NodeName>,
+) -> u64 {
+    if tables.session_followers.iter().next().is_none() {
+        return 0;
+    }
+    let nodes = BTreeSet::from_iter(nodes.into_iter().map(|node| node.to_lowercase()));
+    let mut catalog = Catalog::new(tables);
+    nodes.iter().map(|node| catalog.steps_of_followers(node)).sum()
 }
 
 fn denies(source: &IntentionSource) -> bool {

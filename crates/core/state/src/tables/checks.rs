@@ -107,7 +107,7 @@ impl Draft {
     /// Adds a check to its trees and updates the affected instances. Indexes do not change.
     pub(crate) fn insert_check_joined(&mut self, check: &Arc<HealthCheck>) {
         self.insert_check(check);
-        self.join_owner(check);
+        self.join_owner(&check.node, &check.service_id);
     }
 
     /// Removes a check from the trees whose keys depend on its content.
@@ -132,41 +132,45 @@ impl Draft {
         self.invalidate_sessions_bound_to(index, node, &check.check_id);
     }
 
-    /// Runs a change of many checks that adds or removes no instance, and then updates the instances of
-    /// each affected node once. The result is the same as with an update for each check.
-    pub(crate) fn joining_once(&mut self, index: u64, change: impl FnOnce(&mut Self)) {
+    /// Runs a change of many checks, and then updates each affected instance and node once. The result
+    /// is the same as with an update for each check, because the change does not read the checks of
+    /// an instance, and an instance that it adds or removes gets the same index anyway.
+    pub(crate) fn joining_once<T>(&mut self, index: u64, change: impl FnOnce(&mut Self) -> T) -> T {
         if self.unjoined.is_some() {
             return change(self);
         }
         self.unjoined = Some(BTreeSet::new());
-        change(self);
-        for node in self.unjoined.take().into_iter().flatten() {
-            self.join_node(&node);
-            self.bump_services_of_node(&node, index);
+        let result = change(self);
+        for (node, service_id) in self.unjoined.take().into_iter().flatten() {
+            self.refresh(index, &node, &service_id);
         }
+        result
     }
 
     /// Updates the instances that include the check, either a single one or all of its node, and
     /// increases their indexes.
     fn refresh_owner(&mut self, index: u64, check: &HealthCheck) {
-        if let Some(nodes) = self.unjoined.as_mut().filter(|_| check.service_id.is_empty()) {
-            nodes.insert(check.node.clone());
-            return;
+        match &mut self.unjoined {
+            Some(owners) => owners.extend([(check.node.clone(), check.service_id.clone())]),
+            None => self.refresh(index, &check.node, &check.service_id),
         }
-        self.join_owner(check);
-        if check.service_id.is_empty() {
-            self.bump_services_of_node(&check.node, index);
-        } else if let Some(instance) = self.tables.instance(&check.node, &check.service_id) {
+    }
+
+    fn refresh(&mut self, index: u64, node: &str, service_id: &str) {
+        self.join_owner(node, service_id);
+        if service_id.is_empty() {
+            self.bump_services_of_node(node, index);
+        } else if let Some(instance) = self.tables.instance(node, service_id) {
             let service = Arc::clone(&instance.service);
             self.bump_instance(&service, index);
         }
     }
 
-    fn join_owner(&mut self, check: &HealthCheck) {
-        if check.service_id.is_empty() {
-            self.join_node(&check.node);
+    fn join_owner(&mut self, node: &str, service_id: &str) {
+        if service_id.is_empty() {
+            self.join_node(node);
         } else {
-            self.join_instance(&check.node, &check.service_id);
+            self.join_instance(node, service_id);
         }
     }
 }

@@ -147,8 +147,9 @@ pub(crate) struct Draft {
     pub(crate) time: Timestamp,
     /// True if the change that is being applied must not grow existing checks.
     pub(crate) is_full: bool,
-    /// Nodes whose instances lack changed checks, while [`Self::joining_once`] runs.
-    pub(crate) unjoined: Option<BTreeSet<model::NodeName>>,
+    /// Owners of changed checks whose instances are not updated yet, while [`Self::joining_once`]
+    /// runs. An empty ID stands for the node. A trial starts with it, and never updates them.
+    pub(crate) unjoined: Option<BTreeSet<(model::NodeName, model::ServiceId)>>,
 }
 
 impl Draft {
@@ -168,7 +169,7 @@ impl Draft {
             ledger,
             time: Timestamp::default(),
             is_full: false,
-            unjoined: None,
+            unjoined: Some(BTreeSet::new()),
         }
     }
 }

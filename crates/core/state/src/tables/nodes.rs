@@ -145,9 +145,11 @@ impl Draft {
         let Some(node) = self.tables.node(name).cloned() else { return };
         let prefix = key([name]);
         let services: Vec<_> = self.tables.services.prefix(&prefix).cloned().collect();
-        for instance in services {
-            self.delete_service(index, name, &instance.service.id);
-        }
+        self.joining_once(index, |draft| {
+            for instance in services {
+                draft.delete_service(index, name, &instance.service.id);
+            }
+        });
         let checks: Vec<_> = self.tables.checks.prefix(&prefix).cloned().collect();
         for check in checks {
             self.delete_check(index, name, &check.check_id);

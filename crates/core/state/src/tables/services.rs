@@ -115,9 +115,11 @@ impl Draft {
         else {
             return;
         };
-        for check in self.checks_attached_to(node, service_id) {
-            self.delete_check(index, node, &check.check_id);
-        }
+        self.joining_once(index, |draft| {
+            for check in draft.checks_attached_to(node, service_id) {
+                draft.delete_check(index, node, &check.check_id);
+            }
+        });
         let service = &instance.service;
 
         self.tables.instances.remove(&key([&service.service, node, service_id]), &mut self.changes);

@@ -52,7 +52,7 @@ impl View {
     /// and nothing is changed.
     #[must_use]
     pub fn after(&self, command: &[u8]) -> Self {
-        let mut draft = Draft::trial(&self.tables);
+        let mut draft = Draft { unjoined: None, ..Draft::trial(&self.tables) };
         // A rejected command changes nothing.
         let _ = apply::apply(&mut draft, self.index() + 1, command);
         Self { tables: draft.tables }
