@@ -182,16 +182,21 @@ impl Upkeep<'_> {
 
     async fn check(&self, current: &TokenPair, rotation: &Rotation) -> Result<(), TokenError> {
         let (spec, client) = (&self.cluster.spec, self.client);
-        if spec.federation.follows() {
-            acl::arrived(client, &current.agent).await?;
-        } else {
+        let ensured = async {
+            if spec.federation.follows() {
+                return acl::arrived(client, &current.agent).await;
+            }
             // The anonymous token of a Consul that is in use gets no further permissions.
             let anonymous =
                 if spec.migration.is_some() { Anonymous::None } else { spec.acl.anonymous };
-            acl::ensure(client, &current.agent, anonymous).await?;
-            acl::revoke_others(client, current, rotation).await?;
-        }
+            // A fault of one token must not keep the earlier ones valid.
+            let ensured = acl::ensure(client, &current.agent, anonymous).await;
+            ensured.and(acl::revoke_others(client, current, rotation).await)
+        };
+        let ensured = ensured.await;
+        // `Secure` depends on this, whatever else has failed.
         self.context.remember(ANONYMOUS, self.cluster, acl::anonymous_grants(client).await?);
+        ensured?;
         if spec.acl.dns_token.as_ref().is_some_and(|dns| dns.secret_ref.is_some()) {
             let token = self.stored.secret_values.dns.as_ref();
             let token =

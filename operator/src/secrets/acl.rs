@@ -131,7 +131,7 @@ fn items(list: &Json) -> impl Iterator<Item = &Json> {
 pub enum AclError {
     /// Someone has deleted the token, so its secret must not become valid again.
     #[error(
-        "the token of the agents, of DNS or of the metrics was deleted or has lost its policy: request RotateTokens, or store a new UUID in the Secret of spec.acl.agentToken"
+        "the token of the agents, of DNS or of the metrics was deleted or has lost its policy: request RotateTokens, or store a new UUID in the Secret of spec.acl.agentToken, or without that field in <name>-agent-acl-token"
     )]
     Revoked,
     /// The user's token exists, but could not replace the current one.
@@ -140,8 +140,8 @@ pub enum AclError {
     /// The user's token expires, which would lock the operator or the agents out.
     #[error("spec.acl.{0} names a token that expires: store a new UUID there")]
     Expiring(&'static str),
-    /// The user's token for the agents would give each node all permissions.
-    #[error("spec.acl.agentToken names a management token: store a new UUID there")]
+    /// The token for the agents gives each node all permissions.
+    #[error("the token of the agents is a management token: store a new UUID in its Secret")]
     Excessive,
     /// The datacenter lacks the token of the agents.
     #[error("the tokens of the primary datacenter have not been replicated yet")]
@@ -215,7 +215,8 @@ async fn token(client: &Client, purpose: Purpose, secret: &Token) -> Result<(), 
     let issued = issued_note(secret);
     let is_issued = policy["Description"] == issued;
     let known = find(client, secret).await?;
-    match known {
+    match &known {
+        Some(known) if known.require_management().is_ok() => return Err(AclError::Excessive),
         Some(_) => {}
         None if is_issued => return Err(AclError::Revoked),
         None => create(client, purpose, secret).await?,

@@ -374,7 +374,13 @@ impl<'a> Store<'a> {
         let Ok(client) = connect(&self.client, cluster).await else { return Ok(old) };
         match acl::suits_agents(&client, &new).await {
             Some(true) => Ok(new),
-            Some(false) => self.write_token(&self.names.agent_token(), &old).await.map(|()| old),
+            Some(false) => {
+                let name = self.names.agent_token();
+                tracing::warn!(
+                    "restored the Secret {name}: it needs a new UUID, not an existing token"
+                );
+                self.write_token(&name, &old).await.map(|()| old)
+            }
             None => Ok(old),
         }
     }

@@ -33,17 +33,25 @@ impl Pair {
         Certificates::new(server, self.client.as_ref().map(parse).transpose()?, name, now)
     }
 
-    /// Like [`Self::validate`], for the clients of HTTPS too.
-    fn validate_strictly(&self, name: &str, now: i64) -> Result<Certificates, Invalid> {
-        self.validate(name, now)?.check_authorities()
+    /// Validates certificates that are to replace `mounted`. An expired CA is only accepted on the way
+    /// out of one, whose first step still needs it.
+    fn validate_after(
+        &self,
+        mounted: &Self,
+        name: &str,
+        now: i64,
+    ) -> Result<Certificates, Invalid> {
+        let new = self.validate(name, now)?;
+        let has_expired =
+            mounted.usable(name, now).is_some_and(|old| old.check_authorities().is_err());
+        if has_expired { Ok(new) } else { new.check_authorities() }
     }
 
     /// Returns the certificates if servers can run with them.
-    fn usable(&self, cluster: &ConsulCluster, now: i64) -> Option<Certificates> {
-        let name = cluster.spec.server_name();
+    fn usable(&self, name: &str, now: i64) -> Option<Certificates> {
         // The copy for client agents is missing or outdated when they are enabled.
         let of_servers = || Self { server: self.server.clone(), client: None };
-        self.validate(&name, now).or_else(|_| of_servers().validate(&name, now)).ok()
+        self.validate(name, now).or_else(|_| of_servers().validate(name, now)).ok()
     }
 
     /// Returns the next files on the way from `mounted` to these. If the CA differs, the agents
@@ -104,7 +112,8 @@ impl Store<'_> {
         if cluster.spec.tls.mode == TlsMode::None {
             return Ok(None);
         }
-        Ok(Some(self.mounted(cluster).await?.validate_strictly(&cluster.spec.server_name(), now)))
+        let mounted = self.mounted(cluster).await?.validate(&cluster.spec.server_name(), now);
+        Ok(Some(mounted.and_then(Certificates::check_authorities)))
     }
 
     /// Copies the certificates of cert-manager to the mounted Secrets. Returns the reason if they
@@ -116,11 +125,11 @@ impl Store<'_> {
     ) -> Result<Option<Invalid>, SecretError> {
         let [server, client] = ["server", "client"].map(|it| self.names.issued_secret(it));
         let issued = self.pair(cluster, TlsSecrets { server, client }).await?;
-        if let Err(invalid) = issued.validate_strictly(&cluster.spec.server_name(), now) {
+        let (mounted, name) = (self.mounted(cluster).await?, cluster.spec.server_name());
+        if let Err(invalid) = issued.validate_after(&mounted, &name, now) {
             return Ok(Some(invalid));
         }
-        let mounted = self.mounted(cluster).await?;
-        let next = match mounted.usable(cluster, now).filter(|_| is_running(cluster)) {
+        let next = match mounted.usable(&name, now).filter(|_| is_running(cluster)) {
             Some(_) => issued.next_after(&mounted, now),
             None => issued.iter().map(|(_, data)| files(data)).collect(),
         };
@@ -149,8 +158,8 @@ impl Store<'_> {
             HttpMode::Plain | HttpMode::Both => Ok(it),
         };
         match (
-            provided.validate_strictly(&name, now).and_then(for_https),
-            mounted.usable(cluster, now),
+            provided.validate_after(&mounted, &name, now).and_then(for_https),
+            mounted.usable(&name, now),
         ) {
             (Err(invalid), old) => {
                 let error = SecretError::InvalidCertificate(invalid);
@@ -197,7 +206,43 @@ impl Store<'_> {
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
     use super::*;
+
+    #[test]
+    fn an_expired_authority_can_be_left_but_not_chosen() {
+        const NAME: &str = "server.dc1.consul";
+        let authority = |year| {
+            let mut params = CertificateParams::default();
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+        };
+        let (expired, good) = (authority(2020), authority(2100));
+        let pair = |by: &CertifiedIssuer<'_, KeyPair>, trusted: String| {
+            let key = KeyPair::generate().unwrap();
+            let leaf =
+                CertificateParams::new([NAME.to_owned()]).unwrap().signed_by(&key, by).unwrap();
+            let files = FILES.map(str::to_owned).into_iter().zip([
+                trusted,
+                leaf.pem(),
+                key.serialize_pem(),
+            ]);
+            Pair { server: (String::new(), files.collect()), client: None }
+        };
+        let both = || expired.pem() + &good.pem();
+        let steps = [
+            pair(&expired, expired.pem()),
+            pair(&expired, both()),
+            pair(&good, both()),
+            pair(&good, good.pem()),
+        ];
+        let accepts = |old: usize, new: usize| {
+            steps[new].validate_after(&steps[old], NAME, 1_800_000_000).is_ok()
+        };
+        assert!(accepts(0, 1) && accepts(1, 2) && accepts(2, 3) && !accepts(2, 1));
+    }
 
     #[test]
     fn a_new_authority_is_trusted_before_it_is_used() {

@@ -194,6 +194,10 @@ pub fn management_token(world: &World) {
     );
     world.patch(&path, &json!({"spec": {"logLevel": "debug"}}));
     wait_for_condition(world, &path, "ACLReady", "False", "has lost its policy");
+    let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
+    world.consul("PUT", anonymous, r#"{"Policies": [{"Name": "concord-agent"}]}"#);
+    wait_for_condition(world, &path, "Secure", "False", "the anonymous token has concord-agent");
+    world.consul("PUT", anonymous, "{}");
     world.delete(&path);
 }
 
