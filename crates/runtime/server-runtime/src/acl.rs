@@ -60,7 +60,7 @@ impl Server {
         };
         if let Some((_, encoded)) = command {
             // No steps: a revocation must not wait behind the slow writes of its token.
-            let outcome = match self.propose_counted(token, encoded, 0, 0).await {
+            let outcome = match self.propose_counted(token, encoded, 0, 0, false).await {
                 Ok(Outcome::Outdated) => return Attempt::Retry,
                 Ok(outcome) => outcome,
                 Err(propose_error) => return propose_error.into(),

@@ -1,6 +1,6 @@
 //! Writes on the leader: validates them, proposes their commands, and converts the outcomes.
 
-use std::sync::PoisonError;
+use std::sync::{LazyLock, PoisonError};
 
 use budget::{Pool, Transit};
 use model::{EntryKind, KvVerb, Token, TxnOp, TxnRead};
@@ -14,6 +14,10 @@ use state::{Cost, Outcome, View};
 
 use crate::metrics;
 use crate::server::{Attempt, Server, busy};
+
+/// Places of the writes that follow a slow one, half of them for each token. The slow one can add
+/// the rows that they visit, so their own costs may be too low.
+static BEHIND_SLOW_WRITES: LazyLock<Pool> = LazyLock::new(|| Pool::of_slots(32));
 
 impl Server {
     /// Returns the commands for the coordinates received since the last call.
@@ -51,19 +55,23 @@ impl Server {
         command: Vec<u8>,
         result_bytes: u64,
         steps: u64,
+        depends_on_state: bool,
     ) -> Result<Outcome, ProposeError> {
         let take = async |pool: &'static Pool, amount: u64| {
             let amount = usize::try_from(amount).unwrap_or(usize::MAX);
             let taken = pool.take(amount, || backend::authentication::account(token)).await;
             taken.map_err(|error| ProposeError::Failed(busy(error)))
         };
+        let is_behind = depends_on_state && Transit::get().queued_steps.is_in_use();
+        let place = take(&BEHIND_SLOW_WRITES, u64::from(is_behind)).await?;
         let work = take(&Transit::get().queued_steps, steps).await?;
         let memory = take(&Transit::get().proposed, result_bytes + command.len() as u64).await?;
-        if work.is_empty() && memory.is_empty() {
+        if place.is_empty() && work.is_empty() && memory.is_empty() {
             return self.raft.propose(command.into()).await;
         }
         let raft = self.raft.clone();
-        let task = tokio::spawn(async move { (raft.propose(command.into()).await, work, memory) });
+        let task =
+            tokio::spawn(async move { (raft.propose(command.into()).await, place, work, memory) });
         task.await
             .map_err(|error| {
                 ProposeError::Failed(RequestError::new(ErrorKind::Unknown, error.to_string()))
@@ -129,7 +137,13 @@ impl Server {
         }
         let started = std::time::Instant::now();
         let proposed = self
-            .propose_counted(token, command, self.result_bytes(write, &cost), steps(write, &cost))
+            .propose_counted(
+                token,
+                command,
+                self.result_bytes(write, &cost),
+                cost.delay(),
+                depends_on_state(write),
+            )
             .await;
         metrics::written(write, started);
         match proposed {
@@ -162,13 +176,6 @@ impl Server {
             Err(error) => error.into(),
         }
     }
-}
-
-/// Returns the steps for which a write counts in the queue. A slow write ahead of it can add the rows
-/// that it visits, so only a few can wait behind that one.
-fn steps(write: &Write, cost: &Cost) -> u64 {
-    let is_uncertain = Transit::get().queued_steps.is_in_use() && depends_on_state(write);
-    if is_uncertain { cost.delay().max(OTHER_STEPS) } else { cost.delay() }
 }
 
 /// Returns whether a write can visit more rows than it names.
