@@ -243,7 +243,7 @@ impl StatusInputs<'_> {
             (
                 "Hibernated",
                 spec.hibernate,
-                "spec.hibernate is set: the agents are stopped and the data is kept",
+                "spec.hibernate is set: the agents are to stop, and the data is kept",
             ),
         ] {
             if is_so {
@@ -364,6 +364,11 @@ impl StatusInputs<'_> {
             Some(leader) => (true, "LeaderElected", format!("{leader} leads")),
             None if self.outcome.rejected_token.is_some() && self.plan_state.seeding.is_none() => {
                 (true, "LeaderElected", "the servers report a leader".to_owned())
+            }
+            None if self.observed.pods.iter().all(|pod| pod.own_view.is_none())
+                || self.observed.is_led() =>
+            {
+                (false, "NoLeader", NO_REPORT.to_owned())
             }
             None => (false, "NoLeader", "no server knows a leader".to_owned()),
         }

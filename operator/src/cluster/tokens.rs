@@ -83,6 +83,24 @@ pub async fn ensure(
     })
 }
 
+/// Returns the permissions of the anonymous token. They are also observed while [`ensure`] does not run.
+pub async fn anonymous_grants(
+    context: &Context,
+    cluster: &ConsulCluster,
+    access: &Access,
+    observed: &Observed,
+) -> Vec<String> {
+    if cluster.spec.acl.enabled
+        && observed.raft.is_some()
+        && context.is_due(ANONYMOUS, cluster, INTERVAL)
+        && let Ok(client) = access.ready_server()
+        && let Ok(grants) = acl::anonymous_grants(&client).await
+    {
+        context.remember(ANONYMOUS, cluster, grants);
+    }
+    context.stored_messages(ANONYMOUS, cluster)
+}
+
 /// Returns the message for a cluster whose servers have a leader, but reject the management token.
 pub async fn rejection(
     context: &Context,

@@ -320,23 +320,21 @@ pub async fn revoke_others(
     }
     let mut in_use = accessors(client, current).await?;
     // A current token that was not found must not be taken for an earlier one.
-    if in_use.len() < policies.len() {
-        return Err(AclError::Revoked);
-    }
+    let is_complete = in_use.len() >= policies.len();
     in_use.extend_from_slice(&rotation.retiring);
     for policy in &policies {
         let list =
             client.acl_read(&["tokens"], &[("policy", policy)], &QueryOptions::default()).await?;
         for token in items(&list) {
             let accessor = KnownToken::of(token).accessor;
-            let is_ours =
-                accessor.starts_with(ACCESSOR_PREFIX) || rotation.revoked.contains(&accessor);
+            let is_ours = is_complete && accessor.starts_with(ACCESSOR_PREFIX)
+                || rotation.revoked.contains(&accessor);
             if is_ours && !in_use.contains(&accessor) {
                 client.acl_delete(&["token", &accessor], "").await?;
             }
         }
     }
-    Ok(())
+    if is_complete { Ok(()) } else { Err(AclError::Revoked) }
 }
 
 fn issued_note(secret: &Token) -> String {

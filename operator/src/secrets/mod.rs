@@ -199,6 +199,17 @@ impl<'a> Store<'a> {
         now: i64,
     ) -> Result<StoredSecrets, SecretError> {
         let mut stored = StoredSecrets::default();
+        // First, because certificates would expire while another Secret is wrong.
+        if cluster.spec.tls.mode == TlsMode::OperatorManaged {
+            self.ensure_certificates(cluster, request, now, &mut stored).await?;
+        }
+        if cluster.spec.tls.mode == TlsMode::CertManager {
+            stored.unissued = self.copy_issued(cluster, now).await?;
+        }
+        if let Some(secrets) = &cluster.spec.tls.secrets {
+            let rejected = self.copy_certificates(cluster, secrets, now).await?;
+            stored.rejected.extend(rejected.as_ref().map(SecretError::to_string));
+        }
         let settings = self.fetch(&self.names.settings_secret("server")).await?;
         let in_use = InUse::of(&settings.unwrap_or_default());
         if cluster.spec.gossip.encrypted {
@@ -214,16 +225,6 @@ impl<'a> Store<'a> {
                 from: from.clone(),
                 expected: "certificates in PEM format, for spec.tls.extraAuthorities",
             })?;
-        }
-        if cluster.spec.tls.mode == TlsMode::OperatorManaged {
-            self.ensure_certificates(cluster, request, now, &mut stored).await?;
-        }
-        if cluster.spec.tls.mode == TlsMode::CertManager {
-            stored.unissued = self.copy_issued(cluster, now).await?;
-        }
-        if let Some(secrets) = &cluster.spec.tls.secrets {
-            let rejected = self.copy_certificates(cluster, secrets, now).await?;
-            stored.rejected.extend(rejected.as_ref().map(SecretError::to_string));
         }
         Ok(stored)
     }

@@ -111,8 +111,14 @@ pub fn issuer(world: &World) {
         "c-server-issued has a certificate without",
     );
     keeps_its_certificate(1);
+    // Another mistake does not stop the renewal.
+    let extra =
+        |value: Value| world.patch(&path, &json!({"spec": {"tls": {"extraAuthorities": value}}}));
+    extra(json!({"name": "missing", "key": "key"}));
+    wait_for_condition(world, &path, "Stalled", "True", "extraAuthorities");
     issue(certificate(&new, SERVER_NAME, 2100));
     keeps_its_certificate(2);
+    extra(Value::Null);
     world.patch(&path, &json!({"spec": {"tls": {"mode": "OperatorManaged", "issuerRef": null}}}));
     keeps_its_certificate(3);
     world.wait_for(&path, "Stalled", "NoProblem");
