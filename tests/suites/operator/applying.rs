@@ -154,17 +154,21 @@ pub fn spellings(world: &World) {
         let mut created = world.create(&object);
         let first = applied(world, &known, &created);
         assert!(
-            first.has_new_template && first.refused.is_empty() && first.failed.is_empty(),
+            !first.changed.is_empty() && first.refused.is_empty() && first.failed.is_empty(),
             "{object}: {first:?}"
         );
         let before = versions(world);
-        assert!(!applied(world, &known, &created).has_new_template, "{object}");
+        assert!(applied(world, &known, &created).changed.is_empty(), "{object}");
         // A restarted operator applies everything once more, without changing anything.
-        assert!(!applied(world, &Applied::default(), &created).has_new_template, "{object}");
+        assert!(applied(world, &Applied::default(), &created).changed.is_empty(), "{object}");
         assert_eq!(versions(world), before, "{object}");
         // A later change must be applied.
         created["spec"]["server"]["podTemplate"]["metadata"]["annotations"]["a"] = "b".into();
-        assert!(applied(world, &known, &created).has_new_template, "{object}");
+        assert_eq!(
+            applied(world, &known, &created).changed,
+            [format!("c{number}-server")],
+            "{object}"
+        );
         let path = format!("/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/c{number}-server");
         let live = world.call("GET", &path, None).expect("a StatefulSet");
         assert_eq!(live["spec"]["template"]["metadata"]["annotations"]["a"], "b", "{object}");
