@@ -13,6 +13,7 @@ use operator_api::names::{Names, PORT_HTTP, PORT_HTTPS};
 use thiserror::Error;
 use tokio::sync::OnceCell;
 
+use crate::kubernetes::diagnosis::is_ready;
 use crate::kubernetes::lookup::Lookup as _;
 
 pub use operator_api::cluster_ref::TOKEN_KEY;
@@ -208,12 +209,4 @@ pub async fn secret_text(
     let secret = Api::<Secret>::namespaced(kube.clone(), namespace).find(name).await?;
     let bytes = secret.and_then(|secret| secret.data?.remove(key)).unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes.0).trim().to_owned())
-}
-
-/// Returns whether a pod is ready and stays.
-pub fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    pod.metadata.deletion_timestamp.is_none()
-        && conditions
-            .is_some_and(|all| all.iter().any(|one| one.type_ == "Ready" && one.status == "True"))
 }

@@ -13,10 +13,10 @@ use operator_api::names::{MANAGER, Names};
 use thiserror::Error;
 
 use crate::cluster::build::{Defaults, display_name};
+use crate::cluster::diagnosis::explain_cluster;
 use crate::cluster::fetch::{KnownIds, Observed};
 use crate::kubernetes::api_error::{error_message, is_final};
 use crate::kubernetes::applied::Applied;
-use crate::kubernetes::diagnosis::explain_cluster;
 use crate::kubernetes::events::{Reason, publish};
 use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;

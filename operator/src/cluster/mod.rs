@@ -6,6 +6,7 @@ pub mod build;
 pub mod consul;
 pub mod context;
 pub mod controller;
+mod diagnosis;
 pub mod dns;
 pub mod fetch;
 pub mod gossip_rotation;

@@ -12,7 +12,7 @@ use operator_api::names::Names;
 
 use super::context::Context;
 use super::fetch::{Observed, Workload};
-use crate::connect::is_ready;
+use crate::kubernetes::diagnosis::is_ready;
 
 /// Interval of DNS lookups, and of the search for stuck node proxies.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,8 +1,8 @@
 //! Helpers for the Kubernetes API that all controllers share.
 
-pub mod diagnosis;
 pub mod events;
 pub mod lease;
-pub mod readable;
 
-pub use kube_support::{adoption, api_error, applied, finalizers, hash, local_volumes, lookup};
+pub use kube_support::{
+    adoption, api_error, applied, diagnosis, finalizers, hash, local_volumes, lookup, readable,
+};

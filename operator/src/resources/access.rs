@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::Client;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use model::Token;
 use operator_access::NotPermitted;
@@ -97,12 +97,4 @@ async fn ready_server(
         ConnectError::Kube(error) => error.into(),
         ConnectError::Address(error) => error.into(),
     })
-}
-
-/// Returns whether a pod is ready and not being deleted.
-pub fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let ready =
-        conditions.into_iter().flatten().any(|item| item.type_ == "Ready" && item.status == "True");
-    ready && pod.metadata.deletion_timestamp.is_none()
 }

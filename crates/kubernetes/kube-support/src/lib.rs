@@ -4,7 +4,9 @@
 pub mod adoption;
 pub mod api_error;
 pub mod applied;
+pub mod diagnosis;
 pub mod finalizers;
 pub mod hash;
 pub mod local_volumes;
 pub mod lookup;
+pub mod readable;

@@ -5,9 +5,6 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
-use operator_api::names::Names;
-
-use crate::cluster::fetch::Observed;
 
 /// Time in seconds after which a pod that is not scheduled or still starting counts as a problem.
 const BEGINNING_SECONDS: i64 = 10;
@@ -15,9 +12,6 @@ const BEGINNING_SECONDS: i64 = 10;
 const NOT_READY_SECONDS: i64 = 45;
 /// Longest explanation taken from Kubernetes, in characters.
 const TEXT_MAX: usize = 400;
-/// Maximum number of pods of a cluster that are examined, and of problems that are explained.
-const PODS_MAX: u32 = 500;
-const PROBLEMS_MAX: usize = 5;
 /// Maximum number of events that are read for one object.
 const EVENTS_MAX: u32 = 100;
 
@@ -38,51 +32,6 @@ pub async fn explain(client: &Client, pod: &Pod) -> Option<String> {
         }
     }
     problem(pod, &events, &of_claims, now).map(|problem| format!("{}: {problem}", pod.name_any()))
-}
-
-/// Returns the reasons why servers or client agents of a cluster are missing or do not work. `size`
-/// is the number of servers.
-///
-/// # Errors
-/// Fails when the API server refuses the list of pods.
-pub async fn explain_cluster(
-    client: &Client,
-    names: &Names,
-    observed: &Observed,
-    size: i32,
-) -> kube::Result<Vec<String>> {
-    let api: Api<Pod> = Api::namespaced(client.clone(), &names.namespace);
-    let pods = api.list(&ListParams::default().labels(&names.query()).limit(PODS_MAX)).await?.items;
-    let mut found = Vec::new();
-    for pod in pods.iter().filter(|pod| !is_ready(pod)) {
-        if found.len() < PROBLEMS_MAX {
-            found.extend(explain(client, pod).await);
-        }
-    }
-    let count = |component: &str| {
-        let is_part = |pod: &&Pod| {
-            pod.labels().get("app.kubernetes.io/component").is_some_and(|it| it == component)
-        };
-        i32::try_from(pods.iter().filter(is_part).count()).unwrap_or(i32::MAX)
-    };
-    if observed.servers.exists && count("server") < size {
-        found.extend(
-            explain_workload(client, &names.namespace, "StatefulSet", &names.server()).await,
-        );
-    }
-    let clients = &observed.clients;
-    if clients.exists && count("client") < clients.desired {
-        found
-            .extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
-    }
-    if observed.mesh.exists && count("mesh") < observed.mesh.desired {
-        found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.mesh()).await);
-    }
-    if clients.exists && clients.current && clients.desired == 0 {
-        let text = "client agents cannot be scheduled on any node; check spec.client.nodeSelector and spec.client.tolerations";
-        found.push(format!("{}: {text}", names.client()));
-    }
-    Ok(found)
 }
 
 /// Returns the reason why a StatefulSet or DaemonSet has too few pods, from the latest event of its
@@ -252,8 +201,13 @@ fn created(pod: &Pod) -> i64 {
     pod.creation_timestamp().map_or(0, |time| time.0.as_second())
 }
 
-fn is_ready(pod: &Pod) -> bool {
-    crate::resources::access::is_ready(pod)
+/// Returns whether a pod is ready and not being deleted.
+#[must_use]
+pub fn is_ready(pod: &Pod) -> bool {
+    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
+    let ready =
+        conditions.into_iter().flatten().any(|item| item.type_ == "Ready" && item.status == "True");
+    ready && pod.metadata.deletion_timestamp.is_none()
 }
 
 /// Formats a reason and a message on one line.

@@ -1,0 +1,58 @@
+//! Explains why pods of a cluster are missing or do not work.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt};
+use operator_api::names::Names;
+
+use super::fetch::Observed;
+use crate::kubernetes::diagnosis::{explain, explain_workload, is_ready};
+
+/// Maximum number of pods of a cluster that are examined, and of problems that are explained.
+const PODS_MAX: u32 = 500;
+const PROBLEMS_MAX: usize = 5;
+
+/// Returns the reasons why servers or client agents of a cluster are missing or do not work. `size`
+/// is the number of servers.
+///
+/// # Errors
+/// Fails when the API server refuses the list of pods.
+pub async fn explain_cluster(
+    client: &Client,
+    names: &Names,
+    observed: &Observed,
+    size: i32,
+) -> kube::Result<Vec<String>> {
+    let api: Api<Pod> = Api::namespaced(client.clone(), &names.namespace);
+    let pods = api.list(&ListParams::default().labels(&names.query()).limit(PODS_MAX)).await?.items;
+    let mut found = Vec::new();
+    for pod in pods.iter().filter(|pod| !is_ready(pod)) {
+        if found.len() < PROBLEMS_MAX {
+            found.extend(explain(client, pod).await);
+        }
+    }
+    let count = |component: &str| {
+        let is_part = |pod: &&Pod| {
+            pod.labels().get("app.kubernetes.io/component").is_some_and(|it| it == component)
+        };
+        i32::try_from(pods.iter().filter(is_part).count()).unwrap_or(i32::MAX)
+    };
+    if observed.servers.exists && count("server") < size {
+        found.extend(
+            explain_workload(client, &names.namespace, "StatefulSet", &names.server()).await,
+        );
+    }
+    let clients = &observed.clients;
+    if clients.exists && count("client") < clients.desired {
+        found
+            .extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
+    }
+    if observed.mesh.exists && count("mesh") < observed.mesh.desired {
+        found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.mesh()).await);
+    }
+    if clients.exists && clients.current && clients.desired == 0 {
+        let text = "client agents cannot be scheduled on any node; check spec.client.nodeSelector and spec.client.tolerations";
+        found.push(format!("{}: {text}", names.client()));
+    }
+    Ok(found)
+}
