@@ -12,6 +12,7 @@
 //! | 4 | [`crate::Command::Migration`] |
 //! | 5 | a tombstone for the deletion of all keys; records of revoked management tokens; a new secret of the servers; all servers check the [`crate::Cost`] of a command that has a [`crate::Quota`] |
 //! | 6 | [`crate::Command::NoteConfiguredEntry`]; the ID of the last restore |
+//! | 7 | a session only changes the status and the output of the checks that follow it |
 
 use std::fmt;
 
@@ -46,8 +47,10 @@ impl Level {
     pub const LIMITS: Self = Self(5);
     /// Level from which the state records the config entries that came from a configuration.
     pub const CONFIGURED_ENTRIES: Self = Self(6);
+    /// Level from which a session cannot grow the checks that follow it.
+    pub const SESSION_CHECKS: Self = Self(7);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::CONFIGURED_ENTRIES;
+    pub const SUPPORTED: Self = Self::SESSION_CHECKS;
 
     /// Returns the level of an encoded command.
     #[must_use]

@@ -9,6 +9,8 @@
 
 mod catalog;
 mod commands;
+#[cfg(test)]
+mod tests;
 mod total;
 
 pub use catalog::{check_check_limits, check_service_limits};

@@ -51,12 +51,18 @@ impl Draft {
             check.service_name = instance.service.service.clone();
             check.service_tags = instance.service.tags.clone();
         }
-        let existing = self.tables.checks.get(&key([&check.node, &check.check_id])).cloned();
-        if let Some(stored) =
-            existing.as_ref().filter(|it| self.is_full && it.service_id == check.service_id)
+        if let Some(stored) = self.tables.check(&check.node, &check.check_id)
+            && self.is_full
+            && stored.service_id == check.service_id
         {
             shorten(&mut check, stored);
         }
+        self.store_check(index, check);
+    }
+
+    /// Like [`Self::put_check`], but stores the check as it is.
+    pub(super) fn store_check(&mut self, index: u64, mut check: HealthCheck) {
+        let existing = self.tables.check(&check.node, &check.check_id).cloned();
         if existing.as_ref().is_some_and(|existing| existing.is_same_definition(&check)) {
             return;
         }

@@ -14,8 +14,9 @@ use model::{
 use super::{Draft, Tables};
 use crate::key::{Bytes, key};
 use crate::level::Level;
-use crate::limits::LOCK_DELAY_MAX_NANOS;
+use crate::limits::{LOCK_DELAY_MAX_NANOS, RESERVED_OUTPUT_BYTES};
 use crate::source::Table;
+use crate::weight::escaped_len;
 
 fn held_key(session: &str, locked: &Key) -> Bytes {
     let mut bytes = key([session]);
@@ -117,20 +118,26 @@ impl Draft {
             .filter(follows)
             .cloned()
             .collect();
+        let level = self.tables.level;
         let state = if status == Status::Passing { "in force" } else { "invalid" };
+        let mut output = format!("Session '{}' is {state}", session.name);
+        if level >= Level::SESSION_CHECKS && escaped_len(&output) > RESERVED_OUTPUT_BYTES {
+            output = format!("Session is {state}");
+        }
         self.joining_once(index, |draft| {
             for check in found {
-                let output = format!("Session '{}' is {state}", session.name);
                 // Thousands of sessions with the same name can end at once.
-                if draft.tables.level >= Level::LIMITS
-                    && check.status == status
-                    && check.output == output
-                {
+                if level >= Level::LIMITS && check.status == status && check.output == output {
                     continue;
                 }
-                let status = status.into();
-                draft
-                    .put_check(index, HealthCheck { status, output, ..HealthCheck::clone(&check) });
+                let (status, output) = (status.into(), output.clone());
+                let changed = HealthCheck { status, output, ..HealthCheck::clone(&check) };
+                if level >= Level::SESSION_CHECKS {
+                    // No cost counts this change, so it copies nothing from the service.
+                    draft.store_check(index, changed);
+                } else {
+                    draft.put_check(index, changed);
+                }
             }
         });
     }
