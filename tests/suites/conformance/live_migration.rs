@@ -622,6 +622,10 @@ fn more_watchers_than_consul_accepts_connections_do_not_block_writes() {
         };
         metrics["Gauges"].as_array().is_some_and(|all| all.iter().any(is_full))
     });
+    // The only server of Consul pauses, as on a busy machine.
+    datacenter.old.servers[0].signal(Signal::SIGSTOP);
+    std::thread::sleep(Duration::from_millis(4500));
+    datacenter.old.servers[0].signal(Signal::SIGCONT);
     server.put(&path, "new");
     for watcher in watchers {
         assert_eq!(watcher.join().unwrap().as_deref(), Ok("new"));

@@ -54,5 +54,5 @@ pub const TOKEN_WAIT: Duration = Duration::from_secs(10);
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a server that does not respond to that check is given up, with its pending
-/// requests.
+/// requests. A single server gets [`REQUEST_TIMEOUT`].
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
