@@ -11,6 +11,8 @@ use anyhow::{Context as _, Result, bail};
 
 /// Maximum number of log lines that are printed after a failure.
 const PRINTED_LINES: usize = 200;
+/// Maximum length of an error in the list of failed tests, in characters.
+const ERROR_CHARS: usize = 600;
 /// Prefixes of the log lines that are always printed.
 const PRINTED_NOTES: [&str; 2] = ["measured: ", "repeated: "];
 /// Headings after which libtest, nextest and Node.js list the failures.
@@ -31,6 +33,8 @@ pub struct Outcome {
     pub count: Count,
     /// Part of the log with the failures, followed by the error. Empty after a success.
     failure: String,
+    /// Names of the failed tests, each with the beginning of its error.
+    failed_tests: Vec<String>,
 }
 
 impl Outcome {
@@ -39,6 +43,13 @@ impl Outcome {
         if !self.is_ok {
             println!("FAIL  {}", self.name);
             self.failure.lines().for_each(|line| println!("    {line}"));
+        }
+    }
+
+    /// Prints one line for each failed test, for readers who only see the end of the output.
+    pub fn print_failed_tests(&self) {
+        for test in &self.failed_tests {
+            println!("failed in {}: {test}", self.name);
         }
     }
 }
@@ -128,7 +139,8 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
         println!("      whole log: {}", log.path.display());
         format!("{}\n{error:#}", excerpt(&text))
     });
-    Ok(Outcome { name, is_ok, count, failure: failure.unwrap_or_default() })
+    let failed_tests = if is_ok { Vec::new() } else { failed_tests(&text) };
+    Ok(Outcome { name, is_ok, count, failure: failure.unwrap_or_default(), failed_tests })
 }
 
 /// Runs a stage as a separate command.
@@ -149,6 +161,18 @@ fn excerpt(log: &str) -> String {
     let (first, rest) = lines[start..].split_at(PRINTED_LINES.min(lines.len() - start));
     let panics = rest.windows(2).filter(|pair| pair[0].contains(" panicked at ")).flatten();
     first.iter().chain(panics.take(PRINTED_LINES)).copied().collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the name of each failed test in a log of libtest, with the beginning of its error.
+fn failed_tests(log: &str) -> Vec<String> {
+    let lines: Vec<&str> = log.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
+    let describe = |at: usize| {
+        let name = lines[at].strip_prefix("---- ")?.strip_suffix(" ----")?;
+        let rest = lines[at + 1..].iter().take_while(|it| !it.starts_with("---- "));
+        let error = rest.flat_map(|line| line.chars().chain([' '])).take(ERROR_CHARS);
+        Some(format!("{name}: {}", error.collect::<String>().trim_end()))
+    };
+    (0..lines.len()).filter_map(describe).collect()
 }
 
 /// Adds up the summary lines of nextest, libtest and Node.js.
@@ -182,6 +206,12 @@ fn number_before(line: &str, word: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_tests_are_listed_with_their_errors() {
+        let log = "test a ... FAILED\n\nfailures:\n\n---- a ----\nno leader:\n  timeout\n\n---- b ----\nlost\n";
+        assert_eq!(failed_tests(log), ["a: no leader: timeout", "b: lost"]);
+    }
 
     #[test]
     fn retries_are_added() {

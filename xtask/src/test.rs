@@ -215,6 +215,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     let outcomes = plan.run()?;
     plan.print_omitted();
     outcomes.iter().for_each(Outcome::print_failure);
+    outcomes.iter().for_each(Outcome::print_failed_tests);
     let passed: u64 = outcomes.iter().map(|outcome| outcome.count.passed).sum();
     // A stage that fails without a failed test counts as one.
     let failed: u64 = outcomes.iter().map(|it| it.count.failed.max(u64::from(!it.is_ok))).sum();
