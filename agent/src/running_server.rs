@@ -175,6 +175,8 @@ impl RunningServer {
         tasks.spawn(
             async move { local.sessions().observe_lock_delays(local.raft().reader()).await },
         );
+        let local = self.local.clone();
+        tasks.spawn(async move { local.sweep_results().await });
         let context = LeaderContext {
             local: self.local.clone(),
             raft: self.raft.clone(),

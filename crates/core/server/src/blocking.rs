@@ -216,7 +216,7 @@ impl<'a> Read<'a> {
             let slot = self.shared.slot(&self.key(&caller));
             // The watches must be created before the state is read, so that later changes
             // invalidate the result.
-            self.shared.answer(&slot, || {
+            self.shared.answer(&slot, view.index(), || {
                 let watches = self.watches(view);
                 Ok((self.make(view, &caller)?, watches))
             })?

@@ -3,16 +3,20 @@
 //!
 //! A result is valid as long as the watches of its view have not fired, so writes do not have to
 //! invalidate it. A lookup takes a shared lock on one shard of the map and allocates no memory.
+//!
+//! Rows share their data with the state, but keep it alive when the state replaces it. Outdated rows
+//! are therefore dropped before further ones are stored, so all belong to one version of the state.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use arc_swap::ArcSwapOption;
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use bytes::Bytes;
-use state::Watches;
+use model::CheckServiceNode;
+use state::{Watches, weight};
 
 use crate::limits::{CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
 use crate::request::{Body, Form, Page, Query, RequestError, Rows};
@@ -67,6 +71,8 @@ pub struct Shared {
     shards: [Shard; SHARDS],
     hasher: RandomState,
     bytes: Arc<AtomicUsize>,
+    /// Index of the state at the last search for outdated rows.
+    swept_at: AtomicU64,
 }
 
 struct SizeGuard {
@@ -90,6 +96,7 @@ impl Shared {
             shards: Default::default(),
             hasher: RandomState::new(),
             bytes: Arc::default(),
+            swept_at: AtomicU64::new(0),
         }
     }
 
@@ -147,10 +154,34 @@ impl Shared {
         fits()
     }
 
-    /// Returns the cached result of an entry, or evaluates and caches it.
+    /// Drops the rows that the state with this index no longer has. Call it regularly, so that they
+    /// do not wait for the next query.
+    pub fn drop_outdated_rows(&self, index: u64) {
+        if self.swept_at.swap(index, Ordering::Relaxed) == index {
+            return;
+        }
+        let is_outdated = |slot: &&Arc<Slot>| {
+            slot.cached
+                .load()
+                .as_ref()
+                .is_some_and(|it| it.result.has_rows() && !it.watches.are_fresh())
+        };
+        for shard in &self.shards {
+            let map = shard.read().unwrap_or_else(PoisonError::into_inner);
+            let dropped =
+                Vec::from_iter(map.values().filter(is_outdated).map(|it| it.cached.swap(None)));
+            // Freeing them can take long.
+            drop(map);
+            drop(dropped);
+        }
+    }
+
+    /// Returns the cached result of an entry, or evaluates it on the state with this index and
+    /// caches it.
     pub(crate) fn answer(
         &self,
         slot: &Slot,
+        index: u64,
         evaluate: impl FnOnce() -> Result<(QueryResult, Watches), RequestError>,
     ) -> Result<QueryResult, RequestError> {
         if let Some(result) = slot.fresh() {
@@ -163,7 +194,11 @@ impl Shared {
         slot.cached.store(None);
         let (result, watches) = evaluate()?;
         let bytes = result.bytes();
-        if slot.key.is_some() && self.has_capacity(bytes) {
+        if result.has_rows() {
+            self.drop_outdated_rows(index);
+        }
+        // A result that is already outdated would be of no use, and the search may have passed.
+        if slot.key.is_some() && watches.are_fresh() && self.has_capacity(bytes) {
             let budget = self.reserve(bytes);
             slot.cached.store(Some(Arc::new(CachedEvaluation {
                 result: result.clone(),
@@ -204,12 +239,22 @@ impl QueryResult {
         Self { body: Body::Json { found, json }, fencing_token: 0, is_filtered: false }
     }
 
-    /// Returns the size for the cache limit. The data of the rows is part of the state and does not
-    /// count.
+    fn has_rows(&self) -> bool {
+        matches!(&self.body, Body::Rows(Rows::Health(rows)) if !rows.is_empty())
+    }
+
+    /// Returns the size for the cache limit. Data that the rows share with the state does not count.
     fn bytes(&self) -> usize {
+        fn own<T: serde::Serialize>(part: &Arc<T>) -> usize {
+            if Arc::strong_count(part) > 1 { 0 } else { size_of::<T>() + weight(&**part) as usize }
+        }
+        let of_row = |row: &CheckServiceNode| {
+            let checks = row.checks.iter().map(|check| size_of_val(check) + own(check));
+            SHARED_ROW_BYTES + own(&row.node) + own(&row.service) + checks.sum::<usize>()
+        };
         match &self.body {
             Body::Json { json, .. } => json.len(),
-            Body::Rows(Rows::Health(rows)) => rows.len() * SHARED_ROW_BYTES,
+            Body::Rows(Rows::Health(rows)) => rows.iter().map(of_row).sum(),
             Body::Rows(_) => SHARED_ROW_BYTES,
         }
     }

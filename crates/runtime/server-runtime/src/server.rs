@@ -248,6 +248,14 @@ impl Server {
         caller
     }
 
+    /// Frees the cached rows that the state has replaced, each second. Never returns.
+    pub async fn sweep_results(&self) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            self.shared.drop_outdated_rows(self.raft.reader().load().index());
+        }
+    }
+
     /// Returns the datacenter of this server.
     #[must_use]
     pub fn datacenter(&self) -> &str {

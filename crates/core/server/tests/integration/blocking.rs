@@ -161,6 +161,30 @@ fn equal_queries_share_a_result_until_the_data_changes() {
 }
 
 #[test]
+fn cached_rows_keep_no_replaced_data_and_count_their_lists() {
+    let mut fixture = Fixture::new();
+    let mut versions = Vec::new();
+    for number in 0..10 {
+        let tag = format!("v{number}");
+        let checks = Vec::from_iter((0..1000).map(|id| json!({"Name": format!("c{id}")})));
+        let service = json!({"Service": "web", "Tags": [tag]});
+        fixture
+            .register(json!({"Node": "n", "Address": "a", "Service": service, "Checks": checks}))
+            .unwrap();
+        versions.push(Arc::downgrade(&fixture.reader.load().instance("n", "web").unwrap().service));
+        let (service, tags, near, meta) = ("web".into(), vec![tag], "".into(), Default::default());
+        let query = Query::ServiceHealth { service, tags, passing: false, near, meta };
+        fixture.read(&waiting(0, Form::Rows), query).unwrap();
+        assert!(fixture.shared.bytes() > 8000, "the list of checks belongs to the row");
+    }
+    let alive = || versions.iter().filter(|it| it.strong_count() > 0).count();
+    assert_eq!(alive(), 1);
+    fixture.register(json!({"Node": "n", "Address": "a", "Service": {"Service": "web"}})).unwrap();
+    fixture.shared.drop_outdated_rows(fixture.index);
+    assert_eq!(alive(), 0);
+}
+
+#[test]
 fn the_number_of_cached_results_is_limited() {
     let mut fixture = Fixture::new();
     fixture.put("k", "1");

@@ -387,9 +387,7 @@ async fn reap_tombstones(
 
 async fn write_coordinates(context: &LeaderContext) {
     for command in context.local.take_coordinates() {
-        if let Err(ProposeError::Failed(error)) =
-            context.raft.propose(command.encode().into()).await
-        {
+        if let Err(ProposeError::Failed(error)) = context.local.propose_limited(&command).await {
             // The nodes send their coordinates again.
             tracing::warn!(target: "agent::leader", %error, "failed to write coordinates");
         }
