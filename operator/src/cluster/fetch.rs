@@ -129,7 +129,7 @@ impl Workload {
     pub fn is_complete(&self, absent: i32) -> bool {
         self.exists
             && self.current
-            && self.updated > 0
+            && self.ready.min(self.updated) > 0
             && self.ready.min(self.updated) + absent >= self.desired
     }
 }

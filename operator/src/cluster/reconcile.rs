@@ -442,8 +442,8 @@ async fn measure(
     let (names, dns) = (Names::of(cluster), &cluster.spec.dns);
     outcome.certificates =
         Store::new(&context.client, &names).check_certificates(cluster, now).await?;
-    outcome.anonymous = tokens::anonymous_grants(context, cluster, access, observed).await;
     outcome.rejected_token = tokens::rejection(context, cluster, access, observed).await;
+    tokens::observe_anonymous(context, cluster, access, observed, outcome).await;
     let old = cluster.status.clone().unwrap_or_default();
     let absent = |what, workload, before| probes::absent(context, cluster, what, workload, before);
     outcome.absent_clients = absent("absent clients", &observed.clients, old.absent_clients);

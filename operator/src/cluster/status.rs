@@ -14,7 +14,9 @@ use crate::secrets::acl::READ_POLICY;
 /// Message of a condition that needs the report of a leader.
 const NO_REPORT: &str = "no leader responds to the operator";
 /// Conditions that are only true or false right after an observation.
-const MEASURED: [&str; 8] = [
+const MEASURED: [&str; 10] = [
+    "Secure",
+    mesh::CONDITION,
     "Available",
     "Degraded",
     "QuorumLost",
@@ -44,6 +46,8 @@ pub struct Outcome {
     pub rejected_token: Option<String>,
     /// Policies, roles and identities of the anonymous token.
     pub anonymous: Vec<String>,
+    /// True if they could not be read for a while.
+    pub is_anonymous_unknown: bool,
     /// Result of checking that client agents can store data on their nodes; `None` if this is not
     /// configured.
     pub client_data: Option<Result<(), String>>,
@@ -262,6 +266,11 @@ impl StatusInputs<'_> {
             .collect()
     }
 
+    fn unobserved(&self) -> Option<(&'static str, String)> {
+        let message = "the operator cannot read the permissions of the anonymous token";
+        self.outcome.is_anonymous_unknown.then(|| ("NotObserved", message.to_owned()))
+    }
+
     /// Returns what is open. A spec only counts once all agents have used it.
     fn secure(&self, is_ready: bool) -> ConditionUpdate {
         let mut gaps = exposure::gaps(&self.cluster.spec, &self.outcome.anonymous);
@@ -269,6 +278,7 @@ impl StatusInputs<'_> {
             let message = "each node can act as a server: give the client agents a certificate without the name of the servers";
             gaps.push(("SharedCertificate", message.to_owned()));
         }
+        gaps.extend(self.unobserved());
         let (reasons, messages): (Vec<_>, Vec<_>) = gaps.into_iter().unzip();
         let was_secure = self.cluster.status.as_ref().is_some_and(|old| is_true(old, "Secure"));
         let is_applied = is_ready && self.outcome.acl.is_some();
@@ -290,6 +300,7 @@ impl StatusInputs<'_> {
         if let Some(grant) = outcome.anonymous.iter().find(|it| *it != READ_POLICY.0) {
             gaps.push(("AnonymousAccess", format!("the anonymous token has {grant}")));
         }
+        gaps.extend(self.unobserved());
         // Once it was applied, a restart or a new version takes no protection away.
         let was_secure =
             self.cluster.status.as_ref().is_some_and(|old| is_true(old, mesh::CONDITION));

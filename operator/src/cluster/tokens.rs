@@ -23,6 +23,8 @@ use crate::secrets::{SecretError, Store, StoredSecrets};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Key under which the permissions of the anonymous token are remembered between checks.
 const ANONYMOUS: &str = "anonymous token";
+/// Key under which it is remembered that they could not be read.
+const UNREAD: &str = "unread anonymous token";
 
 #[derive(Debug, thiserror::Error)]
 enum TokenError {
@@ -31,7 +33,7 @@ enum TokenError {
     #[error("the cluster waits for a backup")]
     Seeding,
     #[error(
-        "spec.acl.dnsToken.secretRef names no token of this cluster: create it, or correct the field"
+        "spec.acl.dnsToken.secretRef names no token of this cluster, or a management token, which all nodes would get: create one for DNS, or correct the field"
     )]
     DnsToken,
     #[error(transparent)]
@@ -83,22 +85,29 @@ pub async fn ensure(
     })
 }
 
-/// Returns the permissions of the anonymous token. They are also observed while [`ensure`] does not run.
-pub async fn anonymous_grants(
+/// Records the permissions of the anonymous token. They are also observed while [`ensure`] does not run.
+pub async fn observe_anonymous(
     context: &Context,
     cluster: &ConsulCluster,
     access: &Access,
     observed: &Observed,
-) -> Vec<String> {
-    if cluster.spec.acl.enabled
+    outcome: &mut Outcome,
+) {
+    let is_needed = cluster.spec.acl.enabled && !cluster.spec.hibernate;
+    let mut is_known =
+        observed.raft.is_some() && context.stored_messages(UNREAD, cluster).is_empty();
+    if is_needed
         && observed.raft.is_some()
-        && context.is_due(ANONYMOUS, cluster, INTERVAL)
-        && let Ok(client) = access.ready_server()
-        && let Ok(grants) = acl::anonymous_grants(&client).await
+        && (!is_known || context.is_due(ANONYMOUS, cluster, INTERVAL))
     {
-        context.remember(ANONYMOUS, cluster, grants);
+        let read = async { acl::anonymous_grants(&access.ready_server().ok()?).await.ok() };
+        is_known = read.await.map(|grants| context.remember(ANONYMOUS, cluster, grants)).is_some();
     }
-    context.stored_messages(ANONYMOUS, cluster)
+    context.remember(UNREAD, cluster, Vec::from_iter((!is_known).then(String::new)));
+    outcome.anonymous = context.stored_messages(ANONYMOUS, cluster);
+    outcome.is_anonymous_unknown =
+        context.has_lasted(UNREAD, cluster, is_needed && !is_known, INTERVAL)
+            || outcome.rejected_token.is_some();
 }
 
 /// Returns the message for a cluster whose servers have a leader, but reject the management token.
@@ -116,10 +125,13 @@ pub async fn rejection(
     };
     // A new leader needs a moment to create the token.
     context.has_lasted("rejected token", cluster, is_rejected, FAILURE_GRACE).then(|| {
+        let secret = match &cluster.spec.acl.management_token {
+            Some(own) => own.name.clone(),
+            None => Names::of(cluster).management_token(),
+        };
         format!(
-            "the servers reject the management token, so their state is unknown: store one without expiration in the Secret {}, or in \
-             that of spec.acl.managementToken; without any, see the reset in docs/acl.md",
-            Names::of(cluster).management_token()
+            "the servers reject the management token, so their state is unknown: store one without expiration in the Secret {secret}; \
+             without any, see the reset in docs/acl.md"
         )
     })
 }
@@ -166,14 +178,17 @@ impl Upkeep<'_> {
             Step::Idle | Step::Wait => {}
             Step::Record => store.write_rotation(&rotation).await?,
             Step::Switch(next) => {
-                if let Err(error) = acl::issue(client, next).await {
+                if let Err(error) = acl::issue(client, next, &rotation).await {
                     // The other changes of the spec may close access.
                     self.check(&current, &rotation).await.unwrap_or_else(|error| {
                         tracing::debug!("the current tokens do not work either: {error}");
                     });
                     return Err(error.into());
                 }
-                rotation.retire(acl::accessors(client, &current).await?);
+                let (mut replaced, kept) =
+                    (acl::accessors(client, &current).await?, acl::accessors(client, next).await?);
+                replaced.retain(|accessor| !kept.contains(accessor));
+                rotation.retire(replaced);
                 store.write_rotation(&rotation).await?;
                 store.write_tokens(next).await?;
                 return Ok(step);
@@ -219,7 +234,7 @@ impl Upkeep<'_> {
             let token = self.stored.secret_values.dns.as_ref();
             let token =
                 token.filter(|_| !self.stored.lacks_dns_token).ok_or(TokenError::DnsToken)?;
-            acl::find(client, token).await?.ok_or(TokenError::DnsToken)?;
+            acl::suits_dns(client, token).await?.then_some(()).ok_or(TokenError::DnsToken)?;
         }
         Ok(())
     }

@@ -131,9 +131,12 @@ fn items(list: &Json) -> impl Iterator<Item = &Json> {
 pub enum AclError {
     /// Someone has deleted the token, so its secret must not become valid again.
     #[error(
-        "the token of the agents, of DNS or of the metrics was deleted or has lost its policy: request RotateTokens, or store a new UUID in the Secret of spec.acl.agentToken, or without that field in <name>-agent-acl-token"
+        "the token of the agents, of DNS or of the metrics was deleted or has lost its policy: store a new UUID in the Secret of spec.acl.agentToken; without that field, request RotateTokens"
     )]
     Revoked,
+    /// The user's Secret still has a management token that someone has deleted.
+    #[error("spec.acl.managementToken names a token that was deleted: store a new UUID there")]
+    DeletedManagement,
     /// The user's token exists, but could not replace the current one.
     #[error("spec.acl.{0} names an existing token without the policy {1}: store a new UUID there")]
     Insufficient(&'static str, &'static str),
@@ -263,7 +266,11 @@ pub async fn find(client: &Client, secret: &Token) -> Result<Option<KnownToken>,
 ///
 /// # Errors
 /// Fails when a secret belongs to a token that lacks the permissions.
-pub async fn issue(client: &Client, next: &TokenPair) -> Result<(), AclError> {
+pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Result<(), AclError> {
+    let management = find(client, &next.management).await?;
+    if management.is_none() && rotation.is_deleted(&next.management) {
+        return Err(AclError::DeletedManagement);
+    }
     for purpose in Purpose::ALL {
         let (policy, secret) =
             (policy(client, purpose.policy()).await?, purpose.secret(&next.agent));
@@ -277,7 +284,7 @@ pub async fn issue(client: &Client, next: &TokenPair) -> Result<(), AclError> {
             None => create(client, purpose, &secret).await?,
         }
     }
-    match find(client, &next.management).await? {
+    match management {
         Some(known) => known.require_management()?,
         None => {
             let token = json!({
@@ -361,6 +368,16 @@ pub async fn is_management(client: &Client) -> Option<bool> {
         Err(Error::Status { status: 403, .. }) => Some(false),
         Err(_) => None,
     }
+}
+
+/// Reports whether a secret belongs to a token that all nodes may have for DNS.
+///
+/// # Errors
+/// Returns the servers' error.
+pub async fn suits_dns(client: &Client, secret: &Token) -> Result<bool, AclError> {
+    let is_management =
+        |it: &KnownToken| it.policies.iter().any(|id| id == model::MANAGEMENT_POLICY_ID);
+    Ok(find(client, secret).await?.is_some_and(|it| !is_management(&it)))
 }
 
 /// Reports whether a secret can become that of the agents: it is new, or its token has their policy

@@ -335,6 +335,7 @@ impl<'a> Store<'a> {
         if let Some(own) = own.management.as_ref().filter(|own| **own != values.management)
             && self.replaces_rejected(cluster, own).await
         {
+            self.note_deleted(&values.management).await?;
             self.write_token(&self.names.management_token(), own).await?;
             values.management = own.clone();
         }
@@ -354,7 +355,7 @@ impl<'a> Store<'a> {
                 let new = self.value(from).await?.map(Token::new);
                 // A mistake would reach all agents at once.
                 stored.lacks_dns_token = match &new {
-                    Some(token) => new != old && !self.exists(cluster, token).await,
+                    Some(token) => new != old && !self.suits_dns(cluster, token).await,
                     None => true,
                 };
                 if stored.lacks_dns_token { old } else { new }
@@ -394,9 +395,9 @@ impl<'a> Store<'a> {
             && matches!(acl::find(&client, own).await, Ok(Some(it)) if it.require_management().is_ok())
     }
 
-    async fn exists(&self, cluster: &ConsulCluster, token: &Token) -> bool {
+    async fn suits_dns(&self, cluster: &ConsulCluster, token: &Token) -> bool {
         let Ok(client) = connect(&self.client, cluster).await else { return false };
-        matches!(acl::find(&client, token).await, Ok(Some(_)))
+        acl::suits_dns(&client, token).await.unwrap_or(false)
     }
 
     async fn value(&self, from: &SecretKey) -> Result<Option<String>, SecretError> {
@@ -460,18 +461,26 @@ impl<'a> Store<'a> {
         let Some(in_use) = in_use.filter(|in_use| in_use != found.secret()) else {
             return Ok(found);
         };
-        let is_usable = match connect(&self.client, cluster).await {
-            Ok(client) => acl::is_management(&client).await,
-            Err(_) => None,
-        };
-        match is_usable {
-            Some(true) => return Ok(found),
+        let in_use_token = Token::new(&in_use);
+        let Ok(client) = connect(&self.client, cluster).await else { return Ok(in_use_token) };
+        match acl::is_management(&client).await {
+            Some(true) => match acl::find(&client, &in_use_token).await {
+                Ok(Some(_)) => return Ok(found),
+                Ok(None) => return self.note_deleted(&in_use_token).await.map(|()| found),
+                Err(_) => {}
+            },
             Some(false) => {
                 self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?;
             }
             None => {}
         }
-        Ok(Token::new(in_use))
+        Ok(in_use_token)
+    }
+
+    async fn note_deleted(&self, management: &Token) -> Result<(), SecretError> {
+        let mut rotation = self.rotation().await?;
+        rotation.note_deleted(management);
+        self.write_rotation(&rotation).await
     }
 
     /// Returns the token in a Secret. A missing Secret is created with the token in use or a random

@@ -34,6 +34,12 @@ pub struct Rotation {
     pub retiring: Vec<String>,
     /// Accessor IDs of the tokens to delete, also after a restore has brought them back.
     pub revoked: Vec<String>,
+    /// Digests of management tokens that were in use when someone deleted them.
+    deleted: Vec<String>,
+}
+
+fn digest(secret: &Token) -> String {
+    format!("{:.32}", model::hex(model::digest::sha256(secret.secret())))
 }
 
 /// Step of a rotation.
@@ -87,6 +93,19 @@ impl Rotation {
             }
         }
         Step::Record
+    }
+
+    /// Records a management token that the servers no longer know, so that it is never created again.
+    pub fn note_deleted(&mut self, secret: &Token) {
+        if !self.is_deleted(secret) {
+            self.deleted.push(digest(secret));
+            self.deleted.drain(..self.deleted.len().saturating_sub(REVOKED_MAX));
+        }
+    }
+
+    /// Returns whether [`Self::note_deleted`] has recorded a secret.
+    pub fn is_deleted(&self, secret: &Token) -> bool {
+        self.deleted.contains(&digest(secret))
     }
 
     /// Adds tokens that are being replaced, and restarts the overlap.

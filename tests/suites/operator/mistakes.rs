@@ -190,6 +190,16 @@ pub fn management_token(world: &World) {
     );
     world.wait_for(&path, "Stalled", "TokenRejected");
     wait_for_condition(world, &path, "Available", "True", "");
+    wait_for_condition(world, &path, "Secure", "False", "cannot read the permissions");
+    // The user's Secret has the deleted token again, and the replacement goes to the other one.
+    store(&first);
+    world.patch(
+        &secret("consul-bootstrap-acl-token"),
+        &json!({"stringData": {"token": last["SecretID"]}}),
+    );
+    wait_for_condition(world, &path, "ACLReady", "False", "a token that was deleted");
+    let tokens = world.consul("GET", "/v1/acl/tokens", "").text();
+    assert!(!tokens.contains(first["SecretID"].as_str().expect("a secret")), "it is valid again");
     store(&last);
     world.wait_for(&path, "ACLReady", "TokensValid");
     let policy = world.consul("GET", "/v1/acl/policy/name/concord-dns", "").json();
