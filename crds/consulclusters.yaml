@@ -97,6 +97,7 @@ spec:
               services:
                 http:
                   type: ClusterIP
+              agentless: {}
               dns:
                 service:
                   enabled: true
@@ -245,6 +246,23 @@ spec:
                   rule: oldSelf.enabled || !self.enabled || !has(self.onlyIfNew) || !self.onlyIfNew
                 - message: 'tokens and anonymous: Applications need spec.acl.enabled'
                   rule: self.enabled || !(has(self.managementToken) || has(self.agentToken) || has(self.dnsToken) || self.anonymous == 'Applications')
+              agentless:
+                default: {}
+                description: Services without an agent.
+                properties:
+                  externalChecks:
+                    description: |-
+                      Lets the servers run the checks of external nodes, such as those of `ConsulExternalService`.
+                      Unset, it is on unless an earlier operator has created the cluster, or it began with a migration.
+                    nullable: true
+                    type: boolean
+                  sharedServices:
+                    description: |-
+                      Stores the registrations that reach a server in the cluster, so that applications can use the
+                      Service. Unset, it is on unless an earlier operator has created the cluster.
+                    nullable: true
+                    type: boolean
+                type: object
               bootstrap:
                 description: Initial state of the cluster.
                 nullable: true

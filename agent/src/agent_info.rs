@@ -78,6 +78,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
 /// Parts of the agent that the `/v1/agent` endpoints use.
 pub(crate) struct Handles<'a> {
     pub local: &'a Arc<LocalAgent>,
+    pub sharing: Option<local::Sharing>,
     pub lan: &'a Pool,
     pub wan: Option<Pool>,
     pub events: Arc<Events>,
@@ -87,10 +88,11 @@ pub(crate) struct Handles<'a> {
 
 /// Returns the context of the `/v1/agent` endpoints.
 pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> Arc<AgentContext> {
-    let Handles { local, lan, wan, events, raft, control } = handles;
+    let Handles { local, sharing, lan, wan, events, raft, control } = handles;
     let (raft, members) = (raft.cloned(), lan.clone());
     Arc::new(AgentContext {
         local: local.clone(),
+        sharing,
         lan: lan.clone(),
         wan,
         events,

@@ -10,6 +10,7 @@ mod memory;
 mod metrics;
 pub mod running_server;
 mod serf_pools;
+mod sharing;
 #[cfg(test)]
 mod simulation;
 pub mod start;

@@ -109,6 +109,7 @@ impl RunningServer {
                 )
                 .with_acls(guard_of(config), reset)
                 .with_initial_token(&config.acl.tokens.initial_management)
+                .with_schedule(crate::sharing::schedule(config))
                 .with_hold(hold)
                 .with_quota(quota)
                 .with_rates(rates.clone())
@@ -127,6 +128,9 @@ impl RunningServer {
             gauges.push(Gauge::new("state.bytes", counted.raft().reader().load().size() as f64));
             gauges.push(Gauge::new("state.quota_bytes", quota.0 as f64));
             gauges.push(Gauge::new("session_ttl.active", counted.sessions().with_ttl() as f64));
+            let (checks, runners) = counted.schedule().counts();
+            gauges.push(Gauge::new("cluster_checks.scheduled", checks as f64));
+            gauges.push(Gauge::new("cluster_checks.runners", runners as f64));
         });
         let bind = SocketAddr::new(config.bind_addr, config.ports.server);
         let admission = Admission {
@@ -148,6 +152,11 @@ impl RunningServer {
     #[must_use]
     pub fn backend(&self) -> Backend {
         Backend::new(self.local.clone())
+    }
+
+    /// Returns the server that handles the requests.
+    pub(crate) fn local(&self) -> Arc<Server> {
+        self.local.clone()
     }
 
     /// Returns its Raft node.

@@ -194,8 +194,17 @@ pub(crate) async fn start(
     let events = Events::new(lan.clone(), local.clone());
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let raft = server.as_ref().map(RunningServer::raft);
-    let handles =
-        agent_info::Handles { local: &local, lan: &lan, wan: wan.clone(), events, raft, control };
+    let sharing =
+        server.as_ref().and_then(|it| crate::sharing::start(&config, &tasks, it.local(), &local));
+    let handles = agent_info::Handles {
+        local: &local,
+        sharing,
+        lan: &lan,
+        wan: wan.clone(),
+        events,
+        raft,
+        control,
+    };
     let context = agent_info::context(&config, debug_config, handles);
     start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);
     let dns = start_interfaces(&config, &tasks, &acl_resolver, &backend, context, sockets)?;

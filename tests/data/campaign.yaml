@@ -21,6 +21,7 @@ valid:
   - {logLevel: debug}
   - {logJSON: true, tls: {minVersion: TLSv1_2, http: Both}, dns: {recursors: [127.0.0.1]}, server: {spread: Preferred}, image: {pullPolicy: Never, pullSecrets: [missing]}}
   - {inheritedMetadata: {labels: {team: a}, annotations: {note: b}}, server: {podTemplate: {metadata: {labels: {tier: c}}}}, acl: {defaultPolicy: allow}}
+  - {agentless: {sharedServices: false, externalChecks: false}}
   - {paused: true}
   - {deletionPolicy: Delete}
   - {acl: {anonymous: CatalogRead, onlyIfNew: true}}

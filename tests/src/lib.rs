@@ -8,6 +8,7 @@
 mod address;
 mod agent;
 pub mod attacks;
+pub mod balancer;
 mod cluster;
 pub mod conformance;
 pub mod costs;

@@ -138,6 +138,7 @@ rules:
   - consulbackupschedules
   - consulcatalogsyncs
   - consulconfigentries
+  - consulexternalservices
   - consulintentions
   - consulkvs
   - consuloperations
@@ -159,6 +160,7 @@ rules:
   - consulbackupschedules/status
   - consulcatalogsyncs/status
   - consulconfigentries/status
+  - consulexternalservices/status
   - consulintentions/status
   - consulkvs/status
   - consuloperations/status
@@ -177,6 +179,7 @@ rules:
   - consulbackupschedules/finalizers
   - consulcatalogsyncs/finalizers
   - consulconfigentries/finalizers
+  - consulexternalservices/finalizers
   - consulintentions/finalizers
   - consulkvs/finalizers
   - consuloperations/finalizers
@@ -261,6 +264,7 @@ cluster:
   - consulbackupschedules.concord.dev
   - consulcatalogsyncs.concord.dev
   - consulconfigentries.concord.dev
+  - consulexternalservices.concord.dev
   - consulintentions.concord.dev
   - consulkvs.concord.dev
   - consuloperations.concord.dev
@@ -311,6 +315,7 @@ release:
   - consulbackupschedules
   - consulcatalogsyncs
   - consulconfigentries
+  - consulexternalservices
   - consulintentions
   - consulkvs
   - consuloperations
@@ -348,6 +353,7 @@ authors:
         - consulbackupschedules
         - consulcatalogsyncs
         - consulconfigentries
+        - consulexternalservices
         - consulintentions
         - consulkvs
         - consuloperations
@@ -393,6 +399,7 @@ authors:
     - consulbackupschedules
     - consulcatalogsyncs
     - consulconfigentries
+    - consulexternalservices
     - consulintentions
     - consulkvs
     - consuloperations
@@ -422,6 +429,7 @@ authors:
     - consulbackupschedules
     - consulcatalogsyncs
     - consulconfigentries
+    - consulexternalservices
     - consulintentions
     - consulkvs
     - consuloperations
@@ -456,6 +464,7 @@ authors:
     - consulbackupschedules
     - consulcatalogsyncs
     - consulconfigentries
+    - consulexternalservices
     - consulintentions
     - consulkvs
     - consuloperations

@@ -9,6 +9,7 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use model::RaftConfiguration;
 use operator_api::DatacenterStatus;
+use operator_api::agentless::{Agentless, DEFAULTS_ANNOTATION};
 use operator_api::names::Names;
 use operator_api::resources::quantity;
 
@@ -33,6 +34,8 @@ pub struct Observed {
     pub revision: Option<String>,
     /// The server pods, by name.
     pub pods: Vec<ServerPod>,
+    /// Defaults that the cluster got at its creation; `None` without a StatefulSet.
+    pub agentless: Option<Agentless>,
     /// Size of new volumes in the StatefulSet.
     pub volume_size: Option<String>,
     /// The servers' volume claims, by name.
@@ -287,6 +290,8 @@ pub async fn fetch(
     }
     Ok(Observed {
         revision: statefulset.as_ref().and_then(|set| set.status.as_ref()?.update_revision.clone()),
+        agentless: (statefulset.as_ref())
+            .map(|it| Agentless::of_annotation(it.annotations().get(DEFAULTS_ANNOTATION))),
         volume_size: statefulset.as_ref().and_then(volume_size),
         servers: statefulset.as_ref().map(servers).unwrap_or_default(),
         clients: daemonset.as_ref().map(clients).unwrap_or_default(),

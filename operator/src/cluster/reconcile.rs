@@ -197,6 +197,8 @@ async fn ensure_objects(
     outcome: &mut Outcome,
 ) -> kube::Result<()> {
     let names = Names::of(cluster);
+    let agentless =
+        observed.agentless.unwrap_or_else(|| operator_api::Agentless::for_new(&cluster.spec));
     let feasible = feasible(cluster, observed, outcome);
     let mut input = Input {
         cluster: &feasible,
@@ -207,6 +209,7 @@ async fn ensure_objects(
         dns_address: observed.dns_address.as_deref(),
         has_monitors: context.has_monitors,
         allows_host_path: true,
+        agentless,
         namespace_created: &observed.namespace_created,
     };
     outcome.client_data = client_data(context, &input).await;

@@ -220,6 +220,9 @@ async fn synchronize<K: DesiredObject>(
         resources.event(object, EventType::Normal, "Repaired", note).await;
     }
     note(status, live.as_ref(), generation);
+    if let Some(problem) = objects::external::unchecked(&consul, &desired).await? {
+        return Ok(ConditionUpdate::no("NotChecked", problem));
+    }
     Ok(ConditionUpdate::yes("Synced", "Consul has it as declared"))
 }
 

@@ -12,6 +12,7 @@ pub mod config_entry;
 pub mod context;
 mod controller;
 pub mod desired;
+pub mod external_service;
 pub mod intention;
 pub mod kv;
 pub mod once;
@@ -33,6 +34,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         controller::run::<operator_api::ConsulACLAuthMethod>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulACLBindingRule>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulConfigEntry>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulExternalService>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulIntention>(resources),
     );
 }

@@ -65,6 +65,12 @@ data:
       "performance": {
         "raft_multiplier": 1
       },
+      "shared_services": {
+        "enabled": true
+      },
+      "external_checks": {
+        "enabled": true
+      },
       "limits": {
         "state_max_bytes": 134217728
       }
@@ -376,6 +382,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  annotations:
+    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -404,7 +412,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 69a924117a7c0376
+        concord.dev/config-hash: d3d30aa13355646f
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

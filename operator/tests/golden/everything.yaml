@@ -79,6 +79,12 @@ data:
       "performance": {
         "raft_multiplier": 1
       },
+      "shared_services": {
+        "enabled": true
+      },
+      "external_checks": {
+        "enabled": true
+      },
       "limits": {
         "kv_max_value_size": 1024,
         "state_max_bytes": 134217728
@@ -643,6 +649,9 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  annotations:
+    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
+    example.test/owner: b
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -650,8 +659,6 @@ metadata:
     app.kubernetes.io/name: concord
     team: a
   name: consul-server
-  annotations:
-    example.test/owner: b
   namespace: prod
   ownerReferences:
   - apiVersion: concord.dev/v1alpha1
@@ -674,7 +681,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 9a766e2dee39193f
+        concord.dev/config-hash: 3064f98a5fbcea2e
         example.test/owner: b
       labels:
         app.kubernetes.io/component: server

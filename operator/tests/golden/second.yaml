@@ -72,6 +72,12 @@ data:
       "performance": {
         "raft_multiplier": 1
       },
+      "shared_services": {
+        "enabled": true
+      },
+      "external_checks": {
+        "enabled": true
+      },
       "retry_join_wan": [
         "consul-server.east.svc",
         "10.9.0.2"
@@ -242,6 +248,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  annotations:
+    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -270,7 +278,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 6bb3ff92569c9b89
+        concord.dev/config-hash: 8eb87ff91e5e61d0
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

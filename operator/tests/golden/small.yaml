@@ -53,6 +53,12 @@ data:
       "performance": {
         "raft_multiplier": 1
       },
+      "shared_services": {
+        "enabled": true
+      },
+      "external_checks": {
+        "enabled": true
+      },
       "limits": {
         "state_max_bytes": 134217728
       }
@@ -168,6 +174,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  annotations:
+    concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
   labels:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: consul
@@ -193,7 +201,7 @@ spec:
   template:
     metadata:
       annotations:
-        concord.dev/config-hash: 4e5205cf7fa20514
+        concord.dev/config-hash: 20475985aa7f8801
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

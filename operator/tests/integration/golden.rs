@@ -82,6 +82,7 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
         dns_address,
         has_monitors: cluster.spec.acl.enabled,
         allows_host_path: true,
+        agentless: operator_api::Agentless::for_new(&cluster.spec),
         namespace_created: "2026-12-21T08:00:00Z",
     })
 }

@@ -194,6 +194,7 @@ fn without_newer_fields(text: &str) -> String {
     // This applies to an agent's services; nodes have the field in another position.
     let mut text = without_virtual_addresses(&without_newer_lines(text))
         .replace(r#","Datacenter":"dc1"}"#, "}");
+    text = without_timing(&text);
     for (start, end) in NEWER_FIELDS {
         while let Some(at) = text.find(start) {
             let value = at + start.len();
@@ -203,6 +204,23 @@ fn without_newer_fields(text: &str) -> String {
         }
     }
     text
+}
+
+/// Removes the interval and the timeout of checks, which stand between their type and their port.
+fn without_timing(text: &str) -> String {
+    const PORT: &str = r#""ExposedPort":"#;
+    let parts = text.split_inclusive(PORT).map(|part| {
+        let Some(mut rest) = part.strip_suffix(PORT) else { return part.to_owned() };
+        for field in [r#""Timeout":""#, r#""Interval":""#] {
+            if let Some((before, _)) =
+                rest.rsplit_once(field).filter(|(_, value)| !value.contains(':'))
+            {
+                rest = before;
+            }
+        }
+        format!("{rest}{PORT}")
+    });
+    parts.collect()
 }
 
 /// Removes the virtual addresses of services from their tagged addresses. If there are no others,
@@ -230,7 +248,11 @@ fn without_newer_lines(text: &str) -> String {
             if let Some(before) = lines.last_mut() {
                 *before = before.trim_end_matches(',');
             }
-        } else if !field.starts_with("\"ExposedPort\": ") {
+        } else if field.starts_with("\"ExposedPort\": ") {
+            for name in ["\"Timeout\": ", "\"Interval\": "] {
+                lines.pop_if(|before| before.trim_start().starts_with(name));
+            }
+        } else {
             lines.push(line);
         }
     }

@@ -14,7 +14,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use tests::pki::TestCa;
-use tests::{Agent, LoopbackAddress, Program, Running, eventually, http, text_of};
+use tests::{Agent, LoopbackAddress, Program, Running, balancer, eventually, http, text_of};
 
 /// Timeout for a program to notice a change.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -307,6 +307,29 @@ fn python_consul_works() {
 #[test]
 fn py_consul_works() {
     run_python_script("py-consul-1.8.0");
+}
+
+#[test]
+fn the_python_example_works_behind_a_balancer() {
+    let cluster = tests::Cluster::start(&Program::ours(), 3, &[balancer::SHARING]);
+    let (dir, address) = (tempfile::tempdir().expect("a folder"), balancer::application_address());
+    let mut python = Command::new(programs().join("py-consul-1.8.0/bin/python"));
+    python.args(["-c", balancer::example("python")]).env("POD_IP", address.to_string());
+    python.env("CONSUL_HTTP_ADDR", balancer::start(&cluster.servers, address).to_string());
+    let log = dir.path().join("log");
+    let application = Running::start(&mut python, &log);
+    let has = |query: &str, count: usize| {
+        eventually("the instances", TIMEOUT, || {
+            let path = format!("/v1/health/service/shop{query}");
+            let rows = cluster.servers[0].request_with_retry("GET", &path, b"").json();
+            let fits = rows.as_array().is_some_and(|rows| rows.len() == count);
+            if fits { Ok(()) } else { Err(format!("{rows}\n{}", text_of(&log))) }
+        });
+    };
+    has("?passing", 1);
+    let pid = nix::unistd::Pid::from_raw(application.0.id().cast_signed());
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("it runs");
+    has("", 0);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! `cargo xtask programs` builds or downloads them, and sets their directories in
 //! `CONCORD_PROGRAMS` and `CONCORD_DOWNLOADS`.
 
+mod agentless;
 mod nomad;
 mod opentofu;
 mod vault;

@@ -321,7 +321,9 @@ fn hide_newer_fields(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_newer_fields),
         Value::Object(fields) => {
-            fields.remove("ExposedPort");
+            if fields.remove("ExposedPort").is_some() {
+                fields.retain(|name, _| !["Interval", "Timeout"].contains(&name.as_str()));
+            }
             fields.retain(|name, value| {
                 !["TransparentProxy", "AccessLogs"].contains(&name.as_str())
                     || value.as_object().is_none_or(|it| !it.is_empty())

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::application;
 use crate::cluster::{api, consul, ready_without, seconds, server_pods};
 use crate::environment::Environment;
 use crate::kubectl::{text, wait_for};
@@ -30,6 +31,11 @@ pub fn leader_deleted(environment: &Environment) -> Result<()> {
 /// Kills the leader with SIGKILL and deletes its pod immediately, so that it returns at a new
 /// address without leaving gracefully.
 pub fn leader_killed(environment: &Environment) -> Result<()> {
+    let address = api(environment, None)?;
+    application::during(environment, ("leader SIGKILLed", &address), || kill_leader(environment))
+}
+
+fn kill_leader(environment: &Environment) -> Result<()> {
     let leader = leader(environment)?;
     let (report, again) = disturb(environment, std::slice::from_ref(&leader), || {
         kill(process(environment, &[&format!("-node={leader}")])?, Signal::SIGKILL)

@@ -2,9 +2,10 @@
 //! previous ones.
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets
-//! the environment variables. With the argument `load`, `calls`, `http`, `exchange`, `capture` or
+//! the environment variables. With the argument `load`, `application`, `calls`, `http`, `exchange`, `capture` or
 //! `faults`, the same program runs inside the cluster's network.
 
+mod application;
 mod campaign;
 mod capture;
 mod cluster;
@@ -107,6 +108,7 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let inside = match words.as_slice() {
         ["load", address] => Some(load::run(address)),
+        ["application", address] => Some(application::run(address)),
         ["calls", address] => Some(mesh_cost::call(address)),
         ["capture"] => Some(capture::run()),
         ["faults", plan] => Some(fault_injection::run(plan)),

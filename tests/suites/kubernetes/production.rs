@@ -188,8 +188,10 @@ fn verifies_a_private_ca(environment: &Environment) -> Result<()> {
     let public =
         std::fs::read_to_string(format!("/proc/{server}/root/etc/ssl/certs/ca-certificates.crt"))?;
     ensure!(client::tls::parse_authorities(&public)?.certificates().len() > 50, "few public CAs");
-    let (node, pod) =
-        (&environment.node_namespace, text(&server_pods(environment)?[0], "/status/podIP"));
+    // A server would share the check, and refuse the port of its target.
+    let clients =
+        environment.kubectl.list(&["pods", "-l", "app.kubernetes.io/component=client"])?;
+    let (node, pod) = (&environment.node_namespace, text(&clients[0], "/status/podIP"));
     let (agent, url) = (
         api(environment, Some(&pod))?,
         "https://consul.default.svc.cluster.local:8501/v1/status/leader",

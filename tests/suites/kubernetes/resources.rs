@@ -49,6 +49,13 @@ pub fn backup_and_restore(environment: &Environment) -> Result<()> {
 
 /// Restarts every server with a `ConsulOperation` while clients write.
 pub fn restarted(environment: &Environment) -> Result<()> {
+    let address = crate::cluster::api(environment, None)?;
+    crate::application::during(environment, ("every server restarted", &address), || {
+        restart(environment)
+    })
+}
+
+fn restart(environment: &Environment) -> Result<()> {
     let uids = || -> Result<Vec<String>> {
         Ok(server_pods(environment)?.iter().map(|pod| text(pod, "/metadata/uid")).collect())
     };

@@ -41,6 +41,33 @@ pub fn refusals(world: &World) {
     }
 }
 
+pub fn external_service(world: &World) {
+    let namespace = world.namespace("external");
+    let listener = std::net::TcpListener::bind((crate::world::SERVER, 0)).expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let spec = json!({
+        "service": "orders-db", "address": crate::world::SERVER, "port": port, "tags": ["primary"],
+        "check": {"interval": "1s"}, "management": {"repairSeconds": 1},
+    });
+    let path = world.ours(&namespace, "ConsulExternalService", "db", spec);
+    world.wait_for(&path, "Ready", "Synced");
+    let has = |status: Value| {
+        world.wait_for_consul("/v1/health/checks/orders-db", |it| it.json()[0]["Status"] == status);
+    };
+    has("passing".into());
+    let check = json!({"Node": format!("db.{namespace}.external"), "CheckID": "external"});
+    world.consul("PUT", "/v1/catalog/deregister", &check.to_string());
+    has("passing".into());
+    drop(listener);
+    has("critical".into());
+    world.patch(&path, &json!({"spec": {"address": "169.254.169.254"}}));
+    world.wait_for(&path, "Ready", "Refused");
+    world.patch(&path, &json!({"spec": {"address": crate::world::SERVER, "check": null}}));
+    has(Value::Null);
+    world.delete(&path);
+    world.wait_for_consul("/v1/catalog/nodes", |nodes| !nodes.text().contains("external"));
+}
+
 pub fn keys(world: &World) {
     let namespace = world.namespace("keys");
     let management = json!({"repairSeconds": 1});

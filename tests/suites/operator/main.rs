@@ -36,6 +36,7 @@ const CASES: &[Case] = &[
     ("an_object_of_a_lost_consul_is_deleted", declared::begin_lost),
     ("the_api_server_refuses_what_the_rules_say", declared::refusals),
     ("a_key_is_written_and_repaired_and_removed", declared::keys),
+    ("an_external_service_follows_its_target", declared::external_service),
     ("a_key_of_others_is_left_alone", declared::foreign_key),
     ("tokens_work_and_policies_are_repaired", declared::access),
     ("auth_methods_and_binding_rules_are_kept", declared::logins),

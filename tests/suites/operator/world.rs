@@ -364,7 +364,7 @@ impl World {
 
 /// Starts the server agent.
 fn start_consul(dir: &Path) -> Running {
-    let settings = json!({"bootstrap_expect": 1, "client_addr": "0.0.0.0"});
+    let settings = json!({"bootstrap_expect": 1, "client_addr": "0.0.0.0", "external_checks": {"enabled": true}});
     Running::start(
         &mut server(&dir.join("consul"), "consul-server-0", SERVER, settings),
         &dir.join("consul.log"),

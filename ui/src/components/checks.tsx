@@ -1,5 +1,7 @@
 // Health checks with their output.
 
+import { useLive } from "../core/live";
+import { span } from "../core/time";
 import type { Status } from "./status";
 import { Health } from "./status";
 import { Empty } from "./common";
@@ -14,11 +16,31 @@ export interface Check {
   ServiceID: string;
   ServiceName: string;
   Type?: string;
+  Definition?: object;
+}
+
+/** Last run of a check that the cluster runs. */
+interface Run {
+  CheckID: string;
+  Type: string;
+  Runner: string;
+  LastRunAgoMs: number | null;
+  Problem: string;
+}
+
+function describe(run: Run): string {
+  if (run.Problem) return `Not run: ${run.Problem}`;
+  if (run.LastRunAgoMs === null) return `No ${run.Type === "ttl" ? "heartbeat" : "run"} since the last election`;
+  return `${run.Type === "ttl" ? "Heartbeat at" : "Run by"} ${run.Runner}, ${span(run.LastRunAgoMs)} ago`;
 }
 
 const ORDER = ["critical", "warning", "passing"];
 
-export function Checks({ checks }: { checks: Check[] }) {
+/** Shows the checks of one node. */
+export function Checks({ checks, dc }: { checks: Check[]; dc: string }) {
+  // Agents keep the definitions of their own checks.
+  const node = checks.find((check) => Object.keys(check.Definition ?? {}).length > 0)?.Node;
+  const runs = useLive<Run[]>(node === undefined ? undefined : "/v1/health/runs", { dc, node });
   if (checks.length === 0) return <Empty>There are no checks, so the status is passing.</Empty>;
   const sorted = [...checks].sort((a, b) => ORDER.indexOf(a.Status) - ORDER.indexOf(b.Status) || a.Name.localeCompare(b.Name));
   return (
@@ -32,6 +54,7 @@ export function Checks({ checks }: { checks: Check[] }) {
           <div class="detail">
             {[check.CheckID, check.Type, check.ServiceName ? `of ${check.ServiceName}` : "of the node"].filter(Boolean).join(" · ")}
           </div>
+          {runs.data?.filter((run) => run.CheckID === check.CheckID).map((run) => <div class="detail">{describe(run)}</div>)}
           {check.Notes && <p>{check.Notes}</p>}
           {check.Output && (
             <pre class="output" tabIndex={0} role="region" aria-label={`Output of ${check.Name || check.CheckID}`}>

@@ -70,7 +70,7 @@ function Details({ route, here }: { route: Route; here: Instance }) {
         />
       </Card>
       <h2>Checks</h2>
-      <Checks checks={here.Checks} />
+      <Checks checks={here.Checks} dc={dc} />
       {tagged.length > 0 && (
         <Card title="Tagged addresses">
           <Facts facts={tagged} />

@@ -47,7 +47,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
             <Tabs
               route={route}
               tabs={[
-                { name: "checks", title: "Checks", show: () => <Await live={checks}>{(all) => <Checks checks={all} />}</Await> },
+                { name: "checks", title: "Checks", show: () => <Await live={checks}>{(all) => <Checks checks={all} dc={dc} />}</Await> },
                 { name: "services", title: "Services", show: () => <NodeServices route={route} detail={found} checks={checks.data ?? []} /> },
                 { name: "rtt", title: "Round-trip times", show: () => <Distances route={route} name={name} /> },
                 { name: "sessions", title: "Sessions", show: () => <SessionList route={route} node={name} /> },

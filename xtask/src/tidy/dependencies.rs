@@ -13,6 +13,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "agent",
         &[
             "acl",
+            "agentless",
             "backend",
             "budget",
             "cli",
@@ -121,10 +122,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("node-proxy", &["client", "model", "proxy"]),
     ("xds-server", &["acl", "backend", "budget", "grpc", "local", "model", "rpc", "server", "xds"]),
-    ("local", &["backend", "budget", "client", "grpc", "model", "serf", "server", "stored-file"]),
+    ("agentless", &["model", "server", "state"]),
+    (
+        "local",
+        &[
+            "agentless",
+            "backend",
+            "budget",
+            "client",
+            "grpc",
+            "model",
+            "serf",
+            "server",
+            "stored-file",
+        ],
+    ),
     (
         "server-runtime",
         &[
+            "agentless",
             "archive",
             "backend",
             "bounded-cache",
@@ -269,6 +285,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const PURE: &[&str] = &[
     "acl",
     "agent-certificates",
+    "agentless",
     "archive",
     "config",
     "dns",

@@ -197,6 +197,8 @@ pub struct Config {
     pub max_query_time: Duration,
     /// End sessions one second after their TTL, instead of after twice the TTL.
     pub session_early_expiry: bool,
+    /// Shared registrations, and the checks that the cluster runs.
+    pub agentless: crate::Agentless,
     /// Shortest TTL of a session.
     pub session_ttl_min: Duration,
     /// The service mesh.

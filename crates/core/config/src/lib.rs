@@ -2,6 +2,7 @@
 //! text and facts about the host, and returns a validated [`Config`] or all problems. The caller
 //! reads the files and inspects the host.
 
+mod agentless;
 mod audit;
 mod auto_config;
 mod config;
@@ -27,6 +28,7 @@ mod tls;
 mod validate;
 mod xds;
 
+pub use agentless::Agentless;
 pub use audit::AuditSink;
 pub use auto_config::{Authorizer, AutoConfigMethod, AutoConfigSettings};
 pub use config::{

@@ -201,6 +201,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         default_query_time: reader.duration("default_query_time"),
         max_query_time: reader.duration("max_query_time"),
         session_early_expiry: reader.flag("session_early_expiry"),
+        agentless: crate::agentless::agentless(reader),
         session_ttl_min: reader.duration("session_ttl_min"),
         connect,
         http: Http {
@@ -670,6 +671,10 @@ fn check_identity(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<S
     let name = &config.node_name;
     if name.is_empty() {
         reader.refuse("node_name", "node_name cannot be empty");
+    } else if model::agentless::is_shared_node(name) {
+        let prefix = model::agentless::NODE_PREFIX;
+        reader
+            .refuse("node_name", &format!("node_name cannot start with {prefix}: it is reserved"));
     } else if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         warnings.push(format!(
             "Node name {name:?} will not be discoverable via DNS due to invalid characters. Valid characters include all \

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::agentless::{HttpRequest, NetworkProbe, ProbeKind};
 use crate::field::{is_default, keywords, null_as_default, shared_default};
 use crate::{CheckId, Keyword as _, Nanos, NodeName, Open, ServiceId, ServiceName, Sparse};
 
@@ -43,7 +45,8 @@ impl FromStr for Status {
     }
 }
 
-/// Definition of a check in the catalog. The servers store it, but do not run the check.
+/// Definition of a check in the catalog. With `external_checks`, the servers run the network
+/// checks of external nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CheckDefinition {
@@ -130,6 +133,39 @@ pub struct CheckDefinition {
 shared_default!(CheckDefinition);
 
 impl CheckDefinition {
+    /// Returns the probe of a network check. If several targets are given, the order of agents
+    /// applies.
+    #[must_use]
+    pub fn network_probe(&self) -> Option<NetworkProbe> {
+        let request = || HttpRequest {
+            method: if self.method.is_empty() { "GET" } else { &self.method }.to_owned(),
+            header: self.header.clone(),
+            body: self.body.clone(),
+            follows_redirects: !self.disable_redirects,
+        };
+        let (kind, target, uses_tls) = if !self.grpc.is_empty() {
+            (ProbeKind::Grpc, &self.grpc, self.grpc_use_tls)
+        } else if !self.http.is_empty() {
+            (ProbeKind::Http(request()), &self.http, false)
+        } else if !self.h2ping.is_empty() {
+            (ProbeKind::H2Ping, &self.h2ping, self.h2ping_use_tls)
+        } else if !self.tcp.is_empty() {
+            (ProbeKind::Tcp, &self.tcp, self.tcp_use_tls)
+        } else if !self.udp.is_empty() {
+            (ProbeKind::Udp, &self.udp, false)
+        } else {
+            return None;
+        };
+        Some(NetworkProbe {
+            kind,
+            target: target.clone(),
+            uses_tls,
+            server_name: self.tls_server_name.clone(),
+            skips_verification: self.tls_skip_verify,
+            counts: crate::agentless::Counts::default(),
+        })
+    }
+
     /// Returns the type of the check; empty if the definition describes none.
     fn kind(&self) -> &'static str {
         let runs = self.interval.0 != 0;
@@ -180,6 +216,10 @@ pub struct HealthCheck {
     /// Type such as `ttl` or `http`; empty if unknown.
     #[serde(rename = "Type")]
     pub kind: String,
+    /// Interval between runs, such as `10s`; absent if the check has none.
+    pub interval: String,
+    /// Timeout of one run; absent if the check has the default.
+    pub timeout: String,
     /// Port of the proxy listener that exposes the service for an HTTP or gRPC check; 0 for none.
     pub exposed_port: i64,
     /// Configuration of the check.
@@ -190,6 +230,9 @@ pub struct HealthCheck {
     pub create_index: u64,
     /// Raft index of the last change.
     pub modify_index: u64,
+    /// Probe of a shared check. It is only encoded as a part of a [`crate::agentless::ProbedCheck`].
+    #[serde(skip)]
+    pub probe: Option<Arc<NetworkProbe>>,
 }
 
 impl Serialize for HealthCheck {
@@ -197,7 +240,9 @@ impl Serialize for HealthCheck {
     /// older servers.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let shows_port = serializer.is_human_readable() || self.exposed_port != 0;
-        let fields = 13 + usize::from(shows_port) + usize::from(!self.peer_name.is_empty());
+        let optional = [&self.interval, &self.timeout, &self.peer_name];
+        let fields =
+            13 + usize::from(shows_port) + optional.iter().filter(|it| !it.is_empty()).count();
         let mut check = serializer.serialize_struct("HealthCheck", fields)?;
         check.serialize_field("Node", &self.node)?;
         check.serialize_field("CheckID", &self.check_id)?;
@@ -209,6 +254,11 @@ impl Serialize for HealthCheck {
         check.serialize_field("ServiceName", &self.service_name)?;
         check.serialize_field("ServiceTags", &self.service_tags)?;
         check.serialize_field("Type", &self.kind)?;
+        for (name, value) in [("Interval", &self.interval), ("Timeout", &self.timeout)] {
+            if !value.is_empty() {
+                check.serialize_field(name, value)?;
+            }
+        }
         if shows_port {
             check.serialize_field("ExposedPort", &self.exposed_port)?;
         }
@@ -229,6 +279,12 @@ impl HealthCheck {
             self.definition.kind().clone_into(&mut self.kind);
         }
         self.peer_name.clear();
+    }
+
+    /// Sets the fields that show the interval and the timeout.
+    pub fn show_timing(&mut self, interval: Nanos, timeout: Nanos) {
+        self.interval = interval.given().unwrap_or_default();
+        self.timeout = timeout.given().unwrap_or_default();
     }
 
     /// Returns whether the check is critical, which excludes the instance from all results.

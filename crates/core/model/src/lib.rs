@@ -7,6 +7,7 @@
 
 mod acl;
 mod address_choice;
+pub mod agentless;
 mod autopilot;
 mod base64;
 mod central_config;

@@ -28,6 +28,11 @@ pub enum Invalid {
     /// An address is malformed.
     #[error("Invalid address {0:?}: use an IP address or a host name")]
     Address(String),
+    /// A write names a node of shared registrations.
+    #[error(
+        "Invalid node name {0:?}: it is reserved for shared registrations, which only /v1/agent can write"
+    )]
+    SharedNode(String),
 }
 
 /// Returns the start of a value, for an error or a log message.

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use model::agentless::is_shared_node;
 use model::valid::{self, Invalid};
 use model::{HealthCheck, Node, NodeService, ObjectVerb, Registration, TxnOp};
 use state::{Command, View};
@@ -23,6 +24,11 @@ pub(crate) fn check(view: &View, command: &Command) -> Result<(), Invalid> {
         Command::Register(given) => registration(view, given),
         Command::RegisterAll(all) => all.iter().try_for_each(|given| registration(view, given)),
         Command::Txn(operations) => operations.iter().try_for_each(|given| operation(view, given)),
+        Command::Share(share) => {
+            valid::address(&share.address)?;
+            share.service.iter().try_for_each(NodeService::validate)?;
+            share.checks.iter().try_for_each(|it| it.check.validate())
+        }
         Command::SessionCreate(session) => valid::id("session ID", &session.id),
         Command::PreparedQuery(query) => valid::id("query ID", &query.id),
         Command::PutConfigEntry(put) => {
@@ -65,6 +71,7 @@ pub(crate) fn check(view: &View, command: &Command) -> Result<(), Invalid> {
         | Command::PutMeshCa(_)
         | Command::PutDataId(_)
         | Command::NoteConfiguredEntry(_)
+        | Command::ChangeChecks(_)
         | Command::Checkpoint(_) => Ok(()),
     }
 }
@@ -101,22 +108,30 @@ fn addresses(node: &Node) -> impl Iterator<Item = &String> {
     node.tagged_addresses.iter().flat_map(|tagged| tagged.values()).chain([&node.address])
 }
 
+/// Refuses a write of the catalog to a shared node. It would replace a check by one without a probe.
+fn not_shared(node: &str) -> Result<(), Invalid> {
+    if is_shared_node(node) { Err(Invalid::SharedNode(valid::shown(node))) } else { Ok(()) }
+}
+
 fn node<'a>(
     view: &View,
     name: &str,
     mut given: impl Iterator<Item = &'a String>,
 ) -> Result<(), Invalid> {
+    not_shared(name)?;
     let checked =
         valid::name("node name", name).and_then(|()| given.try_for_each(|it| valid::address(it)));
     unless_stored(checked, || view.node(name).is_some_and(|stored| stored.validate().is_err()))
 }
 
 fn service(view: &View, node: &str, given: &NodeService) -> Result<(), Invalid> {
+    not_shared(node)?;
     let stored = || view.instance(node, &given.id).map(|stored| stored.service.validate());
     unless_stored(given.validate(), || stored() == Some(given.validate()))
 }
 
 fn health_check(view: &View, given: &HealthCheck) -> Result<(), Invalid> {
+    not_shared(&given.node)?;
     unless_stored(given.validate(), || view.check(&given.node, &given.check_id).is_some())
 }
 

@@ -6,9 +6,10 @@
 //! needs a new [`Level`].
 
 use model::{
-    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, ImportedService, Intention,
-    KvChange, KvCopy, KvHistoryLimits, MeshCa, NodeCoordinate, Peering, PreparedQuery,
-    Registration, ServiceName, Session, SessionId, Timestamp, TxnOp, VirtualIpChange,
+    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, HealthCheck, ImportedService,
+    Intention, KvChange, KvCopy, KvHistoryLimits, MeshCa, Nanos, NodeCoordinate, Peering,
+    PreparedQuery, Registration, ServiceName, Session, SessionId, Timestamp, TxnOp,
+    VirtualIpChange,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,7 @@ use crate::level::Level;
 use crate::limits::NESTING_MAX;
 use crate::migration_step::MigrationStep;
 use crate::restore::{RestoreChange, RestoreStep};
+use crate::shared_command::{CheckChanges, Share};
 
 /// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated
 /// allocations.
@@ -31,6 +33,8 @@ const DEREGISTER: u8 = 2;
 const KV_CHANGE: u8 = 3;
 const REGISTER_ALL: u8 = 4;
 const REAP_TOMBSTONES: u8 = 5;
+const SHARE: u8 = 6;
+const CHANGE_CHECKS: u8 = 7;
 const SESSION_CREATE: u8 = 10;
 const SESSION_DESTROY: u8 = 11;
 const REAP_LOCK_DELAYS: u8 = 12;
@@ -147,6 +151,10 @@ pub enum Command {
     PutDataId(PutDataId),
     /// Execute a step of a migration from Consul.
     Migration(MigrationStep),
+    /// Write a shared registration.
+    Share(Share),
+    /// Store the results of checks that the cluster runs.
+    ChangeChecks(CheckChanges),
 }
 
 /// Reason why this server cannot apply a command.
@@ -353,6 +361,8 @@ impl Command {
             Self::PutMeshCa(put) if put.ca.provider() == model::CaProvider::Vault => {
                 Level::VAULT_CA
             }
+            Self::Share(_) | Self::ChangeChecks(_) => Level::AGENTLESS,
+            _ if self.has_timing() => Level::AGENTLESS,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)
@@ -384,6 +394,41 @@ impl Command {
             Self::Migration(_) => Level::MIGRATION,
             Self::NoteConfiguredEntry(_) => Level::CONFIGURED_ENTRIES,
             Self::Checkpoint(level) => *level,
+        }
+    }
+
+    /// Returns whether a check of a registration or a transaction has an interval or a timeout.
+    fn has_timing(&self) -> bool {
+        let has = |check: &HealthCheck| !check.interval.is_empty() || !check.timeout.is_empty();
+        let registers = |given: &Registration| given.check.iter().chain(&given.checks).any(has);
+        match self {
+            Self::Register(one) => registers(one),
+            Self::RegisterAll(all) => all.iter().any(registers),
+            Self::Txn(operations) => {
+                operations.iter().any(|it| matches!(it, TxnOp::Check { check, .. } if has(check)))
+            }
+            _ => false,
+        }
+    }
+
+    /// Removes the fields that only inform, and that a cluster of this level cannot store.
+    pub fn fit_to(&mut self, level: Level) {
+        let clear = |check: &mut HealthCheck| check.show_timing(Nanos(0), Nanos(0));
+        let clear_all = |given: &mut Registration| {
+            given.check.iter_mut().chain(&mut given.checks).for_each(clear);
+        };
+        match self {
+            _ if level >= Level::AGENTLESS => {}
+            Self::Register(one) => clear_all(one),
+            Self::RegisterAll(all) => all.iter_mut().for_each(clear_all),
+            Self::Txn(operations) => {
+                for operation in operations {
+                    if let TxnOp::Check { check, .. } = operation {
+                        clear(check);
+                    }
+                }
+            }
+            _ => {}
         }
     }
 
@@ -439,6 +484,8 @@ impl Command {
             Self::ImportServices(body) => encode(IMPORT_SERVICES, body),
             Self::PutDataId(body) => encode(PUT_DATA_ID, body),
             Self::Migration(step) => encode(MIGRATION, &MigrationBody { step: *step }),
+            Self::Share(body) => encode(SHARE, body),
+            Self::ChangeChecks(body) => encode(CHANGE_CHECKS, body),
             Self::Checkpoint(_) => encode(CHECKPOINT, &EmptyBody {}),
         };
         bytes[0] = self.level().0;
@@ -465,7 +512,7 @@ impl Command {
     #[must_use]
     pub fn noun(bytes: &[u8]) -> &'static str {
         match bytes.get(1).copied().unwrap_or_default() {
-            REGISTER | REGISTER_ALL => "register",
+            REGISTER | REGISTER_ALL | SHARE | CHANGE_CHECKS => "register",
             DEREGISTER => "deregister",
             KV_CHANGE | KV_COPY | KV_EXPIRE | KV_HISTORY => "kvs",
             REAP_TOMBSTONES => "tombstone",
@@ -536,6 +583,8 @@ impl Command {
             IMPORT_SERVICES => decode(body).map(Self::ImportServices),
             PUT_DATA_ID => decode(body).map(Self::PutDataId),
             MIGRATION => decode(body).map(|body: MigrationBody| Self::Migration(body.step)),
+            SHARE => decode(body).map(Self::Share),
+            CHANGE_CHECKS => decode(body).map(Self::ChangeChecks),
             CHECKPOINT => Ok(Self::Checkpoint(Level(version))),
             _ if kind & IGNORABLE != 0 => return Err(CommandError::Ignorable(kind)),
             _ => return Err(CommandError::UnknownType(kind)),

@@ -13,6 +13,7 @@
 //! | 5 | a tombstone for the deletion of all keys; records of revoked management tokens; a new secret of the servers; all servers check the [`crate::Cost`] of a command that has a [`crate::Quota`] |
 //! | 6 | [`crate::Command::NoteConfiguredEntry`]; the ID of the last restore |
 //! | 7 | a session only changes the status and the output of the checks that follow it |
+//! | 8 | [`crate::Command::Share`], [`crate::Command::ChangeChecks`]; the interval and the timeout of checks |
 
 use std::fmt;
 
@@ -49,8 +50,10 @@ impl Level {
     pub const CONFIGURED_ENTRIES: Self = Self(6);
     /// Level from which a session cannot grow the checks that follow it.
     pub const SESSION_CHECKS: Self = Self(7);
+    /// Level from which the cluster has shared registrations and runs checks.
+    pub const AGENTLESS: Self = Self(8);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::SESSION_CHECKS;
+    pub const SUPPORTED: Self = Self::AGENTLESS;
 
     /// Returns the level of an encoded command.
     #[must_use]

@@ -35,6 +35,7 @@ mod repetition;
 mod restore;
 #[cfg(test)]
 mod round_trip;
+mod shared_command;
 mod size;
 mod snapshot;
 mod source;
@@ -64,6 +65,7 @@ pub use outcome::Outcome;
 pub use quota::Quota;
 pub use repetition::repeats_too_much;
 pub use restore::{RestoreChange, RestoreStep, StoredChunk};
+pub use shared_command::{CheckChange, CheckChanges, CheckEffect, Share};
 pub use snapshot::Snapshot;
 pub use source::{Source, Table};
 pub use store::{Reader, Retired, Store};

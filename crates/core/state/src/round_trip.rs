@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use model::Keyword as _;
+use model::agentless::{NetworkProbe, ProbedCheck};
 use model::{
     AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange,
     AutopilotConfig, Blob, CaRoot, CheckServiceNode, ConfigEntry, Coordinate, Deregistration,
@@ -24,11 +25,12 @@ use crate::command::{
 };
 use crate::radix::{Stamp, Tree};
 use crate::restore::{RestoreChange, RestoreStep};
+use crate::shared_command::{CheckChange, CheckChanges, CheckEffect, Share};
 use crate::store::Store;
 use crate::tables::{AclTables, HistoryState, Tables};
 
 /// Number of command types that [`command`] creates.
-const KINDS: u8 = 36;
+const KINDS: u8 = 38;
 
 /// Name of a table with its content as text; empty if the table is empty.
 type Dumped = (&'static str, String);
@@ -96,6 +98,8 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         service_checks,
         status_checks,
         session_followers,
+        shared_instances,
+        shared_checks,
         tombstones_size,
         kv,
         expiries,
@@ -135,6 +139,8 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         ("attached_checks", tree(attached_checks)),
         ("service_checks", tree(service_checks)),
         ("status_checks", tree(status_checks) + &tree(session_followers)),
+        ("shared_instances", tree(shared_instances)),
+        ("shared_checks", tree(shared_checks)),
         ("kv", tree(kv)),
         ("sizes", format!("{:?}", (tables.size(), tombstones_size, kv.essential_size()))),
         ("expiries", tree(expiries)),
@@ -387,6 +393,30 @@ fn catalog_step(kind: u8, a: u8, b: u8) -> Command {
     }
 }
 
+fn shared_step(a: u8, b: u8, store: &Store) -> Command {
+    let node = model::agentless::node_for(&format!("10.0.0.{}", a % 2));
+    let stored = store.snapshot().tables().check(&node, "own").map_or(0, |it| it.modify_index);
+    let effect = match a % 8 {
+        0 => CheckEffect::RemoveService,
+        1..=3 => CheckEffect::Health(model::Status::Passing, "o".repeat(b.into()).repeat(4)),
+        _ => {
+            let probe = NetworkProbe { target: format!("t{b}"), ..NetworkProbe::default() };
+            let checks = vec![ProbedCheck { check: checks(a, b).remove(1), probe: Some(probe) }];
+            let service = Some(service(a, b));
+            let replaces_checks = b.is_multiple_of(5);
+            return Command::Share(Share {
+                node,
+                service,
+                checks,
+                replaces_checks,
+                ..Share::default()
+            });
+        }
+    };
+    let change = CheckChange { node, check_id: "own".into(), modify_index: stored, effect };
+    Command::ChangeChecks(CheckChanges { changes: vec![change] })
+}
+
 fn command(store: &Store, (kind, a, b): Step) -> Command {
     match kind % KINDS {
         kind @ 0..=5 => catalog_step(kind, a, b),
@@ -472,6 +502,7 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
             Command::Restore(RestoreChange { id: 7, step })
         }
         31 | 32 => peering(a, b, store),
+        36 | 37 => shared_step(a, b, store),
         30 if a % 5 == 0 => Command::PutDataId(crate::PutDataId {
             id: model::DataId(b.into()),
             ..crate::PutDataId::default()

@@ -23,6 +23,8 @@ use crate::weight::{escaped_len, weight};
 const TREE_ENTRY: u64 = 180;
 /// Size of a row with its entries in the trees, without its texts and lists.
 pub(crate) const ROW: u64 = 768;
+/// Size of the probe of a shared check, without its texts.
+const PROBE: u64 = 192;
 /// Weight that each status of a check counts as, so that a change adds nothing.
 const STATUS: u64 = 32;
 /// Flags with which Consul's clients mark the keys of a semaphore.
@@ -76,7 +78,8 @@ impl Row for HealthCheck {
         let status = weight(&self.status);
         let keys = 4 * (self.node.len() + self.check_id.len()) + self.service_id.len();
         let fixed = weight(self) - weight(&self.output) - status + weight(&self.service_name);
-        ROW + fixed + keys as u64 + 2 * status.max(STATUS) + of_output(self)
+        let probe = self.probe.as_ref().map_or(0, |probe| PROBE + weight(probe));
+        ROW + fixed + probe + keys as u64 + 2 * status.max(STATUS) + of_output(self)
     }
 
     fn is_essential(&self) -> bool {

@@ -11,6 +11,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::agentless::ProbedCheck;
 use model::{
     HealthCheck, HeldLock, ImportedService, Key, KvEntry, LockDelay, Node, NodeCoordinate,
     NodeName, NodeService, Peering, PreparedQuery, Session,
@@ -38,6 +39,7 @@ pub(crate) const CHECK: u8 = 3;
 pub(crate) const KV: u8 = 4;
 pub(crate) const TOMBSTONE: u8 = 5;
 pub(crate) const INDEX: u8 = 6;
+const PROBED_CHECK: u8 = 7;
 pub(crate) const SESSION: u8 = 10;
 pub(crate) const HELD_LOCK: u8 = 11;
 const LOCK_DELAY: u8 = 12;
@@ -247,7 +249,10 @@ impl Snapshot {
             )?;
         }
         for check in self.tables.checks.iter() {
-            out.record(CHECK, check)?;
+            match check.probe {
+                Some(_) => out.record(PROBED_CHECK, &ProbedCheck::from(&**check))?,
+                None => out.record(CHECK, check)?,
+            }
         }
         for entry in self.tables.kv.iter() {
             out.record(KV, entry)?;
@@ -474,6 +479,7 @@ fn name(kind: u8) -> Option<&'static str> {
         NODE => "Node",
         SERVICE => "Service",
         CHECK => "Check",
+        PROBED_CHECK => "Shared check",
         KV => "KVS",
         TOMBSTONE => "Tombstone",
         INDEX => "Index",
@@ -525,6 +531,9 @@ pub(crate) fn read_record(
         }
         CHECK => {
             draft.insert_check(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?));
+        }
+        PROBED_CHECK => {
+            draft.insert_check(&Arc::new(decode::<ProbedCheck>(body).map_err(malformed)?.into()));
         }
         KV => draft.insert_entry(decode::<KvEntry>(body).map_err(malformed)?),
         TOMBSTONE => {

@@ -25,6 +25,7 @@ use crate::apply::{apply_operation, apply_register, is_deletion, registration_of
 use crate::command::Command;
 use crate::key::key;
 use crate::maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use crate::shared_command::Share;
 use crate::tables::{Draft, NodePlan, Tables};
 
 /// ID and name of the service that each server is an instance of.
@@ -176,6 +177,7 @@ impl WriteSet {
         match command {
             Command::Register(registration) => set.register(tables, registration),
             Command::RegisterAll(registrations) => set.register_all(tables, registrations),
+            Command::Share(share) => set.share(tables, share),
             Command::Deregister(deregistration) => set.deregister(tables, deregistration),
             Command::Txn(operations) => {
                 set.0.extend(
@@ -227,6 +229,7 @@ impl WriteSet {
             | Command::PutDataId(_)
             | Command::NoteConfiguredEntry(_)
             | Command::Migration(_)
+            | Command::ChangeChecks(_)
             | Command::ImportServices(_) => {}
         }
         set
@@ -308,6 +311,19 @@ impl WriteSet {
             self.put_service(&contents, service);
         }
         checks().for_each(|check| self.put_check(&contents, check));
+    }
+
+    /// Adds a shared registration. As on an agent, an instance needs no permission for its node.
+    /// The other checks that the command changes are parts of the instance.
+    fn share(&mut self, tables: &Tables, share: &Share) {
+        let added = share.service.as_ref();
+        let contents = CatalogNode { added, ..CatalogNode::new(tables, &share.node) };
+        if let Some(service) = added {
+            self.put_service(&contents, service);
+        } else if share.checks.is_empty() {
+            self.insert(Object::Node(share.node.clone()));
+        }
+        share.checks.iter().for_each(|it| self.put_check(&contents, &it.check));
     }
 
     fn put_node(&mut self, tables: &Tables, registration: &Registration) {

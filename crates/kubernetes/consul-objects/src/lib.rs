@@ -5,6 +5,7 @@
 //! cluster of another one.
 
 mod decision;
+pub mod external;
 pub mod teams;
 
 use client::{Client, Error, Method, PutOptions, QueryOptions};
@@ -38,6 +39,8 @@ pub enum ObjectLocation {
         /// Name of the entry.
         name: String,
     },
+    /// A node without an agent, with its service and its check.
+    ExternalNode(String),
     /// An intention, by its source and destination.
     Intention {
         /// Source service.
@@ -173,6 +176,7 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
                 body: Body::Value(entry.value.0.to_vec(), entry.flags),
             }));
         }
+        ObjectLocation::ExternalNode(node) => return external::read(consul, node).await,
         ObjectLocation::Access(kind @ (Access::Token | Access::AuthMethod), id) => {
             consul.acl_read(&[kind.word(), id], &[], &options).await
         }
@@ -251,6 +255,9 @@ pub async fn write(
             consul.kv_put(&Key::new(key), value.clone(), &options).await.map(drop)
         }
         (ObjectLocation::Key(_), Body::Document(_)) | (_, Body::Value(..)) => Ok(()),
+        (ObjectLocation::ExternalNode(node), Body::Document(body)) => {
+            external::write(consul, node, body, live).await
+        }
         (ObjectLocation::Entry { .. }, Body::Document(body)) => {
             consul.write_document(Method::Put, &["config"], &[], body).await.map(drop)
         }
@@ -285,6 +292,9 @@ pub async fn remove(
         // Deletes only the version that was read, so that a newer value is kept.
         ObjectLocation::Key(key) => {
             consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop)
+        }
+        ObjectLocation::ExternalNode(node) => {
+            external::deregister(consul, &json!({"Node": node})).await
         }
         ObjectLocation::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
         ObjectLocation::BindingRule { .. } => {

@@ -16,7 +16,7 @@ use operator_api::catalog_sync::ConsulCatalogSync;
 use operator_api::operation::ConsulOperation;
 use operator_api::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
-    ConsulCluster, ConsulConfigEntry, ConsulIntention, ConsulKV,
+    ConsulCluster, ConsulConfigEntry, ConsulExternalService, ConsulIntention, ConsulKV,
 };
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -53,6 +53,7 @@ fn parsers_of(path: &str) -> Option<Parsers> {
         entry::<ConsulCatalogSync>(),
         entry::<ConsulCluster>(),
         entry::<ConsulConfigEntry>(),
+        entry::<ConsulExternalService>(),
         entry::<ConsulIntention>(),
         entry::<ConsulKV>(),
         entry::<ConsulOperation>(),

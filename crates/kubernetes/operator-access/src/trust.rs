@@ -99,6 +99,7 @@ impl Trust {
             paused: _,
             recovery: _,
             server: _,
+            agentless: _,
             services: _,
             update: _,
             version: _,

@@ -10,7 +10,8 @@ use crate::catalog_sync::ConsulCatalogSync;
 use crate::operation::ConsulOperation;
 use crate::{
     ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken,
-    ConsulCluster, ConsulClusterSpec, ConsulConfigEntry, ConsulIntention, ConsulKV,
+    ConsulCluster, ConsulClusterSpec, ConsulConfigEntry, ConsulExternalService, ConsulIntention,
+    ConsulKV,
 };
 
 /// Returns all definitions in the order to apply them.
@@ -31,6 +32,7 @@ pub fn other_definitions() -> Vec<CustomResourceDefinition> {
         ConsulBackupSchedule::crd(),
         ConsulCatalogSync::crd(),
         ConsulConfigEntry::crd(),
+        ConsulExternalService::crd(),
         ConsulIntention::crd(),
         ConsulKV::crd(),
         ConsulOperation::crd(),

@@ -5,6 +5,7 @@
 //! anything is stored. Every field here changes something; there is none that is only accepted.
 
 pub mod acl;
+pub mod agentless;
 pub mod backup;
 pub mod backup_schedule;
 pub mod bootstrap;
@@ -16,6 +17,7 @@ pub mod crds;
 pub mod declared;
 pub mod dns;
 pub mod duration;
+pub mod external_service;
 pub mod extra_config;
 pub mod federation;
 pub mod intention;
@@ -44,6 +46,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use acl::{ConsulACLPolicy, ConsulACLRole, ConsulACLToken, NodeIdentity, ServiceIdentity};
+pub use agentless::Agentless;
 pub use backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 pub use bootstrap::{BackupSource, Bootstrap, Seeding, SeedingStage};
 pub use catalog_sync::ConsulCatalogSync;
@@ -52,6 +55,7 @@ pub use cluster_ref::{ClusterRef, PORT_HTTP, SecretKey, SharedClusterRef};
 pub use config_entry::ConsulConfigEntry;
 pub use declared::{DeclaredStatus, Deletion, SyncOptions, ValueFrom};
 pub use dns::{CoreDns, CoreDnsMode, Dns};
+pub use external_service::ConsulExternalService;
 pub use extra_config::ExtraConfig;
 pub use federation::{Federation, OtherCluster};
 pub use intention::ConsulIntention;
@@ -161,6 +165,8 @@ pub struct ConsulClusterSpec {
     pub client: ClientAgent,
     /// Kubernetes Services for the agents.
     pub services: Services,
+    /// Services without an agent.
+    pub agentless: Agentless,
     /// DNS settings.
     pub dns: Dns,
     /// Gossip encryption.
@@ -312,6 +318,7 @@ impl Default for ConsulClusterSpec {
             server: Server::default(),
             client: ClientAgent::default(),
             services: Services::default(),
+            agentless: Agentless::default(),
             dns: Dns::default(),
             gossip: Gossip::default(),
             tls: Tls::default(),

@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use config::{Limits, RequestLimits};
-use server::request::{Action, ErrorKind, Request, RequestError};
+use model::agentless::{Request as Agentless, SharedChange};
+use server::request::{Action, Cluster, ErrorKind, Request, RequestError};
 
 /// Default burst size, as a multiple of the rate per second.
 const BURST_FACTOR: f64 = 10.0;
@@ -101,6 +102,14 @@ impl Rates {
         let (kind, bucket) = match &request.action {
             Action::Read(..) => ("read", &buckets.reads),
             Action::Write(_) => ("write", &buckets.writes),
+            Action::Cluster(Cluster::Agentless(request)) => match &**request {
+                // Like the renewal of a session, it keeps something alive.
+                Agentless::Change(_, SharedChange::Heartbeat { .. }) | Agentless::Exchange(_) => {
+                    return Ok(());
+                }
+                Agentless::Change(..) => ("write", &buckets.writes),
+                Agentless::Runs { .. } => ("read", &buckets.reads),
+            },
             // Information about the leader and the servers must stay available under high load.
             Action::Cluster(_) => return Ok(()),
         };

@@ -104,6 +104,7 @@ pub static COMMANDS: &[Command] = &[
     acl::admin::EXPLAIN,
     agent::COMMAND,
     catalog::COMMAND,
+    catalog::checks::COMMAND,
     catalog::datacenters::COMMAND,
     catalog::nodes::COMMAND,
     catalog::services::COMMAND,

@@ -578,6 +578,7 @@ pub fn unexpected(response: &Response) -> Failure {
         Response::DatacenterCoordinates(_) => "coordinates",
         Response::Replication(_) => "replication",
         Response::Migration(_) => "a migration",
+        Response::Agentless(_) => "a shared registration",
         Response::Peer(_) => "a message of a peer",
     };
     Failure::internal(format!("unexpected type of response from the server: {kind}"))

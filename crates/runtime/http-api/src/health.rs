@@ -1,11 +1,11 @@
 //! `/v1/health`.
 
 use acl::{Level, Resource};
-use model::{NodeName, ServiceName};
-use server::request::Query;
+use model::{NodeName, ServiceName, agentless};
+use server::request::{Cluster, Query, Response};
 
-use super::extract::{Call, parse_bool};
-use super::reply::{Failure, HttpResult};
+use super::extract::{Call, parse_bool, unexpected};
+use super::reply::{Failure, HttpResult, Reply};
 use super::stream;
 
 /// Returns the instances of a service with their checks.
@@ -32,6 +32,22 @@ pub async fn services(call: &mut Call<'_>) -> HttpResult {
         return Box::pin(stream::health(call, query)).await;
     }
     call.catalog_read(options, query).await
+}
+
+/// Returns the last runs of the checks that the cluster runs.
+pub async fn runs(call: &Call<'_>) -> HttpResult {
+    call.refuse_namespace()?;
+    let (service, node) = (call.query.text("service").into(), call.query.text("node").into());
+    match call
+        .cluster(Cluster::Agentless(Box::new(agentless::Request::Runs { service, node })))
+        .await?
+    {
+        Response::Agentless(reply) => match *reply {
+            agentless::Reply::Runs(json) => Ok(Reply::json(json)),
+            other => Err(unexpected(&Response::Agentless(Box::new(other)))),
+        },
+        other => Err(unexpected(&other)),
+    }
 }
 
 fn passing(call: &Call<'_>) -> Result<bool, Failure> {

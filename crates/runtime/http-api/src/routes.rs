@@ -162,6 +162,7 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
         "/v1/health/ingress/" => { GET Servers => health::ingress }
         "/v1/health/node/" => { GET Servers => health::node }
         "/v1/health/checks/" => { GET Servers => health::checks }
+        "/v1/health/runs" => { GET Servers => health::runs }
         "/v1/health/state/" => { GET Servers => health::state }
     }
     "catalog" => {

@@ -36,6 +36,14 @@ struct CreateFields {
     checks: Option<Vec<CheckId>>,
 }
 
+impl CreateFields {
+    /// Returns whether the session asks for a node, or for the check of the agent.
+    fn names_its_node(&self) -> bool {
+        let mut checks = self.checks.iter().chain(&self.node_checks).flatten();
+        self.node.is_some() || checks.any(|id| id.as_str() == SERF_CHECK_ID)
+    }
+}
+
 /// Creates a session. The ID is generated here, so that retrying the request does not create a
 /// duplicate.
 pub async fn create(call: &mut Call<'_>) -> HttpResult {
@@ -46,18 +54,21 @@ pub async fn create(call: &mut Call<'_>) -> HttpResult {
     }
     call.refuse_namespace()?;
     let body = call.take_body().await?;
-    let session = read_session(&body, &call.state.node_name)?;
+    let given: CreateFields =
+        if body.is_empty() { CreateFields::default() } else { read_body(&body)? };
+    let may_be_shared = !given.names_its_node();
+    let session = session_of(given, &body, &call.state.node_name)?;
     let id = session.id.clone();
-    call.write_in(call.query.text("dc"), Write::SessionCreate(session)).await?;
+    if !(may_be_shared && crate::agent::shared::create_session(call, &session).await?) {
+        call.write_in(call.query.text("dc"), Write::SessionCreate(session)).await?;
+    }
     Reply::json_of(&Created { id: &id })
 }
 
-fn read_session(body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
+fn session_of(given: CreateFields, body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
     let failed = |reason: &dyn std::fmt::Display| {
         Failure::bad_request(format!("Request decode failed: {reason}"))
     };
-    let given: CreateFields =
-        if body.is_empty() { CreateFields::default() } else { read_body(body)? };
     let behavior = match given.behavior.as_str() {
         "" | "release" => SessionBehavior::Release,
         "delete" => SessionBehavior::Delete,

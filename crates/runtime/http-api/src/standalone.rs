@@ -57,6 +57,7 @@ impl StandaloneAgent {
             leader_reported: Default::default(),
             events: Events::new(lan.clone(), local.clone()),
             local,
+            sharing: None,
             resolver: Resolver::new(lan.local().addr.port()),
             lan,
             wan: None,

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use agentless::flapping::FlapDamper;
+use agentless::thresholds::Thresholds;
 use client::dial::Reach;
 use client::tls::TlsSettings;
 use model::{CheckId, HealthCheck, Status, Token};
@@ -15,8 +17,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::alias_check::{self, Alias};
-use crate::checks::flapping::FlapDamper;
-use crate::checks::thresholds::Thresholds;
 use crate::checks::ttl::Ttl;
 use crate::checks::{CheckContext, Outcome};
 use crate::limits::{

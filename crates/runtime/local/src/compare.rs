@@ -128,6 +128,7 @@ fn is_same_check(entry: &CheckEntry, theirs: &HealthCheck) -> bool {
         && (entry.output_due.is_some() || ours.output == theirs.output)
         && ours.service_id == theirs.service_id
         && ours.kind == theirs.kind
+        && (&ours.interval, &ours.timeout) == (&theirs.interval, &theirs.timeout)
 }
 
 fn is_same_node(ours: &Node, theirs: &Node) -> bool {

@@ -3,6 +3,9 @@
 //! `spec` contains the definitions written by users, `build` converts them to catalog records,
 //! `registry` holds them in memory, `store` on disk, and `compare` and `sync` write them to the
 //! catalog. `agent` combines these for the HTTP API and the checks.
+//!
+//! On servers, `sharing` decides which registrations go to the cluster instead, and `cluster_runner`
+//! runs the probes that the leader assigns.
 
 mod agent;
 mod alias_check;
@@ -10,6 +13,7 @@ mod author;
 mod build;
 mod check_runner;
 pub mod checks;
+pub mod cluster_runner;
 mod compare;
 mod error;
 pub mod events;
@@ -22,6 +26,7 @@ mod maintenance;
 mod probe;
 mod registry;
 pub mod remote_exec;
+mod sharing;
 mod sidecar;
 mod spec;
 mod store;
@@ -35,8 +40,9 @@ pub use author::Author;
 pub use error::{LocalError, multi_error};
 pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name, verify_node_id};
 pub use load::OpenError;
-pub use probe::{Action, Counts, GrpcProbe, H2Probe, HttpProbe, InvalidCheck, Probe, Timing};
+pub use probe::{Action, GrpcProbe, H2Probe, HttpProbe, InvalidCheck, Probe, Timing};
 pub use registry::{CheckEntry, Registry, ServiceEntry};
 pub use server::acl::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+pub use sharing::Sharing;
 pub use spec::{CheckSpec, ConnectSpec, Nanos, ServiceSpec, Source, StandaloneCheckSpec};
 pub use store::StoreError;

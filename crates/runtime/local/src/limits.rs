@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use server::limits::Limit;
 
-/// Minimum interval of a check; shorter ones are increased to it.
-pub const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// Default timeout of HTTP and TCP checks.
-pub const CHECK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+pub use agentless::limits::{
+    CRITICAL_TIMEOUT_MIN, INTERVAL_MIN as CHECK_INTERVAL_MIN,
+    TIMEOUT_DEFAULT as CHECK_TIMEOUT_DEFAULT,
+};
+
 /// Default timeout of script checks.
 pub const SCRIPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-/// Minimum time in critical state before a service is deregistered; shorter ones are increased to
-/// it.
-pub const CRITICAL_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Interval of the default TCP check of a sidecar.
 pub const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval for deregistering services that have been critical for too long.
@@ -96,3 +94,14 @@ pub const FIRST_RESULTS_WAIT: Duration = Duration::from_secs(1);
 
 /// Time for a proxy to open the port of a check, before the first run through that port.
 pub const EXPOSE_DELAY: Duration = Duration::from_secs(1);
+
+/// Size of the output of a probe for the cluster, in bytes.
+pub const CLUSTER_OUTPUT_BYTES_MAX: usize = 512;
+
+/// Interval at which a server looks for its own registrations that can be shared.
+pub const MOVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Longest such interval, after the leader has refused some.
+pub const MOVE_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Size of the output of a heartbeat that is sent to the leader, in bytes.
+pub const HEARTBEAT_BYTES_MAX: usize = agentless::limits::OUTPUT_BYTES_MAX;

@@ -58,6 +58,14 @@ impl LocalAgent {
         self.add_maintenance(check, token, author).await
     }
 
+    /// Returns the check for the maintenance of a shared instance.
+    #[must_use]
+    pub fn shared_maintenance(&self, service: &ServiceId, reason: &str) -> HealthCheck {
+        let id = CheckId::from(format!("{SERVICE_MAINTENANCE_PREFIX}{service}"));
+        let check = self.maintenance_check(id, "Service Maintenance Mode", None, "service", reason);
+        HealthCheck { service_id: service.clone(), ..check }
+    }
+
     fn maintenance_check(
         &self,
         check_id: CheckId,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use client::dial::TlsChoice;
 use model::ServiceId;
+use model::agentless::{Counts, HttpRequest, NetworkProbe, ProbeKind};
 
 use super::limits::{
     CHECK_HEADER_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_INTERVAL_MIN, CHECK_TIMEOUT_DEFAULT,
@@ -105,15 +106,50 @@ pub struct Timing {
     pub thresholds: Counts,
 }
 
-/// Number of consecutive results needed to change the status of a check.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    /// Successes before the check is passing.
-    pub success_before_passing: u32,
-    /// Failures before the check is warning; at most `failures_before_critical`.
-    pub failures_before_warning: u32,
-    /// Failures before the check is critical.
-    pub failures_before_critical: u32,
+impl Action {
+    /// Returns the probe that the cluster can run in place of this action; `None` for a program.
+    pub(crate) fn into_network(self, counts: Counts) -> Option<NetworkProbe> {
+        let (kind, target, tls) = match self {
+            Self::Http(HttpProbe { url, method, header, body, follow_redirects, tls }) => {
+                let request =
+                    HttpRequest { method, header, body, follows_redirects: follow_redirects };
+                (ProbeKind::Http(request), url, Some(tls))
+            }
+            Self::Tcp { address, tls } => (ProbeKind::Tcp, address, tls),
+            Self::Udp(address) => (ProbeKind::Udp, address, None),
+            Self::Grpc(GrpcProbe { target, tls }) => (ProbeKind::Grpc, target, tls),
+            Self::H2Ping(H2Probe { address, tls }) => (ProbeKind::H2Ping, address, tls),
+            Self::Script(_) | Self::Docker { .. } | Self::OsService(_) => return None,
+        };
+        let uses_tls = tls.is_some();
+        let TlsChoice { server_name, skip_verify: skips_verification } = tls.unwrap_or_default();
+        Some(NetworkProbe { kind, target, uses_tls, server_name, skips_verification, counts })
+    }
+}
+
+impl From<NetworkProbe> for Action {
+    fn from(probe: NetworkProbe) -> Self {
+        let NetworkProbe { kind, target, uses_tls, server_name, skips_verification, .. } = probe;
+        let choice = TlsChoice { server_name, skip_verify: skips_verification };
+        let tls = uses_tls.then(|| choice.clone());
+        match kind {
+            ProbeKind::Http(HttpRequest { method, header, body, follows_redirects }) => {
+                let follow_redirects = follows_redirects;
+                Self::Http(HttpProbe {
+                    url: target,
+                    method,
+                    header,
+                    body,
+                    follow_redirects,
+                    tls: choice,
+                })
+            }
+            ProbeKind::Tcp => Self::Tcp { address: target, tls },
+            ProbeKind::Udp => Self::Udp(target),
+            ProbeKind::Grpc => Self::Grpc(GrpcProbe { target, tls }),
+            ProbeKind::H2Ping => Self::H2Ping(H2Probe { address: target, tls }),
+        }
+    }
 }
 
 /// Reason for rejecting a check definition. `Display` is shown to clients after `Invalid check: `.

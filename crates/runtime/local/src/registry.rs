@@ -186,12 +186,15 @@ impl Registry {
 
     fn insert_check(
         &mut self,
-        check: HealthCheck,
+        mut check: HealthCheck,
         spec: Option<CheckSpec>,
         token: Token,
         source: Source,
         now: Instant,
     ) {
+        if let Some(spec) = &spec {
+            check.show_timing(spec.interval, spec.timeout);
+        }
         let revision = self.next_revision();
         self.gone_checks.remove(&check.check_id);
         let critical_since = check.is_critical().then(|| {

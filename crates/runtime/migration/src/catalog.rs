@@ -7,8 +7,8 @@ use serde_json::Value;
 /// Fields whose content is chosen by users.
 const OPAQUE: &[&str] = &["Arguments", "Config", "Header", "Meta", "NodeMeta"];
 
-/// Field of checks that only informs, and that Consul 1.8 lacks.
-const EXPOSED_PORT: &str = "ExposedPort";
+/// Fields of checks that only inform, and that Consul 1.8 lacks.
+const NEWER_OF_CHECKS: &[&str] = &["ExposedPort", "Interval", "Timeout"];
 
 /// Encodes a registration or deregistration without its empty fields.
 ///
@@ -23,12 +23,15 @@ pub fn catalog_body(body: &impl Serialize) -> serde_json::Result<Bytes> {
 fn remove_empty(value: &mut Value) {
     match value {
         Value::Array(list) => list.iter_mut().for_each(remove_empty),
-        Value::Object(fields) => fields.retain(|name, field| {
-            if !OPAQUE.contains(&name.as_str()) {
-                remove_empty(field);
-            }
-            name != EXPOSED_PORT && !is_empty(field)
-        }),
+        Value::Object(fields) => {
+            let is_check = fields.contains_key("CheckID");
+            fields.retain(|name, field| {
+                if !OPAQUE.contains(&name.as_str()) {
+                    remove_empty(field);
+                }
+                !(is_empty(field) || is_check && NEWER_OF_CHECKS.contains(&name.as_str()))
+            });
+        }
         _ => {}
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use budget::Transit;
 use bytes::Bytes;
+use model::agentless::{self, SharedChange};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize as _, Serialize};
 use server::output::Output;
@@ -307,6 +308,14 @@ pub fn is_read(request: &Request) -> bool {
         Action::Cluster(Cluster::Migration(it)) => {
             !matches!(&**it, MigrationRequest::Forward(it) if !it.is_read())
         }
+        // A repeated removal would report an unknown ID.
+        Action::Cluster(Cluster::Agentless(it)) => !matches!(
+            &**it,
+            agentless::Request::Change(
+                _,
+                SharedChange::DeregisterService(_) | SharedChange::DeregisterCheck(_)
+            )
+        ),
         Action::Cluster(it) => !matches!(
             it,
             Cluster::RemovePeer { .. }

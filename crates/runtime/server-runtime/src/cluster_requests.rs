@@ -99,6 +99,7 @@ impl Server {
                 | Cluster::SignIntermediate { .. }
                 | Cluster::Peering(_)
                 | Cluster::Migration(_)
+                | Cluster::Agentless(_)
                 | Cluster::Replication { .. }
                 | Cluster::AcceptSource { .. }
                 | Cluster::RotateServerSecret
@@ -181,6 +182,7 @@ impl Server {
             Cluster::SignIntermediate { request } => {
                 Box::pin(self.sign_intermediate(request)).await.map_err(ProposeError::Failed)
             }
+            Cluster::Agentless(request) => Box::pin(self.handle_agentless(token, request)).await,
             Cluster::Peering(request) => Box::pin(self.change_peering(request)).await,
             Cluster::AutopilotConfig { .. }
             | Cluster::AutopilotHealth

@@ -31,8 +31,10 @@ pub mod replication;
 mod route_health;
 mod routing;
 mod rpc_handler;
+pub mod schedule;
 pub mod server;
 pub mod sessions;
+mod shared_requests;
 pub mod snapshot;
 mod writes;
 

@@ -30,6 +30,7 @@ use crate::login::Logins;
 use crate::migrator::Migrator;
 use crate::offer::AcceptedOffer;
 use crate::peering::contacts::PeerContacts;
+use crate::schedule::Schedule;
 use crate::sessions::SessionClocks;
 
 /// Server. HTTP, DNS and the RPC listener share it.
@@ -45,6 +46,7 @@ pub struct Server {
     pub(super) directory: Directory,
     pub(super) offer: Mutex<AcceptedOffer>,
     pub(super) sessions: SessionClocks,
+    pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
     pub(super) guard: Guard,
     pub(super) logins: Logins,
@@ -125,6 +127,7 @@ impl Server {
             directory,
             offer,
             sessions,
+            schedule: Schedule::default(),
             transfers,
             guard,
             logins: Logins::default(),
@@ -146,6 +149,18 @@ impl Server {
     #[must_use]
     pub fn with_sessions(self, sessions: SessionClocks) -> Self {
         Self { sessions, ..self }
+    }
+
+    /// Sets the state for shared registrations, and for the checks that the cluster runs.
+    #[must_use]
+    pub fn with_schedule(self, schedule: Schedule) -> Self {
+        Self { schedule, ..self }
+    }
+
+    /// Returns the state for the checks that the cluster runs.
+    #[must_use]
+    pub fn schedule(&self) -> &Schedule {
+        &self.schedule
     }
 
     /// Sets the time for which requests are retried while there is no leader

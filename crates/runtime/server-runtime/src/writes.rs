@@ -111,8 +111,12 @@ impl Server {
         let context = self.sessions.write_context(&self.datacenter, self.quota);
         let prepare = |view: &View| {
             let caller = self.resolve(view, token)?;
-            endpoint::prepare_write(view, &caller, write, &context)
-                .map(|prepared| (caller, prepared))
+            let prepared = endpoint::prepare_write(view, &caller, write, &context)?;
+            let settings = &self.schedule.settings;
+            if settings.runs_external_checks && matches!(prepared, Prepared::Propose(..)) {
+                agentless::definition::check_external(view, write, &settings.targets)?;
+            }
+            Ok::<_, RequestError>((caller, prepared))
         };
         // An unknown token is refused without waiting for a turn.
         let is_slow = is_expensive(&self.raft.reader().load(), write);

@@ -2,16 +2,18 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use model::agentless::TargetRules;
 use model::valid::Host;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -42,6 +44,24 @@ pub enum Reach {
     Any,
     /// No loopback, link-local or unspecified address, whichever name leads to it.
     Remote,
+    /// Addresses that these rules allow, whichever name leads to them.
+    Within(&'static TargetRules),
+}
+
+/// Places for the lookups of names that untrusted parties choose. Each takes a thread.
+static UNTRUSTED_LOOKUPS: Semaphore = Semaphore::const_new(64);
+
+/// Returns the addresses of a host. The place stays taken if the caller gives up, as the thread does.
+async fn look_up_untrusted(host: &str, port: u16) -> Vec<SocketAddr> {
+    if let Ok(ip) = host.parse() {
+        return vec![SocketAddr::new(ip, port)];
+    }
+    let (place, host) = (UNTRUSTED_LOOKUPS.acquire().await, host.to_owned());
+    let lookup = tokio::task::spawn_blocking(move || {
+        let _place = place;
+        (host, port).to_socket_addrs().into_iter().flatten().collect()
+    });
+    lookup.await.unwrap_or_default()
 }
 
 impl Reach {
@@ -50,17 +70,30 @@ impl Reach {
     /// # Errors
     /// If the host has none.
     pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-        let found = tokio::net::lookup_host((host, port)).await.into_iter().flatten();
-        let is_remote =
-            |it: &SocketAddr| Host::parse(&it.ip().to_string()).is_some_and(|it| !it.is_local());
-        let (allowed, others): (Vec<_>, Vec<_>) =
-            found.partition(|it| self == Self::Any || is_remote(it));
-        match others.first() {
+        let found = match self {
+            Self::Any => {
+                tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect()
+            }
+            Self::Remote | Self::Within(_) => look_up_untrusted(host, port).await,
+        };
+        let allowed =
+            Vec::from_iter(found.iter().copied().filter(|it| self.refusal(*it).is_none()));
+        match found.first().and_then(|it| self.refusal(*it)) {
             _ if !allowed.is_empty() => Ok(allowed),
-            Some(local) => Err(format!(
-                "{local} is a loopback or link-local address: use another one, or register with a token that has service:write or node:write"
-            )),
+            Some(refusal) => Err(refusal),
             None => Err(format!("lookup {host}: no such host")),
+        }
+    }
+
+    fn refusal(self, target: SocketAddr) -> Option<String> {
+        match self {
+            Self::Any => None,
+            Self::Remote => Host::parse(&target.ip().to_string()).is_none_or(Host::is_local).then(|| {
+                format!(
+                    "{target} is a loopback or link-local address: use another one, or register with a token that has service:write or node:write"
+                )
+            }),
+            Self::Within(rules) => rules.check(target).err().map(|it| it.to_string()),
         }
     }
 }
@@ -94,12 +127,18 @@ impl CheckTls {
     }
 
     /// Creates the settings for targets that an untrusted party chooses. Connections only lead to
-    /// [remote](Reach::Remote) addresses, without the client certificate. They use no proxy, which
+    /// the addresses of `reach`, without the client certificate. They use no proxy, which
     /// would resolve names itself.
     #[must_use]
-    pub fn restricted(settings: TlsSettings) -> Self {
+    pub fn restricted(settings: TlsSettings, reach: Reach) -> Self {
         let settings = TlsSettings { cert_file: None, key_file: None, ..settings };
-        Self { reach: Reach::Remote, ..Self::new(settings) }
+        Self { reach, ..Self::new(settings) }
+    }
+
+    /// Returns the addresses to which connections may lead.
+    #[must_use]
+    pub fn reach(&self) -> Reach {
+        self.reach
     }
 
     fn config(&self, skip_verify: bool, h2: bool) -> Result<Arc<ClientConfig>, String> {

@@ -39,7 +39,7 @@ pub fn server(input: &Input<'_>) -> ConfigMap {
     if let Some(recovery) = &plan_state.recovery {
         bootstrap["recover_raft"] = json!({"id": recovery.id, "peers": recovery.peers});
     }
-    let settings = server_settings(&input.names, input.spec());
+    let settings = server_settings(&input.names, &input.spec_with_defaults());
     config_map(&input.names, "server", &[(AGENT_FILE, &settings), (BOOTSTRAP_FILE, &bootstrap)])
 }
 
@@ -99,6 +99,7 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     settings.insert("leave_on_terminate".to_owned(), false.into());
     settings.insert("ui_config".to_owned(), json!({"enabled": true}));
     settings.insert("performance".to_owned(), json!({"raft_multiplier": 1}));
+    settings.extend(spec.agentless.sections().map(|it| (it.to_owned(), json!({"enabled": true}))));
     let primary = spec.federation.cluster.iter().map(|other| Names::from(other).join());
     let others: Vec<String> = primary.chain(spec.federation.join.iter().cloned()).collect();
     if !others.is_empty() {

@@ -73,6 +73,8 @@ pub struct Input<'a> {
     pub has_monitors: bool,
     /// Client agents can store their data on their nodes.
     pub allows_host_path: bool,
+    /// Defaults for `spec.agentless`.
+    pub agentless: operator_api::Agentless,
     /// Creation time of the namespace.
     pub namespace_created: &'a str,
 }
@@ -81,5 +83,13 @@ impl Input<'_> {
     /// Returns the spec of the cluster.
     pub fn spec(&self) -> &ConsulClusterSpec {
         &self.cluster.spec
+    }
+
+    /// Returns the spec with the defaults that the cluster got at its creation.
+    pub fn spec_with_defaults(&self) -> ConsulClusterSpec {
+        ConsulClusterSpec {
+            agentless: self.spec().agentless.or(self.agentless),
+            ..self.spec().clone()
+        }
     }
 }

@@ -34,7 +34,7 @@ pub fn servers(input: &Input<'_>) -> Value {
             rolling_update: None,
         }),
         selector: selector(names.component_selector("server")),
-        template: pods::server(input, &config::server_settings(names, spec)),
+        template: pods::server(input, &config::server_settings(names, &input.spec_with_defaults())),
         ..Default::default()
     };
     if !spec.server.storage.ephemeral {
@@ -47,7 +47,8 @@ pub fn servers(input: &Input<'_>) -> Value {
                 when_scaled: some("Retain"),
             });
     }
-    let metadata = metadata(names.server(), names.labels("server"));
+    let mut metadata = metadata(names.server(), names.labels("server"));
+    metadata.annotations = input.agentless.annotation().map(|entry| [entry].into());
     with_changes(
         &StatefulSet { metadata, spec: Some(set), status: None },
         &spec.server.pod_template,

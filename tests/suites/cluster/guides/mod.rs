@@ -40,6 +40,7 @@ macro_rules! pages {
 pages! {
     readme "README.md"
     acl "docs/acl.md"
+    agentless "docs/agentless.md"
     audit "docs/audit.md"
     datacenters "docs/datacenters.md"
     dns "docs/dns.md"

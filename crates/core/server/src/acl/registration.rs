@@ -37,7 +37,8 @@ impl Registered for View {
 }
 
 /// Returns whether traffic of the mesh reaches a service, through a proxy or a terminating gateway.
-fn is_in_mesh(view: &View, service: &str) -> bool {
+#[must_use]
+pub fn is_in_mesh(view: &View, service: &str) -> bool {
     view.mesh_instances_of(service).next().is_some()
         || !view.gateways_to(EntryKind::TerminatingGateway, service).is_empty()
 }
@@ -67,6 +68,7 @@ pub(super) fn applies_to(command: &Command) -> bool {
     match command {
         Command::Register(given) => adds_ordinary(given),
         Command::RegisterAll(all) => all.iter().all(adds_ordinary),
+        Command::Share(share) => share.service.iter().all(is_ordinary),
         Command::Txn(operations) => applies_to_txn(operations),
         other => matches!(other, Command::Deregister(_)),
     }

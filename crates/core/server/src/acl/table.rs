@@ -5,6 +5,7 @@
 
 use acl::Level::{List, Read, Write as Change};
 use acl::Resource::{Acl, Event, Key, Keyring, Node, Operator, Peering, Service, Session};
+use model::agentless::Request as Agentless;
 use state::View;
 
 use super::guard::Caller;
@@ -197,6 +198,12 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
             MigrationRequest::Follow
             | MigrationRequest::Switch { .. }
             | MigrationRequest::Abort => Change,
+        },
+        Cluster::Agentless(request) => match **request {
+            // The affected objects are authorized, and the results are filtered.
+            Agentless::Change(..) | Agentless::Runs { .. } => return Ok(()),
+            // Probes contain secrets.
+            Agentless::Exchange(_) => return caller.require(Acl, "", Change),
         },
         // A snapshot contains all secrets.
         Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot => {

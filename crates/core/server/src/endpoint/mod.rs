@@ -525,6 +525,20 @@ pub fn prepare_write(
         }
         Write::PreparedQuery(change) => prepared_query::prepare(view, change)?,
     };
+    prepare_command(view, caller, command, context.quota)
+}
+
+/// Validates the values of a command, checks its cost, and authorizes its objects.
+///
+/// # Errors
+/// See [`prepare_write`].
+pub fn prepare_command(
+    view: &View,
+    caller: &Caller,
+    mut command: Command,
+    quota: state::Quota,
+) -> Result<Prepared, RequestError> {
+    command.fit_to(view.level());
     crate::validity::check(view, &command)?;
     // A write that needs no permission changes nothing, and must not fill the log.
     let is_empty = match &command {
@@ -535,7 +549,7 @@ pub fn prepare_write(
     if is_empty && !caller.is_unrestricted() {
         return Ok(Prepared::Respond(Response::Written(true)));
     }
-    let (encoded, cost) = cost::admit_with_cost(view, caller, &command, context.quota)?;
+    let (encoded, cost) = cost::admit_with_cost(view, caller, &command, quota)?;
     Ok(Prepared::Propose(encoded, cost))
 }
 

@@ -77,7 +77,9 @@ pub fn reconcile_member(
 /// Returns whether a member is an agent of this datacenter.
 pub(super) fn is_ours(member: &AgentMember, datacenter: &str) -> bool {
     let is_agent = matches!(member.tags.get("role").map(String::as_str), Some("consul" | "node"));
-    is_agent && member.tags.get("dc").is_some_and(|dc| dc == datacenter)
+    is_agent
+        && member.tags.get("dc").is_some_and(|dc| dc == datacenter)
+        && !model::agentless::is_shared_node(&member.name)
 }
 
 /// Returns whether a member has the name or the ID of a node that was registered externally. Gossip

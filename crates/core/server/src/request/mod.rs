@@ -442,6 +442,8 @@ pub enum Cluster {
     Peering(Box<PeeringRequest>),
     /// Request about a migration from Consul. Executed by the leader.
     Migration(Box<MigrationRequest>),
+    /// Request about shared registrations or the checks that the cluster runs. Executed by the leader.
+    Agentless(Box<model::agentless::Request>),
 }
 
 /// Requests that a server can handle, from worst to best.
@@ -514,6 +516,8 @@ pub enum Response {
     Peer(Box<PeerReply>),
     /// Response to [`Cluster::Migration`].
     Migration(Box<MigrationReply>),
+    /// Response to [`Cluster::Agentless`].
+    Agentless(Box<model::agentless::Reply>),
 }
 
 /// Metadata of a read, which is returned in the `X-Consul-*` headers.

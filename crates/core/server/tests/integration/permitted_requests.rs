@@ -237,6 +237,7 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         datacenter: datacenter.clone(),
         name: name.clone(),
     };
+    let report = model::agentless::Report::default();
     let requests = [
         ("node:write:web", signing(agent)),
         ("service:write:web", signing(Identity::Service { trust_domain, datacenter, name })),
@@ -244,6 +245,7 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("keyring:read", keyring(KeyOperation::List)),
         ("keyring:write", keyring(KeyOperation::Use)),
         ("acl:write", Cluster::SaveSnapshot { stale: true }),
+        ("acl:write", Cluster::Agentless(Box::new(model::agentless::Request::Exchange(report)))),
         ("operator:read", Cluster::AutopilotState),
         ("operator:read", Cluster::Migration(Box::new(MigrationRequest::Status))),
         ("operator:write", Cluster::Migration(Box::new(MigrationRequest::Abort))),

@@ -100,4 +100,5 @@ pub(crate) fn apply_deregister(draft: &mut Draft, index: u64, deregistration: &D
     } else {
         draft.delete_node(index, node);
     }
+    draft.prune_shared_node(index, node);
 }

@@ -8,6 +8,7 @@ mod kv;
 mod prepared_query;
 mod restore;
 mod session;
+mod shared;
 mod txn;
 
 use model::{Intention, Timestamp};
@@ -145,6 +146,8 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             Outcome::Bool(true)
         }
         Command::NoteConfiguredEntry(entry) => note_configured_entry(draft, index, &entry),
+        Command::Share(share) => shared::apply_share(draft, index, &share),
+        Command::ChangeChecks(body) => shared::apply_changes(draft, index, body.changes),
         Command::Checkpoint(level) => raise_level(draft, level),
         Command::PutDataId(body) => put_data_id(draft, body),
         Command::Migration(step) => crate::migration::apply_step(draft, index, step),

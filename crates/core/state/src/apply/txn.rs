@@ -164,6 +164,7 @@ fn change_service(
     }
     if is_deletion(verb) {
         draft.delete_service(index, node, &id);
+        draft.prune_shared_node(index, node);
         return Ok(Vec::new());
     }
     if draft.tables.node(node).is_none() {
@@ -189,6 +190,7 @@ fn change_check(draft: &mut Draft, index: u64, verb: ObjectVerb, check: HealthCh
     }
     if is_deletion(verb) {
         draft.delete_check(index, &node, &id);
+        draft.prune_shared_node(index, &node);
         return Ok(Vec::new());
     }
     if draft.tables.node(&node).is_none() {

@@ -17,9 +17,10 @@ use crate::limits::{
     BYTES_PER_STEP, COPIED_KEYS_MAX, DOCUMENT, KEY, NAME, OBJECT, OTHER_STEPS, REREAD,
     RESULT_STEPS, ROW_STEPS, SEGMENT,
 };
+use crate::shared_command::{CheckChange, CheckEffect};
 use crate::size::{self, ROW, Row};
 use crate::tables::Tables;
-use crate::weight::weight;
+use crate::weight::{escaped_len, weight};
 
 impl Cost {
     /// Returns the cost of a command on a state.
@@ -30,6 +31,13 @@ impl Cost {
             Command::RegisterAll(all) => {
                 let mut catalog = Catalog::new(tables);
                 all.iter().try_for_each(|one| catalog.register(&mut cost, one))
+            }
+            Command::Share(share) => {
+                let (mut catalog, (registration, _)) = (Catalog::new(tables), tables.expand(share));
+                catalog.register(&mut cost, &registration)
+            }
+            Command::ChangeChecks(body) => {
+                body.changes.iter().try_for_each(|change| cost.change_check(tables, change))
             }
             Command::KvChange(change) => cost.change_key(tables, change, false),
             Command::KvCopy(copy) => cost.copy(tables, copy),
@@ -169,6 +177,7 @@ impl Cost {
             Command::KvChange(_) | Command::Txn(_) => 0,
             Command::Register(one) => follower_steps(tables, [&one.node]),
             Command::RegisterAll(all) => follower_steps(tables, all.iter().map(|it| &it.node)),
+            Command::Share(share) => follower_steps(tables, [&share.node]),
             Command::Deregister(it) => {
                 Catalog::new(tables).steps_of_check(&it.node, &it.check_id)
                     + follower_steps(tables, [&it.node])
@@ -251,6 +260,19 @@ impl Cost {
             KEY.check("the key", length)?;
         }
         self.put(new, old, need)
+    }
+
+    /// Adds a result of a check. Without room, the check gets a part of the output.
+    fn change_check(&mut self, tables: &Tables, change: &CheckChange) -> Result<(), Excess> {
+        let Some(stored) = tables.check(&change.node, &change.check_id) else { return Ok(()) };
+        let added = match &change.effect {
+            CheckEffect::Health(_, output) | CheckEffect::Output(output) => {
+                (escaped_len(output) as u64).saturating_sub(size::of_output(stored))
+            }
+            CheckEffect::RemoveService => 0,
+        };
+        self.optional += added;
+        self.write(stored.size() + added)
     }
 
     fn copy(&mut self, tables: &Tables, copy: &KvCopy) -> Result<(), Excess> {

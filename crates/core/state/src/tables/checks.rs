@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::agentless::is_shared_node;
 use model::{HealthCheck, Status};
 
 use super::{Draft, Tables};
@@ -51,6 +52,11 @@ impl Draft {
             check.service_name = instance.service.service.clone();
             check.service_tags = instance.service.tags.clone();
         }
+        self.put_result(index, check);
+    }
+
+    /// Like [`Self::put_check`], but copies nothing from the service.
+    pub(crate) fn put_result(&mut self, index: u64, mut check: HealthCheck) {
         if let Some(stored) = self.tables.check(&check.node, &check.check_id)
             && self.is_full
             && stored.service_id == check.service_id
@@ -98,6 +104,9 @@ impl Draft {
             Arc::clone(check),
             changes,
         );
+        if is_shared_node(node) {
+            tables.shared_checks.insert(&key([id, node]), Arc::clone(check), changes);
+        }
         if follows_session(check) {
             tables.session_followers.insert(&key([node, id]), Arc::clone(check), changes);
         }
@@ -132,6 +141,9 @@ impl Draft {
         else {
             return;
         };
+        if is_shared_node(node) {
+            self.tables.shared_checks.remove(&key([check_id, node]), &mut self.changes);
+        }
         self.displace_check(&check);
         self.refresh_owner(index, &check);
         self.bump(Table::Checks, index);

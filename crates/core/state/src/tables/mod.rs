@@ -21,6 +21,7 @@ mod prepared_queries;
 mod revocations;
 mod services;
 mod sessions;
+mod shared;
 mod virtual_ips;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +86,10 @@ pub(crate) struct Tables {
     pub(crate) status_checks: Tree<Arc<HealthCheck>>,
     /// Checks that follow a session, by node and check ID.
     pub(crate) session_followers: Tree<Arc<HealthCheck>>,
+    /// Instances on shared nodes by service ID and node.
+    pub(crate) shared_instances: Tree<Arc<Instance>>,
+    /// Checks on shared nodes by check ID and node.
+    pub(crate) shared_checks: Tree<Arc<HealthCheck>>,
     /// KV entries by key.
     pub(crate) kv: SizedTree<KvEntry>,
     /// KV entries with a TTL by expiration time.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::agentless::is_shared_node;
 use model::{HealthCheck, NodeService, ServiceAddress, VIRTUAL_ADDRESS_TAG};
 
 use super::{Draft, Tables};
@@ -96,6 +97,10 @@ impl Draft {
         let (by_node, by_name) =
             (key([node, &service.id]), key([&service.service, node, &service.id]));
         self.tables.services.insert(&by_node, Arc::clone(&instance), &mut self.changes);
+        if is_shared_node(node) {
+            let by_id = key([&service.id, node]);
+            self.tables.shared_instances.insert(&by_id, Arc::clone(&instance), &mut self.changes);
+        }
         if let Some(destination) = service.mesh_destination() {
             let by_destination = key([&destination, node, &service.id]);
             self.tables.mesh_instances.insert(
@@ -121,7 +126,9 @@ impl Draft {
             }
         });
         let service = &instance.service;
-
+        if is_shared_node(node) {
+            self.tables.shared_instances.remove(&key([service_id, node]), &mut self.changes);
+        }
         self.tables.instances.remove(&key([&service.service, node, service_id]), &mut self.changes);
         self.bump(Table::Checks, index);
         self.bump(Table::Services, index);

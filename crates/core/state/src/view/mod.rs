@@ -3,6 +3,7 @@
 mod acl;
 mod cost;
 mod kv_history;
+mod shared;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

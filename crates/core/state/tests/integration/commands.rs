@@ -1,19 +1,21 @@
 //! Tests of the command encoding: golden files, forward and backward compatibility, and arbitrary
 //! input.
 
+use model::agentless::{NetworkProbe, ProbedCheck};
 use model::{
     AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange,
     AutopilotConfig, Blob, CaRoot, ConfigEntry, Coordinate, DataId, Deregistration, EntryKind,
     ExportVersion, HealthCheck, ImportedService, Intention, Key, KvChange, KvCopy, KvHistoryLimits,
-    KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeService, ObjectVerb, Peering,
+    KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeName, NodeService, ObjectVerb, Peering,
     PeeringState, PreparedQuery, QueryDns, Registration, ServiceCheck, ServiceQuery, Session,
-    SessionBehavior, Timestamp, Token, TxnOp, TxnRead, VirtualIpChange, hex,
+    SessionBehavior, Status, Timestamp, Token, TxnOp, TxnRead, VirtualIpChange, hex,
 };
 use proptest::prelude::*;
 use serde::Serialize;
 use state::{
-    AclCommand, Command, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices,
-    Outcome, PutConfigEntry, PutDataId, PutMeshCa, PutPeering, RestoreChange, RestoreStep, Store,
+    AclCommand, CheckChange, CheckChanges, CheckEffect, Command, DeleteConfigEntry,
+    DeleteIntention, DeletePeering, ImportServices, Outcome, PutConfigEntry, PutDataId, PutMeshCa,
+    PutPeering, RestoreChange, RestoreStep, Share, Store,
 };
 
 const GOLDEN: &str = "tests/golden/commands.txt";
@@ -239,7 +241,40 @@ fn transaction() -> Vec<TxnOp> {
 }
 
 #[expect(clippy::too_many_lines, reason = "one row for each command")]
+fn shared_samples() -> [(&'static str, Command); 2] {
+    let node = NodeName::from("shared-services--10-0-0-1");
+    let check = HealthCheck { check_id: "c".into(), node: node.clone(), ..HealthCheck::default() };
+    let probe = NetworkProbe { target: "10.0.0.1:80".to_owned(), ..NetworkProbe::default() };
+    let share = Share {
+        node: node.clone(),
+        address: "10.0.0.1".to_owned(),
+        datacenter: "dc1".to_owned(),
+        service: registration().service,
+        checks: vec![ProbedCheck { check, probe: Some(probe) }],
+        replaces_checks: true,
+    };
+    let effects = [
+        CheckEffect::Health(Status::Warning, "slow".to_owned()),
+        CheckEffect::Output("fast".to_owned()),
+        CheckEffect::RemoveService,
+    ];
+    let change =
+        |effect| CheckChange { node: node.clone(), check_id: "c".into(), modify_index: 7, effect };
+    [
+        ("share", Command::Share(share)),
+        (
+            "change_checks",
+            Command::ChangeChecks(CheckChanges { changes: effects.map(change).into() }),
+        ),
+    ]
+}
+
+/// Returns all samples, in the order of the golden file.
 fn samples() -> Vec<(&'static str, Command)> {
+    first_samples().into_iter().chain(shared_samples()).collect()
+}
+
+fn first_samples() -> Vec<(&'static str, Command)> {
     let change = KvChange {
         verb: KvVerb::Cas,
         key: Key::from("a/b"),

@@ -1,5 +1,6 @@
 //! `consul catalog`.
 
+pub mod checks;
 pub mod datacenters;
 pub mod nodes;
 pub mod services;

@@ -1,11 +1,16 @@
 //! Checks of this agent: list, register, deregister, and update TTL checks.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use filter::{Filter, JsonRow, Schema};
 use local::StandaloneCheckSpec;
+use model::agentless::SharedChange;
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
-use super::{authorize, registered, tail_text};
+use super::shared::{self, Named};
+use super::{authorize, done, registered, tail_text};
 use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
@@ -21,6 +26,14 @@ impl RowFilter {
     #[must_use]
     pub fn matches(&self, row: &Json) -> bool {
         self.filter.matches(&JsonRow { value: row, schema: self.schema })
+    }
+
+    /// Returns whether the JSON of a row matches a filter, if there is one.
+    pub fn passes(filter: Option<&Self>, row: &impl serde::Serialize) -> Result<bool, Failure> {
+        let Some(filter) = filter else { return Ok(true) };
+        let json =
+            serde_json::to_value(row).map_err(|error| Failure::internal(error.to_string()))?;
+        Ok(filter.matches(&json))
     }
 }
 
@@ -44,21 +57,19 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
-    call.state.agent.local.with_registry(|registry| {
-        let (mut rendered, mut is_filtered) = (serde_json::Map::new(), false);
-        for (id, entry) in registry.checks() {
-            if !can_read(&caller, &entry.check.node, &entry.check.service_name) {
-                is_filtered = true;
-                continue;
-            }
-            let row = serde_json::to_value(&*entry.check)
-                .map_err(|error| Failure::internal(error.to_string()))?;
-            if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
-                rendered.insert(id.to_string(), row);
-            }
+    let shared = shared::checks(call).await?;
+    let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
+        registry.checks().values().map(|entry| Arc::clone(&entry.check)).collect()
+    });
+    let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
+    for check in local.iter().chain(&shared) {
+        if !can_read(&caller, &check.node, &check.service_name) {
+            is_filtered = true;
+        } else if RowFilter::passes(filter.as_ref(), check)? {
+            shared::insert(&mut rendered, &check.check_id, &check.node, check);
         }
-        Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
-    })
+    }
+    Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
 }
 
 /// `PUT /v1/agent/check/register`
@@ -73,6 +84,9 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
     if spec.token.secret().is_empty() {
         spec.token = call.token();
     }
+    if shared::register_check(call, &spec).await? {
+        return done();
+    }
     let author = authorize::author(call).await?;
     call.state.agent.local.register_check(&spec, &author).await?;
     registered(call).await
@@ -82,6 +96,10 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
 pub async fn deregister_check(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = CheckId::from(tail_text(call));
+    if shared::change(call, Named::Check(&id), || SharedChange::DeregisterCheck(id.clone())).await?
+    {
+        return done();
+    }
     let author = authorize::of_check(call, &id).await?;
     call.state.agent.local.deregister_check(&id, &author).await?;
     registered(call).await
@@ -90,19 +108,35 @@ pub async fn deregister_check(call: &Call<'_>) -> HttpResult {
 /// `PUT /v1/agent/check/{pass,warn,fail}/:id`
 pub async fn set_check(call: &Call<'_>, status: &'static str) -> HttpResult {
     call.refuse_namespace()?;
-    let id = CheckId::from(tail_text(call));
-    let author = authorize::of_check(call, &id).await?;
-    call.state.agent.local.update_ttl(&id, status, call.query.text("note"), &author).await?;
-    registered(call).await
+    heartbeat(call, status, call.query.text("note")).await
 }
 
 /// `PUT /v1/agent/check/update/:id`
 pub async fn update_check(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let update: CheckUpdate = call.json().await?;
+    heartbeat(call, &update.status, &update.output).await
+}
+
+async fn heartbeat(call: &Call<'_>, status: &str, output: &str) -> HttpResult {
     let id = CheckId::from(tail_text(call));
+    match status.parse() {
+        Ok(status) => {
+            let output =
+                || local::checks::output::truncate(output, local::limits::HEARTBEAT_BYTES_MAX);
+            let change = || SharedChange::Heartbeat { id: id.clone(), status, output: output() };
+            if shared::change(call, Named::Check(&id), change).await? {
+                return done();
+            }
+        }
+        // The local registry may not know the ID.
+        Err(_) if call.state.agent.sharing.is_some() => {
+            return Err(local::LocalError::InvalidUpdateStatus(status.to_owned()).into());
+        }
+        Err(_) => {}
+    }
     let author = authorize::of_check(call, &id).await?;
-    call.state.agent.local.update_ttl(&id, &update.status, &update.output, &author).await?;
+    call.state.agent.local.update_ttl(&id, status, output, &author).await?;
     registered(call).await
 }
 

@@ -19,6 +19,8 @@ pub type StatGroups = BTreeMap<String, TextMap>;
 pub struct AgentContext {
     /// Services and checks registered on this agent.
     pub local: Arc<LocalAgent>,
+    /// Choice of the registrations that go to the cluster; only on servers with `shared_services`.
+    pub sharing: Option<local::Sharing>,
     /// Members of the datacenter.
     pub lan: Pool,
     /// Pool of the servers of all datacenters; only on servers with WAN gossip.

@@ -8,6 +8,7 @@ mod context;
 mod membership;
 mod metrics;
 mod services;
+pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
 mod views;

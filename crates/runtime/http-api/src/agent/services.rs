@@ -1,17 +1,22 @@
 //! Services of this agent: list, read, health, register, deregister and maintenance mode.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{Level, Resource};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
-use local::{Registry, ServiceSpec};
-use model::{AgentService, HealthCheck, NodeService, ServiceId, Token};
+use local::ServiceSpec;
+use model::agentless::{ProbedCheck, SharedChange};
+use model::{AgentService, CheckServiceNode, HealthCheck, NodeService, ServiceId, Token};
 use server::acl::Caller;
 use tokio::time::Instant;
 
+use super::checks::RowFilter;
+use super::shared::{self, Named, Wanted};
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
-use super::{authorize, enable_of, registered, tail_text};
+use super::{authorize, done, enable_of, registered, tail_text};
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
 
@@ -32,22 +37,21 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
         &filter::NODE_SERVICE,
         "Failed to create boolean expression evaluator: ",
     )?;
-    call.state.agent.local.with_registry(|registry| {
-        let (mut rendered, mut is_filtered) = (serde_json::Map::new(), false);
-        for (id, entry) in registry.services() {
-            if !caller.allows(Resource::Service, &*entry.service.service, Level::Read) {
-                is_filtered = true;
-                continue;
-            }
-            let view =
-                serde_json::to_value(AgentService::new(&entry.service, &call.state.datacenter))
-                    .map_err(|error| Failure::internal(error.to_string()))?;
-            if filter.as_ref().is_none_or(|filter| filter.matches(&view)) {
-                rendered.insert(id.to_string(), view);
-            }
+    let shared = shared::instances(call, Wanted::All).await?;
+    let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
+        registry.services().values().map(|entry| Arc::clone(&entry.service)).collect()
+    });
+    let local = local.iter().map(|service| (&call.state.node_name, service));
+    let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
+    for (node, service) in local.chain(shared.iter().map(|row| (&row.node.node, &row.service))) {
+        let view = AgentService::new(service, &call.state.datacenter);
+        if !caller.allows(Resource::Service, &*service.service, Level::Read) {
+            is_filtered = true;
+        } else if RowFilter::passes(filter.as_ref(), &view)? {
+            shared::insert(&mut rendered, &service.id, node, view);
         }
-        Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
-    })
+    }
+    Ok(Reply::json_of(&rendered)?.with_hidden_rows(is_filtered))
 }
 
 /// `GET /v1/agent/service/:id`. With `?hash` it waits until the service has changed.
@@ -68,16 +72,18 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
         changes.borrow_and_update();
         // The permissions may have changed during the wait.
         let caller = call.caller().await?;
-        let found = local.with_registry(|registry| {
-            let entry = registry.services().get(id.as_str())?;
-            let (view, hash) = with_hash(AgentService::new(&entry.service, &call.state.datacenter));
-            let allowed = caller.require(Resource::Service, &*entry.service.service, Level::Read);
-            Some((allowed.map_err(Failure::from).and_then(|()| Reply::json_of(&view)), hash))
-        });
-        let Some((reply, hash)) = found else {
+        let own = local
+            .with_registry(|it| it.services().get(id.as_str()).map(|it| Arc::clone(&it.service)));
+        let shared = match own {
+            Some(_) => None,
+            None => shared::instances(call, Wanted::Id(&id)).await?.into_iter().next(),
+        };
+        let Some(service) = own.as_ref().or(shared.as_ref().map(|row| &row.service)) else {
             return Err(Failure::new(StatusCode::NOT_FOUND, format!("unknown service ID: {id}")));
         };
-        let reply = reply?;
+        caller.require(Resource::Service, &*service.service, Level::Read)?;
+        let (view, hash) = with_hash(AgentService::new(service, &call.state.datacenter));
+        let reply = Reply::json_of(&view)?;
         let timed_out = Instant::now() >= deadline;
         if wanted.is_empty() || wanted != hash || timed_out {
             let value = HeaderValue::try_from(hash)
@@ -85,7 +91,11 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
             return Ok(reply.with_header(CONTENT_HASH, value));
         }
         // After a change or the timeout, the service is read again.
-        let _ = tokio::time::timeout_at(deadline, changes.changed()).await;
+        drop(reply);
+        match &shared {
+            Some(row) => shared::await_change(call, row, deadline - Instant::now()).await,
+            None => drop(tokio::time::timeout_at(deadline, changes.changed()).await),
+        }
     }
 }
 
@@ -99,6 +109,9 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     }
     let author = authorize::of_registration(call, &spec).await?;
     let replace = call.query.has("replace-existing-checks");
+    if shared::register_service(call, &spec, &author, replace).await? {
+        return done();
+    }
     call.state.agent.local.register_service(&spec, &author, replace).await?;
     registered(call).await
 }
@@ -107,6 +120,10 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
 pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = ServiceId::from(tail_text(call));
+    let removal = || SharedChange::DeregisterService(id.clone());
+    if shared::change(call, Named::Service(&id), removal).await? {
+        return done();
+    }
     let author = authorize::of_service(call, &id).await?;
     call.state.agent.local.deregister_service(&id, &author).await?;
     registered(call).await
@@ -120,8 +137,18 @@ pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
         return Err(Failure::bad_request("Missing service ID"));
     }
     let enable = enable_of(call)?;
-    let author = authorize::of_service(call, &id).await?;
     let local = &call.state.agent.local;
+    let change = || match enable {
+        true => {
+            let check = local.shared_maintenance(&id, call.query.text("reason"));
+            SharedChange::RegisterCheck(Box::new(ProbedCheck::from(&check)))
+        }
+        false => SharedChange::EndMaintenance(id.clone()),
+    };
+    if shared::change(call, Named::Service(&id), change).await? {
+        return done();
+    }
+    let author = authorize::of_service(call, &id).await?;
     local
         .set_service_maintenance(&id, enable, call.query.text("reason"), call.token(), &author)
         .await?;
@@ -148,23 +175,23 @@ pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
         return Err(Failure::internal("Bad request: Missing serviceID"));
     }
     let caller = call.caller().await?;
-    call.state.agent.local.with_registry(|registry| {
-        let Some(entry) = registry.services().get(id.as_str()) else {
-            let reason = format!("ServiceId {id} not found");
-            let body = if is_text(call) {
-                Reply::json_of(&reason)?
-            } else {
-                let none =
-                    HealthView { aggregated_status: "critical", service: None, checks: None };
-                Reply::json_of(&none)?
-            };
-            return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
+    let mut found = local_instances(call, |service| *service.id == *id);
+    if found.is_empty() {
+        found = shared::instances(call, Wanted::Id(&id)).await?;
+    }
+    let Some(row) = found.first() else {
+        let reason = format!("ServiceId {id} not found");
+        let body = if is_text(call) {
+            Reply::json_of(&reason)?
+        } else {
+            let none = HealthView { aggregated_status: "critical", service: None, checks: None };
+            Reply::json_of(&none)?
         };
-        caller.require(Resource::Service, &*entry.service.service, Level::Read)?;
-        let health = health_of(registry, &caller, &entry.service, &call.state.datacenter);
-        let status = health.aggregated_status;
-        answer_health(call, status, Reply::json_of(&health)?)
-    })
+        return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
+    };
+    caller.require(Resource::Service, &*row.service.service, Level::Read)?;
+    let health = health_of(row, &caller, &call.state.datacenter);
+    answer_health(call, health.aggregated_status, Reply::json_of(&health)?)
 }
 
 /// `GET /v1/agent/health/service/name/:name`
@@ -176,20 +203,44 @@ pub async fn service_health_by_name(call: &Call<'_>) -> HttpResult {
     }
     let caller = call.caller().await?;
     caller.require(Resource::Service, &name, Level::Read)?;
-    call.state.agent.local.with_registry(|registry| {
-        let named = registry.services().values().filter(|entry| *entry.service.service == *name);
-        let all: Vec<HealthView<'_>> = named
-            .map(|entry| health_of(registry, &caller, &entry.service, &call.state.datacenter))
-            .collect();
-        if all.is_empty() {
-            let reason = format!("ServiceName {name} Not Found");
-            let body =
-                if is_text(call) { plain_text(reason.clone()) } else { Reply::json_of(&all)? };
-            return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
-        }
-        let worst =
-            all.iter().map(|health| health.aggregated_status).max_by_key(|status| severity(status));
-        answer_health(call, worst.unwrap_or("passing"), Reply::json_of(&all)?)
+    let shared = shared::instances(call, Wanted::Name(&name)).await?;
+    let local = local_instances(call, |service| *service.service == *name);
+    let all =
+        local.iter().chain(&shared).map(|row| health_of(row, &caller, &call.state.datacenter));
+    let all = Vec::from_iter(all);
+    if all.is_empty() {
+        let reason = format!("ServiceName {name} Not Found");
+        let body = if is_text(call) { plain_text(reason.clone()) } else { Reply::json_of(&all)? };
+        return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
+    }
+    let worst =
+        all.iter().map(|health| health.aggregated_status).max_by_key(|status| severity(status));
+    answer_health(call, worst.unwrap_or("passing"), Reply::json_of(&all)?)
+}
+
+/// Returns instances of this agent, with their checks and those of the node.
+fn local_instances(
+    call: &Call<'_>,
+    is_wanted: impl Fn(&NodeService) -> bool,
+) -> Vec<CheckServiceNode> {
+    let local = &call.state.agent.local;
+    local.with_registry(|registry| {
+        let row = |service: &Arc<NodeService>| {
+            let all = registry.checks().values().map(|entry| &entry.check);
+            let own = all.filter(|it| it.service_id.is_empty() || it.service_id == service.id);
+            CheckServiceNode {
+                node: local.node(),
+                service: Arc::clone(service),
+                checks: own.cloned().collect(),
+            }
+        };
+        registry
+            .services()
+            .values()
+            .map(|entry| &entry.service)
+            .filter(|it| is_wanted(it))
+            .map(row)
+            .collect()
     })
 }
 
@@ -233,27 +284,18 @@ fn answer_health(call: &Call<'_>, status: &'static str, json: Reply) -> HttpResu
 /// Returns the health of an instance: its own checks, then those of the node. Hidden checks of the
 /// node only count for the status, so that load balancers still notice its maintenance.
 fn health_of<'a>(
-    registry: &'a Registry,
+    row: &'a CheckServiceNode,
     caller: &Caller,
-    service: &'a NodeService,
     datacenter: &'a str,
 ) -> HealthView<'a> {
-    let of = |id: &str| -> Vec<&HealthCheck> {
-        registry
-            .checks()
-            .values()
-            .map(|entry| &*entry.check)
-            .filter(|check| *check.service_id == *id)
-            .collect()
-    };
-    let mut checks = of(&service.id);
-    checks.extend(of(""));
+    let mut checks: Vec<&HealthCheck> = row.checks.iter().map(|check| &**check).collect();
+    checks.sort_by_key(|check| check.service_id.is_empty());
     let is_visible = |check: &&HealthCheck| {
         !check.service_id.is_empty() || caller.allows(Resource::Node, &*check.node, Level::Read)
     };
     HealthView {
         aggregated_status: aggregate(checks.iter().copied()),
-        service: Some(AgentService::new(service, datacenter)),
+        service: Some(AgentService::new(&row.service, datacenter)),
         checks: Some(checks.into_iter().filter(is_visible).map(check_of_health).collect()),
     }
 }

@@ -357,6 +357,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Lists the checks of a node.";
     GET "/v1/health/checks/{service}" [LIST, "near node-meta"] Nothing => json::<Vec<HealthCheck>>(),
         "Lists the checks of a service.";
+    GET "/v1/health/runs" ["dc service node"] Nothing => json::<Vec<model::agentless::CheckRun>>(),
+        "Returns which server has last run each shared or external check, and when.";
     GET "/v1/health/state/{state}" [LIST, "near node-meta"] Nothing => json::<Vec<HealthCheck>>(),
         "Lists the checks with a status, or all for `any`.";
     PUT "/v1/catalog/register" ["dc"] json::<Registration>() => json::<bool>(),

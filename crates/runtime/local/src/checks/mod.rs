@@ -2,7 +2,6 @@
 //! `check_runner` schedules them.
 
 mod docker;
-pub mod flapping;
 mod grpc;
 mod h2ping;
 mod http;
@@ -11,7 +10,6 @@ mod outcome;
 pub mod output;
 pub(crate) mod script;
 mod tcp;
-pub mod thresholds;
 pub mod ttl;
 mod udp;
 
@@ -57,7 +55,7 @@ impl CheckContext {
             probes: Pool::of_slots(CONCURRENT_PROBES_MAX),
             reserves: (0..POOL_LANES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
             hasher: RandomState::new(),
-            restricted: CheckTls::restricted(tls.clone()),
+            restricted: CheckTls::restricted(tls.clone(), Reach::Remote),
             tls: CheckTls::new(tls),
             docker: docker.unwrap_or_else(|| docker::HOST_DEFAULT.to_owned()),
         }
@@ -86,42 +84,48 @@ impl CheckContext {
             permit = own.acquire() => (permit.ok(), None),
             slot = self.probes.wait_for(1, || Some(token)), if !is_program => (None, Some(slot)),
         };
-        let (dialer, body_limit) = match reach {
-            Reach::Any => (&self.tls, limit),
-            Reach::Remote => (&self.restricted, 0),
-        };
         match action {
-            // HTTP and script checks handle the timeout themselves, with a more detailed message.
-            Action::Http(probe) => http::run(probe, dialer, timeout, body_limit).await,
+            // Script checks handle the timeout themselves, with a more detailed message.
             Action::Script(args) => script::run(args, timeout, limit).await,
             Action::OsService(service) => os_service::run("systemctl", service, timeout).await,
-            Action::Tcp { address, tls } => {
-                within(
-                    timeout,
-                    &format!("dial tcp {address}"),
-                    tcp::run(address, tls.as_ref(), dialer),
-                )
-                .await
-            }
-            Action::Udp(address) => {
-                within(timeout, &format!("dial udp {address}"), udp::run(address, reach)).await
-            }
-            Action::Grpc(probe) => {
-                let what = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";
-                within(timeout, what, grpc::run(probe, dialer)).await
-            }
-            Action::H2Ping(probe) => {
-                within(
-                    timeout,
-                    &format!("HTTP2 ping of {}", probe.address),
-                    h2ping::run(probe, dialer),
-                )
-                .await
-            }
             Action::Docker { container, args } => {
                 let what = format!("Timed out ({}) running check", format_duration(timeout));
                 within(timeout, &what, docker::run(&self.docker, container, args, limit)).await
             }
+            _ if reach == Reach::Any => run_network(action, &self.tls, timeout, limit).await,
+            _ => run_network(action, &self.restricted, timeout, 0).await,
+        }
+    }
+}
+
+/// Runs a check that sends something over the network, and refuses any other. The output has up to
+/// `limit` bytes of the body of a response.
+pub(crate) async fn run_network(
+    action: &Action,
+    dialer: &CheckTls,
+    timeout: Duration,
+    limit: usize,
+) -> Outcome {
+    match action {
+        // HTTP checks handle the timeout themselves, with a more detailed message.
+        Action::Http(probe) => http::run(probe, dialer, timeout, limit).await,
+        Action::Tcp { address, tls } => {
+            let run = tcp::run(address, tls.as_ref(), dialer);
+            within(timeout, &format!("dial tcp {address}"), run).await
+        }
+        Action::Udp(address) => {
+            within(timeout, &format!("dial udp {address}"), udp::run(address, dialer.reach())).await
+        }
+        Action::Grpc(probe) => {
+            let what = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";
+            within(timeout, what, grpc::run(probe, dialer)).await
+        }
+        Action::H2Ping(probe) => {
+            let what = format!("HTTP2 ping of {}", probe.address);
+            within(timeout, &what, h2ping::run(probe, dialer)).await
+        }
+        Action::Script(_) | Action::Docker { .. } | Action::OsService(_) => {
+            Outcome { status: Status::Critical, output: "this is no network check".to_owned() }
         }
     }
 }

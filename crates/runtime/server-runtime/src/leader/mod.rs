@@ -2,6 +2,7 @@
 //!
 //! Pure functions in the server crate make the decisions; this module schedules them.
 
+mod checks;
 mod context;
 mod mesh;
 mod peering;
@@ -88,6 +89,7 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
     tokio::select! {
         () = lead(context) => {}
         () = context.local.sessions().expire(&context.local) => {}
+        () = checks::run(&context.local) => {}
         () = expire_keys(&context.raft) => {}
         () = replication::copy_all(context) => {}
         () = peering::maintain_peerings(context) => {}

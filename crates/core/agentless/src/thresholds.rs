@@ -1,8 +1,7 @@
 //! Number of consecutive results that change the status of a check.
 
 use model::Status;
-
-use crate::Counts;
+use model::agentless::Counts;
 
 /// Counter of consecutive results. Warnings count as successes, as in Consul.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,0 +1,238 @@
+//! State of one check on the [`crate::Board`].
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::agentless::is_shared_node;
+use model::{HealthCheck, NodeName, Status};
+use state::CheckEffect;
+
+use crate::definition::{InvalidField, Plan};
+use crate::flapping::FlapDamper;
+use crate::limits::{CRITICAL_TIMEOUT_MIN, OUTPUT_BYTES_MAX};
+use crate::settings::Settings;
+use crate::thresholds::Thresholds;
+
+/// Start of the output of a check whose heartbeats have stopped.
+pub(crate) const TTL_EXPIRED: &str = "TTL expired";
+
+/// Node and ID of a check, in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Key(Arc<str>);
+
+impl Key {
+    pub(crate) fn of(check: &HealthCheck) -> Self {
+        Self(format!("{}\0{}", check.node, check.check_id).to_lowercase().into())
+    }
+}
+
+/// Run of a probe, with the runs on other runners that confirm its failure.
+#[derive(Debug, Default)]
+pub(crate) struct Round {
+    pub(crate) id: u64,
+    /// Runs without a result.
+    pub(crate) pending: usize,
+    /// Output of the first run, if it has failed.
+    pub(crate) failure: Option<String>,
+    /// True if all other runners were asked.
+    pub(crate) is_confirmed: bool,
+}
+
+/// Change that is not known to be stored.
+#[derive(Debug)]
+pub(crate) struct Wanted {
+    pub(crate) effect: CheckEffect,
+    pub(crate) is_proposed: bool,
+}
+
+pub(crate) struct Entry {
+    /// Stored version.
+    pub(crate) check: Arc<HealthCheck>,
+    pub(crate) plan: Result<Plan, InvalidField>,
+    /// End of the TTL, or time of the next run.
+    pub(crate) due: Instant,
+    pub(crate) round: Option<Round>,
+    pub(crate) wanted: Option<Wanted>,
+    /// True while the key is in the queue of changes.
+    pub(crate) is_queued: bool,
+    /// Time of the last run or heartbeat, and its runner.
+    pub(crate) last_run: Option<(Instant, NodeName)>,
+    /// True if the last run took long, or if there was none.
+    pub(crate) is_slow: bool,
+    /// Runner that has reached the target when another one did not.
+    pub(crate) preferred: Option<NodeName>,
+    /// Failures in a row. Each passes the check to the next runner.
+    pub(crate) turn: usize,
+    /// Number of the last comparison that has found the check.
+    pub(crate) pass: u64,
+    /// Start of the time that counts toward the deregistration.
+    pub(crate) failing_since: Option<Instant>,
+    output_at: Instant,
+    thresholds: Thresholds,
+    damper: FlapDamper,
+}
+
+impl Entry {
+    /// Creates the state of a check, which starts from the stored status and a full TTL.
+    pub(crate) fn new(
+        check: Arc<HealthCheck>,
+        plan: Result<Plan, InvalidField>,
+        settings: &Settings,
+        now: Instant,
+    ) -> Self {
+        let (due, counts) = match &plan {
+            Ok(Plan::Ttl(ttl)) => (now + *ttl, None),
+            Ok(Plan::Probe { probe, .. }) => (now, Some(probe.counts)),
+            Err(_) => (now, None),
+        };
+        Self {
+            check,
+            plan,
+            due,
+            round: None,
+            wanted: None,
+            is_queued: false,
+            last_run: None,
+            is_slow: true,
+            preferred: None,
+            turn: 0,
+            pass: 0,
+            failing_since: None,
+            output_at: now,
+            thresholds: Thresholds::new(counts.unwrap_or_default()),
+            damper: FlapDamper::new(settings.flap_half_life, now),
+        }
+    }
+
+    /// Returns whether the timers and results of this entry also apply to another stored version.
+    pub(crate) fn continues_as(&self, other: &HealthCheck) -> bool {
+        let own = &self.check;
+        own.create_index == other.create_index
+            && own.service_id == other.service_id
+            && own.definition == other.definition
+            && own.probe == other.probe
+    }
+
+    /// Returns the status once the wanted change is stored. An unknown one counts as a warning.
+    pub(crate) fn status(&self) -> Status {
+        match self.wanted.as_ref().map(|it| &it.effect) {
+            Some(CheckEffect::Health(status, _)) => *status,
+            _ => self.check.status.known().unwrap_or(Status::Warning),
+        }
+    }
+
+    fn has_own_limit(&self) -> bool {
+        self.check.definition.deregister_critical_service_after.0 > 0
+    }
+
+    /// Returns whether the instance has failed for so long that it must be removed.
+    pub(crate) fn is_overdue(&self, settings: &Settings, now: Instant) -> bool {
+        let default = if is_shared_node(&self.check.node) {
+            settings.deregister_after
+        } else {
+            Duration::ZERO
+        };
+        let limit = self.check.definition.deregister_critical_service_after.or(default);
+        !limit.is_zero()
+            && !self.check.service_id.is_empty()
+            && self.status() == Status::Critical
+            && self
+                .failing_since
+                .is_some_and(|since| now >= since + limit.max(CRITICAL_TIMEOUT_MIN))
+    }
+
+    pub(crate) fn want(&mut self, effect: CheckEffect) {
+        if self.wanted.as_ref().is_none_or(|it| it.effect != effect) {
+            self.wanted = Some(Wanted { effect, is_proposed: false });
+        }
+    }
+
+    /// Takes a new status. A changed output alone is only written from time to time.
+    fn report(&mut self, status: Status, output: &str, settings: &Settings, now: Instant) {
+        let own = usize::try_from(self.check.definition.output_max_size).ok().filter(|it| *it > 0);
+        let limit = own.unwrap_or(usize::MAX).min(settings.output_bytes_max).min(OUTPUT_BYTES_MAX);
+        let output = &output[..output.floor_char_boundary(limit)];
+        let stored = &self.check.output;
+        // The first output explains the status, and the expiry marks an instance as gone.
+        let is_output_due = now >= self.output_at + settings.output_interval
+            || stored.is_empty()
+            || stored.starts_with(TTL_EXPIRED) != output.starts_with(TTL_EXPIRED);
+        if self.check.status != status || self.wanted.is_some() || is_output_due && stored != output
+        {
+            self.output_at = now;
+            self.want(CheckEffect::Health(status, output.to_owned()));
+        }
+    }
+
+    /// Takes a heartbeat.
+    pub(crate) fn beat(&mut self, status: Status, output: &str, settings: &Settings, now: Instant) {
+        let Ok(Plan::Ttl(ttl)) = self.plan else { return };
+        self.due = now + ttl;
+        // The default limit is for instances that are gone, not for those that report a failure.
+        let is_failing = status == Status::Critical && self.has_own_limit();
+        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(now));
+        self.report(status, output, settings, now);
+    }
+
+    /// Marks a TTL check as expired if its time is over, and removes its instance in the end.
+    pub(crate) fn expire(&mut self, settings: &Settings, now: Instant) {
+        if now >= self.due || self.has_own_limit() && self.status() == Status::Critical {
+            self.failing_since.get_or_insert(now);
+        }
+        if self.is_overdue(settings, now) {
+            self.want(CheckEffect::RemoveService);
+        } else if now >= self.due && self.wanted.is_none() {
+            let last = &self.check.output;
+            let is_marked = last.starts_with(TTL_EXPIRED) || settings.output_bytes_max == 0;
+            if self.check.is_critical() && is_marked {
+                return;
+            }
+            let output = match last.as_str() {
+                "" => TTL_EXPIRED.to_owned(),
+                last => format!("{TTL_EXPIRED} (last output before timeout follows): {last}"),
+            };
+            self.report(Status::Critical, &output, settings, now);
+        }
+    }
+
+    /// Ends the current round with its result.
+    pub(crate) fn finish(
+        &mut self,
+        status: Status,
+        output: &str,
+        settings: &Settings,
+        now: Instant,
+    ) {
+        let is_confirmed = self.round.take().is_some_and(|round| round.is_confirmed);
+        if let Ok(Plan::Probe { interval, .. }) = self.plan {
+            self.due = (self.due + interval).max(now);
+        }
+        if let Some(counted) = self.thresholds.take(status, self.status()) {
+            match self.damper.take(counted, now) {
+                held if held == counted => self.report(held, output, settings, now),
+                held => {
+                    let output = format!("Flapping, held at {held} until stable: {output}");
+                    self.report(held, &output, settings, now);
+                }
+            }
+        }
+        let is_failing = status == Status::Critical && self.status() == Status::Critical;
+        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(now));
+        if is_confirmed && self.is_overdue(settings, now) {
+            self.want(CheckEffect::RemoveService);
+        }
+    }
+
+    /// Forgets the wanted change if it is stored. A full state may have shortened its output.
+    pub(crate) fn settle(&mut self) {
+        let check = &self.check;
+        self.wanted.take_if(|Wanted { effect, is_proposed }| match effect {
+            CheckEffect::Health(status, output) => {
+                check.status == *status && (*is_proposed || check.output == *output)
+            }
+            CheckEffect::Output(output) => *is_proposed || check.output == *output,
+            // If the instance still exists, a newer result decides again.
+            CheckEffect::RemoveService => *is_proposed,
+        });
+    }
+}

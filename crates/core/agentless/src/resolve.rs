@@ -1,0 +1,401 @@
+//! Meaning of a request to the agent API for the shared registrations.
+//!
+//! An ID is only unique for one address, because libraries give all replicas the same one by
+//! default. A request that names an ID concerns the only instance with it, or else that of the caller.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::agentless::{
+    CALLER_ADDRESS_TAG, Origin, ProbedCheck, SESSION_NODE, SharedChange, SharedRegistration,
+    caller_of, node_for,
+};
+use model::valid::shown;
+use model::{
+    CheckDefinition, Deregistration, HealthCheck, Node, NodeName, NodeService, SERF_CHECK_ID,
+    ServiceAddress, Session, Status, parse_nanos,
+};
+use server::acl::Caller;
+use server::acl::registration::{self, Registered};
+use server::request::{ErrorKind, RequestError};
+use state::{Instance, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet};
+
+use crate::definition::validate;
+use crate::entry::TTL_EXPIRED;
+use crate::limits::{ALL_CHECKS, CHECKS, DEPARTURES_MAX, NAMESAKES};
+use crate::settings::Settings;
+
+/// Work of the leader for a request.
+#[derive(Debug)]
+pub enum Action {
+    /// None: the request concerns nothing that is shared.
+    NotShared,
+    /// None: the state is already as requested.
+    Nothing,
+    /// Authorize and write a registration, and then remove the instances that it succeeds.
+    Share(Box<Share>, Vec<Deregistration>),
+    /// Authorize and write a removal.
+    Remove(Deregistration),
+    /// Take an authorized heartbeat.
+    Heartbeat(Arc<HealthCheck>, Status, String),
+    /// Authorize and create a session.
+    CreateSession(Box<Session>),
+}
+
+/// Callers whose instances were removed. A replica that is gone must not keep another one alive,
+/// or deregister it, because that is now the only one with its ID.
+#[derive(Default)]
+pub struct Departures(BTreeMap<(String, String), u64>);
+
+impl Departures {
+    /// Records an instance that is about to be removed.
+    pub fn add(&mut self, view: &View, instance: &Instance) {
+        let service = &instance.service;
+        if view.shared_instances_with(&service.id).nth(1).is_none() {
+            return;
+        }
+        if self.0.len() >= DEPARTURES_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert((service.id.to_lowercase(), caller_of(service).to_owned()), view.index());
+    }
+
+    /// Returns whether a caller had another instance beside this one.
+    fn has(&self, caller: &str, instance: &Instance) -> bool {
+        let key = (instance.service.id.to_lowercase(), caller.to_owned());
+        self.0.get(&key).is_some_and(|index| instance.service.create_index <= *index)
+    }
+}
+
+/// Instance or check with the requested ID.
+struct Candidate<'a> {
+    node: &'a Arc<Node>,
+    /// The instance, or that of the check.
+    instance: Option<&'a Arc<Instance>>,
+    check: Option<&'a Arc<HealthCheck>>,
+}
+
+impl Candidate<'_> {
+    fn address(&self) -> &str {
+        self.instance.map_or(&self.node.address, |it| &it.service.address)
+    }
+
+    fn is_of(&self, caller: &str) -> bool {
+        self.address() == caller || self.instance.is_some_and(|it| caller_of(&it.service) == caller)
+    }
+}
+
+/// Catalog as far as a change of one instance is concerned. Unlike a view, it does not look at all
+/// instances of the service for each heartbeat.
+struct Surroundings<'a>(&'a View, Option<&'a NodeService>);
+
+impl Registered for Surroundings<'_> {
+    fn is_ordinary_service(&self, name: &str) -> bool {
+        self.1.is_some_and(registration::is_ordinary) && !registration::is_in_mesh(self.0, name)
+    }
+
+    fn is_ordinary_node(&self, name: &str) -> bool {
+        self.0.is_ordinary_node(name)
+    }
+}
+
+struct Resolver<'a> {
+    view: &'a View,
+    caller: &'a Caller,
+    origin: &'a Origin,
+    departures: &'a Departures,
+    settings: &'a Settings,
+}
+
+fn refusal(text: String) -> RequestError {
+    RequestError::new(ErrorKind::BadRequest, text)
+}
+
+/// Returns the work for a request.
+///
+/// # Errors
+/// Returns an error if a definition is invalid, a permission is missing, or the request could mean
+/// several instances.
+pub fn resolve(
+    view: &View,
+    (caller, origin): (&Caller, &Origin),
+    change: &SharedChange,
+    departures: &Departures,
+    settings: &Settings,
+) -> Result<Action, RequestError> {
+    let resolver = Resolver { view, caller, origin, departures, settings };
+    let removal = |found: &Candidate<'_>| Deregistration {
+        node: found.node.node.clone(),
+        ..Deregistration::default()
+    };
+    let action = match change {
+        SharedChange::Register(given) => resolver.register(given)?,
+        SharedChange::RegisterCheck(given) => resolver.register_check(given)?,
+        SharedChange::DeregisterService(id) => resolver.instance(id)?.map(|found| {
+            Action::Remove(Deregistration { service_id: id.clone(), ..removal(&found) })
+        }),
+        SharedChange::DeregisterCheck(id) => resolver.check(id)?.map(|found| {
+            Action::Remove(Deregistration { check_id: id.clone(), ..removal(&found) })
+        }),
+        SharedChange::EndMaintenance(id) => resolver.instance(id)?.map(|found| {
+            let check_id = format!("{SERVICE_MAINTENANCE_PREFIX}{id}");
+            match view.check(&found.node.node, &check_id) {
+                Some(_) => {
+                    Action::Remove(Deregistration { check_id: check_id.into(), ..removal(&found) })
+                }
+                None => Action::Nothing,
+            }
+        }),
+        SharedChange::Heartbeat { id, status, output } => {
+            let check = resolver.check(id)?.and_then(|found| found.check);
+            check.map(|check| Action::Heartbeat(Arc::clone(check), *status, output.clone()))
+        }
+        SharedChange::CreateSession(session) => resolver.session(session)?,
+    };
+    Ok(action.unwrap_or(Action::NotShared))
+}
+
+impl<'a> Resolver<'a> {
+    fn authorize(
+        &self,
+        object: Object,
+        instance: Option<&NodeService>,
+    ) -> Result<(), RequestError> {
+        let mut objects = WriteSet::default();
+        objects.insert(object);
+        registration::authorize(self.caller, &objects, &Surroundings(self.view, instance))
+    }
+
+    fn may_write(&self, found: &Candidate<'_>) -> Result<(), RequestError> {
+        let object = match found.instance {
+            Some(instance) => Object::Service(instance.service.service.clone()),
+            None => Object::Node(found.node.node.clone()),
+        };
+        self.authorize(object, found.instance.map(|it| &*it.service))
+    }
+
+    fn instance(&self, id: &str) -> Result<Option<Candidate<'a>>, RequestError> {
+        let all = self.view.shared_instances_with(id);
+        let all = all.map(|it| Candidate { node: &it.node, instance: Some(it), check: None });
+        self.choose(id, all, |found| self.may_write(found))
+    }
+
+    fn checks_with(&self, id: &'a str) -> impl Iterator<Item = Candidate<'a>> + use<'a> {
+        let view = self.view;
+        view.shared_checks_with(id).filter_map(move |check| {
+            let instance = view.instance(&check.node, &check.service_id);
+            Some(Candidate { node: view.node(&check.node)?, instance, check: Some(check) })
+        })
+    }
+
+    fn check(&self, id: &'a str) -> Result<Option<Candidate<'a>>, RequestError> {
+        self.choose(id, self.checks_with(id), |found| self.may_write(found))
+    }
+
+    /// Selects among the objects with an ID. Those that the caller may not use do not count, so that
+    /// nobody can disturb a service by registering its ID for another one.
+    fn choose(
+        &self,
+        id: &str,
+        all: impl Iterator<Item = Candidate<'a>>,
+        permits: impl Fn(&Candidate<'_>) -> Result<(), RequestError>,
+    ) -> Result<Option<Candidate<'a>>, RequestError> {
+        let Origin { caller, selected } = self.origin;
+        let selectable = all.filter(|it| selected.is_empty() || it.address() == selected);
+        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(|it| it.is_of(caller));
+        let is_foreign = |it: &Candidate<'_>| {
+            selected.is_empty() && it.instance.is_some_and(|it| self.departures.has(caller, it))
+        };
+        let mut denial = None;
+        for group in [own, others] {
+            let usable = group.into_iter().filter(|it| it.is_of(caller) || !is_foreign(it));
+            let mut permitted =
+                usable.filter(|it| permits(it).map_err(|error| denial = Some(error)).is_ok());
+            match (permitted.next(), permitted.next()) {
+                (Some(only), None) => return Ok(Some(only)),
+                (Some(_), Some(_)) => {
+                    return Err(refusal(format!(
+                        "several instances have the ID {:?}, and the address of this request does not tell them apart: give each its own ID (in Spring Cloud, spring.cloud.consul.discovery.instance-id), or select one with ?address=",
+                        shown(id)
+                    )));
+                }
+                (None, _) => {}
+            }
+        }
+        denial.map_or(Ok(None), Err)
+    }
+
+    fn register(&self, given: &SharedRegistration) -> Result<Option<Action>, RequestError> {
+        if !self.settings.shares_services {
+            return Ok(None);
+        }
+        let (view, caller) = (self.view, &self.origin.caller);
+        let mut service = given.service.clone();
+        // The errors below depend on stored instances.
+        self.authorize(Object::Service(service.service.clone()), Some(&service))?;
+        if service.address.is_empty() || !service.kind.is_empty() {
+            return Err(refusal(
+                "a shared instance needs an Address, and cannot have a Kind".into(),
+            ));
+        }
+        service.clear_peer();
+        service.tagged_addresses.remove(CALLER_ADDRESS_TAG);
+        if !caller.is_empty() && *caller != service.address {
+            let address = ServiceAddress { address: caller.clone(), port: 0 };
+            service.tagged_addresses.insert(CALLER_ADDRESS_TAG.to_owned(), address);
+        }
+        let node = node_for(&service.address);
+        let stored = view.instance(&node, &service.id);
+        if stored.is_some() && given.is_copy {
+            return Ok(Some(Action::Nothing));
+        }
+        let mut succeeded = Vec::new();
+        if stored.is_none() {
+            NAMESAKES
+                .check("this service ID", view.shared_instances_with(&service.id).count() + 1)?;
+            let is_same = |it: &&Arc<Instance>| {
+                it.service.service == service.service && caller_of(&it.service) == caller
+            };
+            for earlier in view.shared_instances_with(&service.id).filter(is_same) {
+                succeeded.extend(succession(earlier)?);
+            }
+        }
+        let mut checks = given.checks.clone();
+        checks.iter_mut().for_each(|it| it.check.service_id = service.id.clone());
+        let share = Share {
+            checks: self.admit(&node, checks, given.replaces_checks)?,
+            address: service.address.clone(),
+            service: Some(service),
+            replaces_checks: given.replaces_checks,
+            node,
+            ..Share::default()
+        };
+        Ok(Some(Action::Share(Box::new(share), succeeded)))
+    }
+
+    fn register_check(&self, given: &ProbedCheck) -> Result<Option<Action>, RequestError> {
+        let mut given = given.clone();
+        let (node, address) = if given.check.service_id.is_empty() {
+            let address = &self.origin.caller;
+            if !self.settings.shares_services || address.is_empty() {
+                return Ok(None);
+            }
+            self.authorize(Object::Node(node_for(address)), None)?;
+            (node_for(address), address.clone())
+        } else {
+            let Some(found) = self.instance(&given.check.service_id)? else { return Ok(None) };
+            given.check.service_id =
+                found.instance.map(|it| it.service.id.clone()).unwrap_or_default();
+            (found.node.node.clone(), found.address().to_owned())
+        };
+        let checks = self.admit(&node, vec![given], false)?;
+        let share = Share { node, address, checks, ..Share::default() };
+        Ok(Some(Action::Share(Box::new(share), Vec::new())))
+    }
+
+    /// Validates the checks of one instance or node, and reduces them to what a shared check has.
+    fn admit(
+        &self,
+        node: &NodeName,
+        given: Vec<ProbedCheck>,
+        replaces_others: bool,
+    ) -> Result<Vec<ProbedCheck>, RequestError> {
+        let view = self.view;
+        CHECKS.check("the registration", given.len())?;
+        let checks = Vec::from_iter(given.into_iter().map(|it| reduced(node, it)));
+        let mut added = 0;
+        for check in &checks {
+            if check.check_id.eq_ignore_ascii_case(SERF_CHECK_ID) {
+                return Err(refusal(format!(
+                    "Invalid check: CheckID: {SERF_CHECK_ID} is reserved"
+                )));
+            }
+            validate(check, &self.settings.targets)?;
+            let stored = view.check(node, &check.check_id);
+            // Maintenance must be possible at the limits.
+            let is_maintenance = !check.service_id.is_empty()
+                && check.check_id.strip_prefix(SERVICE_MAINTENANCE_PREFIX)
+                    == Some(&check.service_id)
+                && check.probe.is_none();
+            if is_maintenance || stored.is_some_and(|it| it.service_id == check.service_id) {
+                continue;
+            }
+            added += 1;
+            NAMESAKES
+                .check("this check ID", view.shared_checks_with(&check.check_id).count() + 1)?;
+        }
+        if let Some(first) = checks.first().filter(|_| added > 0) {
+            let others =
+                if replaces_others { 0 } else { view.checks_at(node, &first.service_id).count() };
+            CHECKS.check("the instance", others + added)?;
+            ALL_CHECKS.check("the cluster", view.shared_check_count() + added)?;
+        }
+        Ok(checks.iter().map(ProbedCheck::from).collect())
+    }
+
+    /// Moves a session away from the server that has received it, unless it needs that server.
+    fn session(&self, given: &'a Session) -> Result<Option<Action>, RequestError> {
+        let is_of_gossip = |id: &model::CheckId| id.as_str() == SERF_CHECK_ID;
+        let node = match given.bound_checks().find(|id| !is_of_gossip(id)) {
+            Some(id) if self.view.check(&given.node, id).is_some() => None,
+            Some(id) => {
+                let may_use = |it: &Candidate<'_>| {
+                    self.authorize(Object::Session(it.node.node.clone()), None)
+                };
+                self.choose(id, self.checks_with(id), may_use)?.map(|it| it.node.node.clone())
+            }
+            // Without a TTL, only the failure of the server would end it.
+            None => parse_nanos(&given.ttl)
+                .is_ok_and(|ttl| ttl > 0 && self.settings.shares_services)
+                .then(|| SESSION_NODE.into()),
+        };
+        Ok(node.map(|node| {
+            let mut session = Session { node, ..given.clone() };
+            session.checks.retain(|id| !is_of_gossip(id));
+            session.node_checks.iter_mut().for_each(|all| all.retain(|id| !is_of_gossip(id)));
+            Action::CreateSession(Box::new(session))
+        }))
+    }
+}
+
+/// Returns the removal of an instance whose caller now registers its ID with another address. It
+/// could be a replica behind the same proxy, so it stays unless its heartbeats have stopped.
+fn succession(earlier: &Instance) -> Result<Option<Deregistration>, RequestError> {
+    let (node, service) = (&earlier.node.node, &earlier.service);
+    let mut own = earlier.checks.iter().filter(|it| !it.service_id.is_empty()).peekable();
+    if own.peek().is_none() {
+        return Err(refusal(format!(
+            "the ID {:?} is registered for {}, without a check that could show its end: deregister it first, or give each instance its own ID (in Spring Cloud, spring.cloud.consul.discovery.instance-id)",
+            shown(&service.id),
+            shown(&service.address)
+        )));
+    }
+    let is_gone = own.any(|it| it.is_critical() && it.output.starts_with(TTL_EXPIRED));
+    let (node, service_id) = (node.clone(), service.id.clone());
+    Ok(is_gone.then(|| Deregistration { node, service_id, ..Deregistration::default() }))
+}
+
+/// Returns a check whose public definition only has its times.
+fn reduced(node: &NodeName, given: ProbedCheck) -> HealthCheck {
+    let given = HealthCheck::from(given);
+    let definition = CheckDefinition {
+        interval: given.definition.interval,
+        timeout: given.definition.timeout,
+        ttl: given.definition.ttl,
+        deregister_critical_service_after: given.definition.deregister_critical_service_after,
+        output_max_size: given.definition.output_max_size,
+        ..CheckDefinition::default()
+    };
+    HealthCheck {
+        node: node.clone(),
+        status: given.status.known().unwrap_or(Status::Critical).into(),
+        output: given.output[..given.output.floor_char_boundary(crate::limits::OUTPUT_BYTES_MAX)]
+            .to_owned(),
+        definition: definition.into(),
+        service_name: model::ServiceName::default(),
+        service_tags: Vec::new(),
+        exposed_port: 0,
+        peer_name: String::new(),
+        ..given
+    }
+}

@@ -1,0 +1,373 @@
+//! Tests of the board with a real store, simulated runners and a simulated clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::agentless::{
+    Counts, Job, JobResult, NetworkProbe, Origin, ProbedCheck, Report, SharedChange,
+    SharedRegistration, node_for,
+};
+use model::{CheckDefinition, HealthCheck, Nanos, NodeService, Status};
+use proptest::prelude::*;
+use server::acl::Caller;
+use server::request::RequestError;
+use state::{CheckChanges, Command, Level, Store};
+
+use crate::limits::{JOBS_MAX, TICK};
+use crate::{Action, Board, Settings, resolve};
+
+const SECOND: i64 = 1_000_000_000;
+
+/// Behavior of a runner.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Mode {
+    Working,
+    /// It reaches the leader, but no target.
+    CutOff,
+    /// It sends no reports.
+    Dead,
+    /// It reports, but finishes no job.
+    Stuck,
+    /// It gets no responses.
+    Deaf,
+}
+
+struct Runner {
+    mode: Mode,
+    serial: u64,
+    jobs: Vec<(Job, Instant)>,
+}
+
+struct World {
+    store: Store,
+    board: Board,
+    settings: Arc<Settings>,
+    now: Instant,
+    runners: Vec<Runner>,
+    /// Targets that fail, with the time that this takes.
+    down: BTreeMap<String, Duration>,
+    /// Number of entries with results.
+    writes: usize,
+}
+
+fn address(number: usize) -> String {
+    format!("10.0.{}.{}", number / 256, number % 256)
+}
+
+fn target(number: usize) -> String {
+    format!("{}:80", address(number))
+}
+
+impl World {
+    fn new(modes: &[Mode]) -> Self {
+        let settings = Arc::new(Settings {
+            shares_services: true,
+            deregister_after: Duration::from_secs(600),
+            output_interval: Duration::from_secs(300),
+            output_bytes_max: 4096,
+            ..Settings::default()
+        });
+        let mut world = Self {
+            store: Store::new(),
+            board: Board::new(Arc::clone(&settings)),
+            settings,
+            now: Instant::now(),
+            runners: modes
+                .iter()
+                .map(|&mode| Runner { mode, serial: 0, jobs: Vec::new() })
+                .collect(),
+            down: BTreeMap::new(),
+            writes: 0,
+        };
+        world.apply(&Command::Checkpoint(Level::SUPPORTED));
+        world
+    }
+
+    fn apply(&mut self, command: &Command) {
+        self.store.apply(self.store.index() + 1, &command.encode());
+        self.store.publish();
+    }
+
+    fn request(&mut self, from: &str, change: &SharedChange) -> Result<bool, RequestError> {
+        let (view, caller) = (self.store.reader().view(), Caller::everything());
+        let origin = Origin { caller: from.to_owned(), ..Origin::default() };
+        match resolve(&view, (&caller, &origin), change, self.board.departures(), &self.settings)? {
+            Action::NotShared => return Ok(false),
+            Action::Nothing | Action::CreateSession(_) => {}
+            Action::Share(share, succeeded) => {
+                self.apply(&Command::Share(*share));
+                succeeded.into_iter().for_each(|it| self.apply(&Command::Deregister(it)));
+            }
+            Action::Remove(removal) => {
+                let instance = view.instance(&removal.node, &removal.service_id);
+                instance.inspect(|it| self.board.departures().add(&view, it));
+                self.apply(&Command::Deregister(removal));
+            }
+            Action::Heartbeat(check, status, output) => {
+                assert!(self.board.beat(&check, (status, &output), &"leader".into(), self.now));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Registers the instance `web` at an address, with the check `c`.
+    fn register(&mut self, from: &str, number: usize, probe: Option<Counts>) {
+        let definition = match probe {
+            Some(_) => CheckDefinition {
+                interval: Nanos(SECOND),
+                deregister_critical_service_after: Nanos(60 * SECOND),
+                ..CheckDefinition::default()
+            },
+            None => CheckDefinition { ttl: Nanos(10 * SECOND), ..CheckDefinition::default() },
+        };
+        let check = HealthCheck {
+            check_id: "c".into(),
+            definition: definition.into(),
+            ..HealthCheck::default()
+        };
+        let probe = probe.map(|counts| NetworkProbe {
+            target: target(number),
+            counts,
+            ..NetworkProbe::default()
+        });
+        let mut registration = SharedRegistration {
+            service: NodeService {
+                id: "web".into(),
+                service: "web".into(),
+                address: address(number),
+                ..NodeService::default()
+            },
+            checks: vec![ProbedCheck { check, probe }],
+            ..SharedRegistration::default()
+        };
+        // Few instances can have the same IDs.
+        if number >= 100 {
+            registration.service.id = format!("web-{number}").into();
+            registration.checks[0].check.check_id = format!("c{number}").into();
+        }
+        assert!(self.request(from, &SharedChange::Register(Box::new(registration))).unwrap());
+    }
+
+    fn beat(&mut self, from: &str) -> Result<bool, RequestError> {
+        let output = String::new();
+        self.request(
+            from,
+            &SharedChange::Heartbeat { id: "c".into(), status: Status::Passing, output },
+        )
+    }
+
+    fn status(&self, number: usize) -> Option<Status> {
+        let view = self.store.reader().view();
+        view.checks_on(&node_for(&address(number))).next().and_then(|check| check.status.known())
+    }
+
+    fn step(&mut self) {
+        self.now += TICK;
+        self.board.compare(&self.store.reader().view(), self.now);
+        self.board.tick(self.now);
+        for (number, runner) in self.runners.iter_mut().enumerate() {
+            if runner.mode == Mode::Dead {
+                continue;
+            }
+            let (mode, now) = (runner.mode, self.now);
+            let takes = |job: &Job| self.down.get(&job.probe.target).copied();
+            let is_over = |(job, start): &mut (Job, Instant)| {
+                mode != Mode::Stuck && now >= *start + takes(job).unwrap_or_default()
+            };
+            let results = runner.jobs.extract_if(.., is_over).map(|(job, _)| {
+                let has_failed = mode == Mode::CutOff || takes(&job).is_some();
+                let status = if has_failed { Status::Critical } else { Status::Passing };
+                let took_ms = takes(&job).unwrap_or_default().as_millis() as u64;
+                JobResult { id: job.id, status, output: status.to_string(), took_ms }
+            });
+            let (results, serial) = (results.collect(), runner.serial);
+            let report = Report {
+                runner: format!("r{number}").into(),
+                serial,
+                results,
+                ..Report::default()
+            };
+            let work = self.board.exchange(&report, now);
+            if mode == Mode::Deaf {
+                continue;
+            }
+            if work.is_restart {
+                runner.jobs.clear();
+            }
+            runner.serial = work.serial;
+            runner.jobs.extend(work.jobs.into_iter().map(|job| (job, now)));
+            assert!(runner.jobs.len() <= JOBS_MAX);
+        }
+        while self.board.has_changes() {
+            let changes = self.board.take_changes(&self.store.reader().view(), self.now);
+            if !changes.is_empty() {
+                self.writes += 1;
+                self.apply(&Command::ChangeChecks(CheckChanges { changes }));
+            }
+        }
+    }
+
+    fn pass(&mut self, seconds: u32) {
+        (0..seconds * 4).for_each(|_| self.step());
+    }
+
+    fn elect(&mut self) {
+        self.board = Board::new(Arc::clone(&self.settings));
+    }
+}
+
+#[test]
+fn heartbeats_and_results_without_a_change_write_nothing() {
+    let mut world = World::new(&[Mode::Working; 3]);
+    world.register(&address(1), 1, None);
+    world.register(&address(100), 100, Some(Counts::default()));
+    world.beat(&address(1)).unwrap();
+    world.pass(5);
+    let writes = world.writes;
+    for _ in 0..100 {
+        world.beat(&address(1)).unwrap();
+        world.pass(9);
+    }
+    assert_eq!(
+        (world.writes, world.status(1), world.status(100)),
+        (writes, Some(Status::Passing), Some(Status::Passing))
+    );
+    world.pass(2);
+    assert_eq!(world.status(1), Some(Status::Critical));
+    world.pass(590);
+    assert_eq!(world.status(1), Some(Status::Critical));
+    world.pass(20);
+    assert!(world.store.reader().view().node(&node_for(&address(1))).is_none());
+}
+
+#[test]
+fn an_election_or_a_stall_of_the_leader_grants_the_whole_ttl() {
+    for is_election in [true, false] {
+        let mut world = World::new(&[]);
+        world.register(&address(1), 1, None);
+        world.beat(&address(1)).unwrap();
+        world.pass(9);
+        world.now += Duration::from_secs(3600);
+        if is_election {
+            world.elect();
+        }
+        world.pass(9);
+        assert_eq!(world.status(1), Some(Status::Passing));
+        world.pass(2);
+        assert_eq!(world.status(1), Some(Status::Critical));
+    }
+}
+
+#[test]
+fn a_heartbeat_during_the_write_of_an_expiry_is_not_lost() {
+    let mut world = World::new(&[]);
+    world.register(&address(1), 1, None);
+    world.beat(&address(1)).unwrap();
+    world.pass(10);
+    world.now -= TICK;
+    world.beat(&address(1)).unwrap();
+    for _ in 0..41 {
+        world.now += TICK;
+        world.board.tick(world.now);
+    }
+    let changes = world.board.take_changes(&world.store.reader().view(), world.now);
+    assert_eq!(changes.len(), 1);
+    world.beat(&address(1)).unwrap();
+    world.apply(&Command::ChangeChecks(CheckChanges { changes }));
+    world.step();
+    assert_eq!(world.status(1), Some(Status::Passing));
+}
+
+#[test]
+fn replicas_with_one_id_are_told_apart_by_their_callers() {
+    let mut world = World::new(&[]);
+    let removal = SharedChange::DeregisterService("web".into());
+    [1, 2].into_iter().for_each(|number| world.register(&address(number), number, None));
+    world.beat(&address(2)).unwrap();
+    world.step();
+    assert_eq!([1, 2].map(|it| world.status(it)), [Some(Status::Critical), Some(Status::Passing)]);
+    assert!(world.request("proxy", &removal).unwrap_err().message.contains("instance-id"));
+    assert!(world.request(&address(1), &removal).unwrap());
+    // The replica that has left is no longer mistaken for the other one.
+    assert!(!world.request(&address(1), &removal).unwrap() && !world.beat(&address(1)).unwrap());
+    assert!(world.beat("proxy").unwrap());
+}
+
+#[test]
+fn an_instance_that_moves_behind_a_proxy_only_replaces_an_expired_one() {
+    let mut world = World::new(&[]);
+    world.register("proxy", 1, None);
+    world.pass(11);
+    world.register("proxy", 2, None);
+    world.register("proxy", 3, None);
+    assert_eq!([1, 2, 3].map(|it| world.status(it).is_some()), [false, true, true]);
+}
+
+#[test]
+fn registering_again_keeps_the_counts_of_thresholds() {
+    let mut world = World::new(&[Mode::Working]);
+    let counts =
+        Counts { failures_before_warning: 8, failures_before_critical: 8, ..Counts::default() };
+    world.register("a", 1, Some(counts));
+    world.pass(4);
+    world.down.insert(target(1), Duration::ZERO);
+    for seconds in 1..=10 {
+        world.register("a", 1, Some(counts));
+        world.pass(1);
+        assert!(seconds > 6 || world.status(1) == Some(Status::Passing));
+    }
+    assert_eq!(world.status(1), Some(Status::Critical));
+}
+
+#[test]
+fn many_unresponsive_targets_do_not_delay_the_others() {
+    let mut world = World::new(&[Mode::Working]);
+    world.register("a", 1, Some(Counts::default()));
+    world.pass(4);
+    for number in 100..100 + 2 * JOBS_MAX {
+        world.down.insert(target(number), Duration::from_secs(10));
+        world.register("a", number, Some(Counts::default()));
+    }
+    world.pass(1);
+    world.down.insert(target(1), Duration::ZERO);
+    world.pass(2);
+    assert_eq!(world.status(1), Some(Status::Critical));
+}
+
+fn mode() -> impl Strategy<Value = Mode> {
+    proptest::sample::select(&[Mode::Working, Mode::CutOff, Mode::Dead, Mode::Stuck, Mode::Deaf])
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// One runner works, and the faults of the others never end. A healthy instance never fails,
+    /// and a failure is noticed and finally removes its instance.
+    #[test]
+    fn faulty_runners_neither_hide_failures_nor_remove_healthy_instances(
+        faults in proptest::collection::vec((0..2_usize, mode(), any::<bool>(), 0..20_u32), 1..6),
+    ) {
+        let mut world = World::new(&[Mode::Working; 3]);
+        (1..=8).for_each(|number| world.register("a", number, Some(Counts::default())));
+        world.pass(4);
+        let watch = |world: &mut World, seconds: u32| {
+            for _ in 0..seconds * 4 {
+                world.step();
+                assert!((1..=4).all(|it| world.status(it) == Some(Status::Passing)));
+            }
+        };
+        for (runner, mode, is_election, seconds) in faults {
+            world.runners[runner].mode = mode;
+            if is_election {
+                world.elect();
+            }
+            watch(&mut world, seconds);
+        }
+        world.down.extend((5..=8).map(|number| (target(number), Duration::ZERO)));
+        watch(&mut world, 45);
+        prop_assert!((5..=8).all(|it| world.status(it) != Some(Status::Passing)));
+        watch(&mut world, 130);
+        prop_assert!((5..=8).all(|it| world.status(it).is_none()));
+    }
+}

@@ -1,0 +1,166 @@
+//! Requests to the leader about shared registrations and the checks that the cluster runs.
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{NetworkProbe, ProbedCheck};
+use crate::{CheckId, NodeName, NodeService, ServiceId, ServiceName, Session, Status};
+
+/// Request to the leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Request of an application to the agent API of a server.
+    Change(Origin, SharedChange),
+    /// Results of a runner, which asks for further jobs.
+    Exchange(Report),
+    /// Last runs of the checks.
+    Runs {
+        /// Only those of this service; empty for all.
+        service: ServiceName,
+        /// Only those of this node; empty for all.
+        node: NodeName,
+    },
+}
+
+/// Response of the leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Reply {
+    /// The change is done.
+    Done,
+    /// Nothing was changed, because the ID is not shared or the cluster shares nothing. The server
+    /// handles the request as a plain agent.
+    NotShared,
+    /// Response to [`Request::Exchange`].
+    Work(Work),
+    /// Response to [`Request::Runs`]: a JSON list of [`CheckRun`].
+    Runs(Bytes),
+}
+
+/// Addresses that select among instances with the same ID.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// IP address of the caller; empty if it is unknown.
+    pub caller: String,
+    /// `?address`: registered address of the instance; empty if it is not given.
+    pub selected: String,
+}
+
+/// Change of a shared registration.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SharedChange {
+    /// Register an instance with its checks.
+    Register(Box<SharedRegistration>),
+    /// Register a check of an instance, or of the caller's address if it has no service ID.
+    RegisterCheck(Box<ProbedCheck>),
+    /// Remove an instance with its checks.
+    DeregisterService(ServiceId),
+    /// Remove a check.
+    DeregisterCheck(CheckId),
+    /// End the maintenance of an instance.
+    EndMaintenance(ServiceId),
+    /// Set the result of a TTL check, and start its TTL again.
+    Heartbeat {
+        /// ID of the check.
+        id: CheckId,
+        /// New status.
+        status: Status,
+        /// New output.
+        output: String,
+    },
+    /// Create a session on the node of its shared checks, or on [`super::SESSION_NODE`].
+    CreateSession(Box<Session>),
+}
+
+/// Instance with its checks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SharedRegistration {
+    /// Instance, with an address.
+    pub service: NodeService,
+    /// Its checks.
+    pub checks: Vec<ProbedCheck>,
+    /// Remove its other checks.
+    pub replaces_checks: bool,
+    /// Keep the instance if it exists, because this is an older copy from a server's own registry.
+    pub is_copy: bool,
+}
+
+/// Message of a runner.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Node name of the runner.
+    pub runner: NodeName,
+    /// True if it also runs the checks of external nodes.
+    pub takes_external: bool,
+    /// [`Work::serial`] of the last response that it has received; 0 for none.
+    pub serial: u64,
+    /// Finished jobs.
+    pub results: Vec<JobResult>,
+}
+
+/// Result of a job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobResult {
+    /// [`Job::id`].
+    pub id: u64,
+    /// Observed status.
+    pub status: Status,
+    /// Output, without the body of a response.
+    pub output: String,
+    /// Duration of the run, in milliseconds.
+    pub took_ms: u64,
+}
+
+/// New jobs for a runner.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Work {
+    /// Number of this response.
+    pub serial: u64,
+    /// True if the runner must drop its earlier jobs, because the leader no longer waits for them.
+    pub is_restart: bool,
+    /// True if no check needs a runner, so that the next report is not urgent.
+    pub is_idle: bool,
+    /// Probes to run once.
+    pub jobs: Vec<Job>,
+}
+
+/// Single run of a probe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Job {
+    /// Number that identifies the result.
+    pub id: u64,
+    /// Probe.
+    pub probe: NetworkProbe,
+    /// Timeout, in milliseconds.
+    pub timeout_ms: u64,
+}
+
+/// Last run of a check that the cluster runs, as the current leader knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CheckRun {
+    /// Node of the check.
+    pub node: NodeName,
+    /// Check ID.
+    #[serde(rename = "CheckID")]
+    pub check_id: CheckId,
+    /// Name of its service; empty for a check of the node.
+    pub service_name: ServiceName,
+    /// Type such as `ttl` or `http`.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    /// Stored status.
+    pub status: String,
+    /// Server that has run it last. For a TTL check, the leader, which keeps the timer. Empty if
+    /// it has not run since the last election.
+    pub runner: NodeName,
+    /// Milliseconds since the last run or heartbeat; `null` if there was none since the last
+    /// election.
+    pub last_run_ago_ms: Option<u64>,
+    /// Reason why the check does not run; empty if it does.
+    pub problem: String,
+}

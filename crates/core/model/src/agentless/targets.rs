@@ -1,0 +1,143 @@
+//! Addresses that the cluster may probe. A caller who registers a check chooses the target, and a
+//! server sends the request from its own position in the network.
+
+use std::cmp::Reverse;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
+
+/// Metadata services of clouds that are not link-local.
+const METADATA: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+];
+
+/// Reason why a target is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Forbidden {
+    /// The address would lead to the server itself, or to its link.
+    #[error(
+        "{0} is a loopback, link-local or metadata address, and servers run this check: use the address of the instance, or add its network to cluster_checks.allow"
+    )]
+    Local(IpAddr),
+    /// The settings deny the address.
+    #[error("{0} is in a network of cluster_checks.deny")]
+    Denied(IpAddr),
+    /// The port is one of an agent.
+    #[error(
+        "{0} is a port of the agents: use another one, or add it to cluster_checks.allow_ports"
+    )]
+    Port(u16),
+}
+
+/// Rules for the targets of probes. The smallest network that contains an address decides, and a
+/// denied one takes precedence over an equal one. Other addresses are allowed unless they are local.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetRules {
+    /// Allowed networks. Only one that is entirely local allows local addresses.
+    pub allowed: Vec<RangeInclusive<IpAddr>>,
+    /// Denied networks.
+    pub denied: Vec<RangeInclusive<IpAddr>>,
+    /// Ports that are denied at all addresses, because a load balancer can lead to an agent.
+    pub denied_ports: Vec<u16>,
+}
+
+fn is_local(ip: IpAddr) -> bool {
+    let is_on_link = match ip {
+        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast() || ip.octets()[0] == 0,
+        IpAddr::V6(ip) => ip.is_unicast_link_local() || ip.is_unspecified(),
+    };
+    is_on_link || ip.is_loopback() || ip.is_multicast() || METADATA.contains(&ip)
+}
+
+impl TargetRules {
+    /// Returns whether an address can only mean the machine that uses it, or its link.
+    #[must_use]
+    pub fn is_local(&self, ip: IpAddr) -> bool {
+        let ip = ip.to_canonical();
+        let is_exception = |it: &RangeInclusive<IpAddr>| {
+            let (first, last) = (*it.start(), *it.end());
+            it.contains(&ip) && is_local(first) && is_local(last) && !first.is_unspecified()
+        };
+        is_local(ip) && !self.allowed.iter().any(is_exception)
+    }
+
+    /// Checks the port of a target.
+    ///
+    /// # Errors
+    /// Returns an error if it is a port of the agents.
+    pub fn check_port(&self, port: u16) -> Result<(), Forbidden> {
+        if self.denied_ports.contains(&port) { Err(Forbidden::Port(port)) } else { Ok(()) }
+    }
+
+    /// Checks a target. IPv4-mapped addresses count as IPv4.
+    ///
+    /// # Errors
+    /// Returns the violated rule.
+    pub fn check(&self, target: SocketAddr) -> Result<(), Forbidden> {
+        let ip = target.ip().to_canonical();
+        let smallest = |networks: &[RangeInclusive<IpAddr>]| {
+            let containing = networks.iter().filter(|it| it.contains(&ip));
+            containing.map(|it| (*it.start(), Reverse(*it.end()))).max()
+        };
+        if self.is_local(ip) {
+            return Err(Forbidden::Local(ip));
+        }
+        match smallest(&self.denied) {
+            denied @ Some(_) if denied >= smallest(&self.allowed) => Err(Forbidden::Denied(ip)),
+            _ => self.check_port(target.port()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(first: &str, last: &str) -> RangeInclusive<IpAddr> {
+        first.parse().unwrap()..=last.parse().unwrap()
+    }
+
+    fn allows(rules: &TargetRules, target: &str) -> bool {
+        rules.check(target.parse().unwrap()).is_ok()
+    }
+
+    #[test]
+    fn a_wide_network_allows_no_local_address() {
+        let allowed =
+            vec![range("0.0.0.0", "255.255.255.255"), range("0.0.0.0", "127.255.255.255")];
+        let rules = TargetRules { allowed, denied_ports: vec![8500], ..TargetRules::default() };
+        for target in [
+            "127.0.0.1:80",
+            "0.0.0.0:80",
+            "169.254.169.254:80",
+            "[::1]:80",
+            "[::]:80",
+            "[::ffff:127.0.0.1]:80",
+            "[fe80::1]:80",
+            "[fd00:ec2::254]:80",
+            "224.0.0.1:80",
+            "10.0.0.1:8500",
+        ] {
+            assert!(!allows(&rules, target), "{target}");
+        }
+        assert!(allows(&rules, "10.0.0.1:80") && allows(&rules, "[fd00::1]:80"));
+    }
+
+    #[test]
+    fn the_smallest_network_decides() {
+        let (all, inner) = (range("0.0.0.0", "255.255.255.255"), range("10.0.0.0", "10.0.0.255"));
+        let rules = TargetRules {
+            allowed: vec![
+                range("10.0.0.0", "10.255.255.255"),
+                inner.clone(),
+                range("127.0.1.0", "127.0.1.255"),
+            ],
+            denied: vec![all, inner],
+            denied_ports: Vec::new(),
+        };
+        assert!(allows(&rules, "10.1.0.1:80") && allows(&rules, "127.0.1.1:80"));
+        for target in ["10.0.0.1:80", "[::ffff:10.0.0.1]:80", "192.0.2.1:80", "127.0.0.1:80"] {
+            assert!(!allows(&rules, target), "{target}");
+        }
+    }
+}

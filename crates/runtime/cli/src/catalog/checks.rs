@@ -1,0 +1,58 @@
+//! `consul catalog checks`.
+
+use std::time::Duration;
+
+use model::agentless::CheckRun;
+use model::format_duration;
+
+use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::connect::{query_options, with_agent};
+use crate::flags::{Flag, Parsed, ValueKind};
+use crate::input::too_many;
+use crate::output::table;
+
+/// The row.
+pub const COMMAND: Command = Command {
+    name: "catalog checks",
+    synopsis: "Lists the checks that the cluster runs",
+    usage: "[options]",
+    about: "Lists the checks of shared registrations and of external nodes, with the server that has run each one last, and when.",
+    flags: &[
+        Flag::new("node", ValueKind::Text("name"), "Only checks of this node."),
+        Flag::new("service", ValueKind::Text("name"), "Only checks of this service."),
+    ],
+    shared: Shared::HttpAndServer,
+    run: Run::Once(run),
+};
+
+fn run(parsed: &Parsed) -> Outcome {
+    if !parsed.args.is_empty() {
+        return Err(Failure::new(too_many("0", parsed.args.len())));
+    }
+    let failed =
+        |error: &dyn std::fmt::Display| Failure::new(format!("Error listing checks: {error}"));
+    let given = ["node", "service"].map(|name| Some((name, parsed.text(name)?)));
+    let (pairs, options) = (Vec::from_iter(given.into_iter().flatten()), query_options(parsed));
+    with_agent(parsed, async |client| {
+        let found = client.document(&["health", "runs"], &pairs, &options).await;
+        let runs: Vec<CheckRun> =
+            serde_json::from_value(found.map_err(|it| failed(&it))?).map_err(|it| failed(&it))?;
+        if runs.is_empty() {
+            let err = "The cluster runs no such checks; agents run their own.\n".to_owned();
+            return Ok(Report { err, ..Report::default() });
+        }
+        let header = ["Node", "Service", "Check", "Type", "Status", "Runner", "Last Run"];
+        Ok(Report::line(table(&header, &Vec::from_iter(runs.iter().map(row)))))
+    })
+}
+
+fn row(run: &CheckRun) -> Vec<String> {
+    let last = match run.last_run_ago_ms {
+        _ if !run.problem.is_empty() => format!("not run: {}", run.problem),
+        Some(ms) => format!("{} ago", format_duration(Duration::from_secs(ms / 1000))),
+        None => "not since the last election".to_owned(),
+    };
+    let names =
+        [&*run.node, &*run.service_name, &*run.check_id, &run.kind, &run.status, &*run.runner];
+    names.into_iter().map(str::to_owned).chain([last]).collect()
+}

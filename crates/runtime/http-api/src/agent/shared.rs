@@ -1,0 +1,206 @@
+//! Shared registrations: on a server with `shared_services`, requests to the agent API go to the
+//! leader first, unless they concern the server's own machine.
+
+use std::sync::Arc;
+
+use local::{Author, ServiceSpec, Source, StandaloneCheckSpec};
+use model::agentless::{
+    NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node,
+};
+use model::{CheckId, CheckServiceNode, HealthCheck, NodeName, ServiceId, Session, TextMap};
+use server::request::{Action, Body, Cluster, Consistency, Query, ReadOptions, Response, Rows};
+
+use crate::extract::{Call, unexpected};
+use crate::reply::Failure;
+
+/// Time for which a server waits until its state has the writes that the leader has, in milliseconds.
+const CATCH_UP_MS: u64 = 5000;
+
+/// Object that a request names.
+#[derive(Clone, Copy)]
+pub enum Named<'a> {
+    Service(&'a ServiceId),
+    Check(&'a CheckId),
+}
+
+impl Named<'_> {
+    /// Returns the origin of the local object with this ID, if there is one.
+    fn local_source(self, call: &Call<'_>) -> Option<Source> {
+        call.state.agent.local.with_registry(|registry| match self {
+            Self::Service(id) => registry.services().get(id).map(|it| it.source),
+            Self::Check(id) => registry.checks().get(id).map(|it| it.source),
+        })
+    }
+}
+
+fn origin(call: &Call<'_>) -> Origin {
+    let caller = call.client.map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
+    Origin { caller, selected: call.query.text("address").to_owned() }
+}
+
+/// Sends a change to the leader. Returns false if it concerns nothing that is shared.
+async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
+    let request = Box::new(Request::Change(origin(call), change));
+    match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await? {
+        Response::Agentless(reply) => Ok(matches!(*reply, Reply::Done)),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Changes the shared object with an ID. Returns false if the request is for the local registry.
+/// A local object only takes precedence for the server's own machine, so that a remote caller cannot
+/// catch the heartbeats of a shared instance.
+pub async fn change(
+    call: &Call<'_>,
+    named: Named<'_>,
+    change: impl FnOnce() -> SharedChange,
+) -> Result<bool, Failure> {
+    let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
+    match named.local_source(call) {
+        None => Box::pin(send(call, change())).await,
+        Some(source) if source == Source::Local || sharing.is_own(call.client) => Ok(false),
+        Some(_) => Ok(Box::pin(send(call, change())).await.unwrap_or(false)),
+    }
+}
+
+/// Shares a service. Returns false if it stays local.
+pub async fn register_service(
+    call: &Call<'_>,
+    spec: &ServiceSpec,
+    author: &Author,
+    replaces_checks: bool,
+) -> Result<bool, Failure> {
+    let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
+    let Some(mut shared) = sharing.service(spec, call.client)? else { return Ok(false) };
+    shared.replaces_checks = replaces_checks;
+    let (id, address) = (shared.service.id.clone(), shared.service.address.clone());
+    if !Box::pin(send(call, SharedChange::Register(Box::new(shared)))).await? {
+        return Ok(false);
+    }
+    let local = &call.state.agent.local;
+    let has_copy = local.with_registry(|registry| {
+        registry.services().get(&id).is_some_and(|it| {
+            it.source == Source::Remote && ["", &address].contains(&it.service.address.as_str())
+        })
+    });
+    if has_copy {
+        // If the caller may not remove it, it belongs to another service.
+        drop(local.deregister_service(&id, author).await);
+    }
+    Ok(true)
+}
+
+/// Shares a check. Returns false if it stays local.
+pub async fn register_check(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Result<bool, Failure> {
+    let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
+    let Some(check) = sharing.check(spec, call.client)? else { return Ok(false) };
+    let registration = || SharedChange::RegisterCheck(Box::new(check));
+    change(call, Named::Service(&spec.service_id), registration).await
+}
+
+/// Creates a session that survives this server, if it can. Returns false if it stays on this one.
+pub async fn create_session(call: &Call<'_>, session: &Session) -> Result<bool, Failure> {
+    let needs_no_server = !session.ttl.is_empty()
+        || session.bound_checks().any(|id| id.as_str() != model::SERF_CHECK_ID);
+    if call.state.agent.sharing.is_none() || call.is_elsewhere() || !needs_no_server {
+        return Ok(false);
+    }
+    Box::pin(send(call, SharedChange::CreateSession(Box::new(session.clone())))).await
+}
+
+/// Reads rows of the shared nodes. They include all acknowledged writes, unless `?stale` is given.
+/// The leader only supplies the index, so that the rows stay those in the memory of this server.
+async fn read(call: &Call<'_>, query: impl Fn(TextMap) -> Query) -> Result<Option<Rows>, Failure> {
+    if call.state.agent.sharing.is_none() {
+        return Ok(None);
+    }
+    let ask = async |options: ReadOptions, value: &str| {
+        let meta = TextMap::from([(NODE_META_KEY.to_owned(), value.to_owned())]);
+        match Box::pin(call.send_to("", Action::Read(options, query(meta)))).await? {
+            Response::Read(meta, Body::Rows(rows)) => Ok((meta.index, rows)),
+            other => Err(unexpected(&other)),
+        }
+    };
+    let index = match call.consistency()?.0 {
+        Consistency::Stale => 0,
+        consistency => ask(ReadOptions { consistency, ..ReadOptions::default() }, "none").await?.0,
+    };
+    let options = ReadOptions {
+        consistency: Consistency::Stale,
+        min_index: index.saturating_sub(1),
+        wait_ms: CATCH_UP_MS,
+        ..ReadOptions::default()
+    };
+    match ask(options, "true").await? {
+        (own, rows) if own >= index => Ok(Some(rows)),
+        _ => Err(Failure::internal("this server is behind the leader: try again, or use ?stale")),
+    }
+}
+
+/// Selection of shared instances.
+#[derive(Clone, Copy)]
+pub enum Wanted<'a> {
+    All,
+    Id(&'a str),
+    Name(&'a str),
+}
+
+/// Returns shared instances, those of the caller first.
+pub async fn instances(
+    call: &Call<'_>,
+    wanted: Wanted<'_>,
+) -> Result<Vec<CheckServiceNode>, Failure> {
+    let query = |meta| match wanted {
+        Wanted::All | Wanted::Id(_) => Query::AllHealth { tags: Vec::new(), passing: false, meta },
+        Wanted::Name(name) => Query::ServiceHealth {
+            service: name.into(),
+            tags: Vec::new(),
+            passing: false,
+            near: NodeName::default(),
+            meta,
+        },
+    };
+    let Some(Rows::Health(rows)) = read(call, query).await? else { return Ok(Vec::new()) };
+    let Origin { caller, selected } = origin(call);
+    let mut rows = Arc::unwrap_or_clone(rows);
+    rows.retain(|row| {
+        is_shared_node(&row.node.node)
+            && (selected.is_empty() || row.service.address == selected)
+            && !matches!(wanted, Wanted::Id(id) if *row.service.id != *id)
+    });
+    rows.sort_by_key(|row| row.service.address != caller && caller_of(&row.service) != caller);
+    Ok(rows)
+}
+
+/// Returns the shared checks.
+pub async fn checks(call: &Call<'_>) -> Result<Vec<Arc<HealthCheck>>, Failure> {
+    let query =
+        |meta| Query::ChecksInState { state: "any".to_owned(), near: NodeName::default(), meta };
+    let Some(Rows::Checks(mut rows)) = read(call, query).await? else { return Ok(Vec::new()) };
+    rows.retain(|check| is_shared_node(&check.node));
+    Ok(rows)
+}
+
+/// Waits until an instance of a service may have changed after the read that found `row`.
+pub async fn await_change(call: &Call<'_>, row: &CheckServiceNode, wait: std::time::Duration) {
+    let query = Query::NodeServices { node: row.node.node.clone() };
+    let mut options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
+    let ask =
+        async |options| Box::pin(call.send_to("", Action::Read(options, query.clone()))).await;
+    let Ok(Response::Read(meta, Body::Rows(Rows::NodeServices(Some(node))))) =
+        ask(options.clone()).await
+    else {
+        return;
+    };
+    if node.services.get(row.service.id.as_str()) == Some(&row.service) {
+        (options.min_index, options.wait_ms) = (meta.index, (wait.as_millis() as u64).max(1));
+        // The caller reads the instance again, and reports any error then.
+        drop(ask(options).await);
+    }
+}
+
+/// Adds a row to a list by ID. Further rows with an ID get `ID@NODE` as their key.
+pub fn insert<T>(list: &mut std::collections::BTreeMap<String, T>, id: &str, node: &str, row: T) {
+    let key = if list.contains_key(id) { format!("{id}@{node}") } else { id.to_owned() };
+    list.insert(key, row);
+}

@@ -1,0 +1,69 @@
+//! Runner of a server: executes the probes that the leader assigns, and reports their results. It
+//! decides nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use agentless::limits::{IDLE_TICK, JOBS_MAX, TICK};
+use client::dial::{CheckTls, Reach};
+use client::tls::TlsSettings;
+use futures::future::BoxFuture;
+use model::NodeName;
+use model::agentless::{Job, JobResult, Report, TargetRules, Work};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use crate::checks::{output, run_network};
+use crate::limits::CLUSTER_OUTPUT_BYTES_MAX;
+
+/// Settings of a runner.
+pub struct RunnerSettings {
+    /// Node name of the server.
+    pub node: NodeName,
+    /// Run the checks of external nodes too.
+    pub takes_external: bool,
+    /// Allowed targets.
+    pub targets: &'static TargetRules,
+    /// CA certificates. The client certificate is never shown.
+    pub tls: TlsSettings,
+}
+
+/// Function that sends a report to the leader. It returns `None` if there is no response.
+pub type Exchange = Box<dyn Fn(Report) -> BoxFuture<'static, Option<Work>> + Send + Sync>;
+
+/// Runs probes until dropped.
+pub fn run(settings: RunnerSettings, exchange: Exchange) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let RunnerSettings { node, takes_external, targets, tls } = settings;
+        let dialer = Arc::new(CheckTls::restricted(tls, Reach::Within(targets)));
+        let (mut running, mut serial) = (JoinSet::new(), 0);
+        loop {
+            let started = Instant::now();
+            let results = std::iter::from_fn(|| running.try_join_next()).flatten().collect();
+            let report = Report { runner: node.clone(), takes_external, serial, results };
+            let lost = Work { is_restart: true, is_idle: true, ..Work::default() };
+            let work = exchange(report).await.unwrap_or(lost);
+            if work.is_restart {
+                running = JoinSet::new();
+            }
+            serial = work.serial;
+            for job in work.jobs.into_iter().take(JOBS_MAX.saturating_sub(running.len())) {
+                running.spawn(run_job(job, Arc::clone(&dialer)));
+            }
+            sleep_until(started + if work.is_idle { IDLE_TICK } else { TICK }).await;
+        }
+    })
+}
+
+async fn run_job(Job { id, probe, timeout_ms }: Job, dialer: Arc<CheckTls>) -> JobResult {
+    let started = Instant::now();
+    // Whoever can register a check can read its output, so it has nothing of the body.
+    let outcome = run_network(&probe.into(), &dialer, Duration::from_millis(timeout_ms), 0).await;
+    let status_line = outcome.output.split(" Output: ").next().unwrap_or_default();
+    JobResult {
+        id,
+        status: outcome.status,
+        output: output::truncate(status_line, CLUSTER_OUTPUT_BYTES_MAX),
+        took_ms: started.elapsed().as_millis() as u64,
+    }
+}

@@ -1,0 +1,196 @@
+//! Choice between a local and a shared registration on a server with `shared_services`. A
+//! registration stays local if it describes the server's own machine.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use agentless::definition::{has_local_target, is_local_host};
+use futures::future::BoxFuture;
+use model::agentless::{
+    self as shared, Origin, ProbedCheck, Reply, SharedChange, SharedRegistration, TargetRules,
+};
+use model::{CheckDefinition, HealthCheck, NodeName, NodeService, ServiceId, Token};
+use server::request::{Action, Cluster, Request, Response};
+
+use crate::build::{build_service, build_service_checks, build_standalone_check};
+use crate::limits::{MOVE_INTERVAL, MOVE_INTERVAL_MAX};
+use crate::{
+    Author, CheckSpec, LocalAgent, LocalError, Probe, Registry, ServerCall, ServiceSpec, Source,
+    StandaloneCheckSpec,
+};
+
+/// Knowledge of a server about what is its own.
+#[derive(Clone, Debug)]
+pub struct Sharing {
+    /// Rules that say which addresses are local.
+    pub targets: &'static TargetRules,
+    /// Advertised address of the server.
+    pub own_address: IpAddr,
+}
+
+impl Sharing {
+    /// Returns whether a caller is on this machine. One without an address uses a Unix socket.
+    #[must_use]
+    pub fn is_own(&self, caller: Option<IpAddr>) -> bool {
+        caller.is_none_or(|ip| self.targets.is_local(ip) || ip.to_canonical() == self.own_address)
+    }
+
+    /// Returns the shared form of a service; `None` if it stays local.
+    ///
+    /// # Errors
+    /// If the definition is invalid.
+    pub fn service(
+        &self,
+        spec: &ServiceSpec,
+        caller: Option<IpAddr>,
+    ) -> Result<Option<SharedRegistration>, LocalError> {
+        let is_own = self.is_own(caller);
+        let address = match caller {
+            Some(ip) if spec.address.is_empty() && !is_own => ip.to_canonical().to_string(),
+            _ => spec.address.clone(),
+        };
+        if spec.sidecar().is_some() {
+            return Ok(None);
+        }
+        let service = build_service(&ServiceSpec { address, ..spec.clone() })?;
+        let built = build_service_checks(&NodeName::default(), &service, spec)?;
+        let checks = built.into_iter().map(|it| self.check_of(it.check, &it.spec, is_own));
+        Ok(self.registration(service, checks))
+    }
+
+    /// Returns the shared form of a check; `None` if it stays local.
+    ///
+    /// # Errors
+    /// If the definition is invalid.
+    pub fn check(
+        &self,
+        spec: &StandaloneCheckSpec,
+        caller: Option<IpAddr>,
+    ) -> Result<Option<ProbedCheck>, LocalError> {
+        let built = build_standalone_check(&NodeName::default(), spec, None)?;
+        let check = HealthCheck { service_id: spec.service_id.clone(), ..built.check };
+        let is_own = self.is_own(caller);
+        let is_of_server = is_own && spec.service_id.is_empty();
+        // The check of a shared instance cannot stay here, so the leader must refuse its target.
+        Ok(self.check_of(check, &built.spec, false).filter(|_| !is_of_server))
+    }
+
+    fn registration(
+        &self,
+        service: NodeService,
+        checks: impl Iterator<Item = Option<ProbedCheck>>,
+    ) -> Option<SharedRegistration> {
+        // The configuration of a proxy comes from the agent that has its registration.
+        let is_elsewhere = !service.address.is_empty()
+            && !is_local_host(&service.address, self.targets)
+            && service.socket_path.is_empty()
+            && service.kind.is_empty();
+        let checks = checks.collect::<Option<_>>().filter(|_| is_elsewhere)?;
+        Some(SharedRegistration { service, checks, ..SharedRegistration::default() })
+    }
+
+    /// Converts a check, unless it needs this machine. If the caller is elsewhere, a loopback target
+    /// is a mistake, which the leader reports.
+    fn check_of(
+        &self,
+        mut check: HealthCheck,
+        spec: &CheckSpec,
+        is_own: bool,
+    ) -> Option<ProbedCheck> {
+        let probe = match spec.probe().ok()? {
+            Probe::Ttl(_) => None,
+            Probe::Repeated(action, timing) => Some(action.into_network(timing.thresholds)?),
+            Probe::Alias { .. } => return None,
+        };
+        if is_own && probe.as_ref().is_some_and(|it| has_local_target(it, self.targets)) {
+            return None;
+        }
+        check.show_timing(spec.interval, spec.timeout);
+        let definition = CheckDefinition {
+            interval: spec.interval,
+            timeout: spec.timeout,
+            ttl: spec.ttl,
+            deregister_critical_service_after: spec.deregister_critical_service_after,
+            output_max_size: u64::try_from(spec.output_max_size).unwrap_or(0),
+            ..CheckDefinition::default()
+        };
+        Some(ProbedCheck { check: HealthCheck { definition: definition.into(), ..check }, probe })
+    }
+
+    /// Returns the shared form of a service in the registry, with its token and its revision.
+    fn copy(
+        &self,
+        registry: &Registry,
+        id: &ServiceId,
+    ) -> Option<(SharedRegistration, Token, u64)> {
+        let entry = registry.services().get(id)?;
+        let has_proxy = registry.services().contains_key(&crate::sidecar::sidecar_id(id));
+        if entry.source != Source::Remote || has_proxy || entry.service.address.is_empty() {
+            return None;
+        }
+        let own = registry.checks().values().filter(|it| it.check.service_id == *id);
+        let checks = own.map(|it| match &it.spec {
+            Some(spec) if it.source == Source::Remote => {
+                self.check_of((*it.check).clone(), spec, true)
+            }
+            Some(_) => None,
+            None => Some(ProbedCheck::from(&*it.check)),
+        });
+        let registration = self.registration((*entry.service).clone(), checks)?;
+        Some((
+            SharedRegistration { is_copy: true, ..registration },
+            entry.token.clone(),
+            entry.revision,
+        ))
+    }
+
+    /// Shares the registrations that this server has taken before the cluster could. Copies on
+    /// several servers become one instance. Runs until dropped.
+    pub fn move_registrations(
+        self,
+        local: Arc<LocalAgent>,
+        call: ServerCall,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut pause, mut changes) = (MOVE_INTERVAL, local.watch());
+            loop {
+                tokio::time::sleep(pause).await;
+                changes.borrow_and_update();
+                let mut is_done = true;
+                for id in local.with_registry(|it| Vec::from_iter(it.services().keys().cloned())) {
+                    is_done &= self.move_one(&local, &call, &id).await;
+                    tokio::task::yield_now().await;
+                }
+                pause = if is_done { MOVE_INTERVAL } else { (pause * 2).min(MOVE_INTERVAL_MAX) };
+                if is_done && changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        })
+    }
+
+    /// Returns false if the service can be shared, but is still here.
+    async fn move_one(&self, local: &LocalAgent, call: &ServerCall, id: &ServiceId) -> bool {
+        let Some((registration, token, revision)) = local.with_registry(|it| self.copy(it, id))
+        else {
+            return true;
+        };
+        let token = if token == Token::default() { local.default_token() } else { token };
+        let change = SharedChange::Register(Box::new(registration));
+        let request = Box::new(shared::Request::Change(Origin::default(), change));
+        let action = Action::Cluster(Cluster::Agentless(request));
+        match call(Request { datacenter: String::new(), token, action }).await {
+            Ok(Response::Agentless(reply)) if matches!(*reply, Reply::Done) => {
+                tracing::info!(target: "agent::local", service = %id, "moved a service to the shared registrations");
+                let current = local.with_registry(|it| it.services().get(id).map(|it| it.revision));
+                current == Some(revision)
+                    && local.deregister_service(id, &Author::local()).await.is_ok()
+            }
+            Ok(_) => false,
+            Err(error) => {
+                tracing::warn!(target: "agent::local", service = %id, %error, "cannot share a service, so it stays on this server");
+                false
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Task of the leader for the checks that the cluster runs.
+
+use std::time::Duration;
+
+use agentless::Notices;
+use agentless::limits::TICK;
+use raft::node::ProposeError;
+use server::request::Consistency;
+use state::{CheckChange, CheckChanges, CheckEffect, Command, Level, Source, Table};
+use tokio::time::{Instant, sleep};
+
+use crate::schedule::Schedule;
+use crate::server::Server;
+use crate::shared_requests::now;
+
+const CATALOG: Source<'static> = Source::Tables(&[Table::Nodes, Table::Services, Table::Checks]);
+/// Pause after a comparison with the state, in multiples of its duration.
+const COMPARE_PAUSE_FACTOR: u32 = 30;
+/// Longest such pause. A comparison can be slow only because the process was stalled.
+const COMPARE_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// Drops the board when the task ends.
+struct Leading<'a>(&'a Schedule);
+
+impl Drop for Leading<'_> {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// Schedules the checks and writes their results. The caller must cancel this future when the
+/// server loses its leadership.
+pub(super) async fn run(server: &Server) {
+    let _leading = Leading(&server.schedule);
+    tokio::join!(keep_time(server), write_changes(server));
+}
+
+/// Returns the term if this server is certain to be the leader, and knows all earlier writes.
+async fn certain_term(server: &Server) -> Option<u64> {
+    server.raft.ready_to_read(Consistency::Default).await.ok()?;
+    server.leading_term()
+}
+
+async fn keep_time(server: &Server) {
+    let (schedule, reader) = (&server.schedule, server.raft.reader());
+    let (mut compared, mut next_comparison, mut known) = (None, Instant::now(), Notices::default());
+    loop {
+        sleep(TICK).await;
+        let Some(term) = certain_term(server).await else { continue };
+        let unused = schedule.with_board(term, |board| {
+            let view = reader.load();
+            if view.shared_check_count() == 0 && !board.has_external() && board.counts().0 == 0 {
+                return Some(view.watches(Source::Tables(&[Table::Checks])));
+            }
+            let version =
+                (term, view.index_of(CATALOG), view.restore_index(), board.has_external());
+            let started = Instant::now();
+            if compared != Some(version)
+                && started >= next_comparison
+                && view.level() >= Level::AGENTLESS
+            {
+                let notices = board.compare(&view, now());
+                report(std::mem::replace(&mut known, notices), notices);
+                compared = Some(version);
+                next_comparison =
+                    started + (started.elapsed() * COMPARE_PAUSE_FACTOR).min(COMPARE_PAUSE_MAX);
+            }
+            board.tick(now());
+            None
+        });
+        if let Some(watches) = unused {
+            tokio::select! {
+                () = watches.fired() => {}
+                () = schedule.offered.notified() => {}
+            }
+        }
+    }
+}
+
+fn report(before: Notices, now: Notices) {
+    if now.has_esm && !before.has_esm {
+        tracing::warn!(target: "agent::checks", "consul-esm is registered and healthy, so the servers do not run the checks of external nodes; stop it to change that");
+    }
+    if now.wants_pings && !before.wants_pings {
+        tracing::warn!(target: "agent::checks", "a node has the metadata external-probe, but the servers send no pings; give it a TCP or HTTP check");
+    }
+}
+
+async fn write_changes(server: &Server) {
+    let schedule = &server.schedule;
+    loop {
+        schedule.changed.notified().await;
+        let Some(term) = certain_term(server).await else {
+            schedule.changed.notify_one();
+            sleep(TICK).await;
+            continue;
+        };
+        let changes = schedule
+            .with_board(term, |board| board.take_changes(&server.raft.reader().load(), now()));
+        schedule.written.send_replace(());
+        if changes.is_empty() {
+            continue;
+        }
+        changes.iter().for_each(log);
+        let command = Command::ChangeChecks(CheckChanges { changes });
+        if let Err(error) = server.propose_limited(&command).await {
+            if let ProposeError::Failed(error) = error {
+                tracing::warn!(target: "agent::checks", %error, "failed to store the results of checks, will retry");
+            }
+            sleep(TICK).await;
+        }
+    }
+}
+
+fn log(CheckChange { node, check_id: check, effect, .. }: &CheckChange) {
+    match effect {
+        CheckEffect::Health(status, _) => {
+            tracing::debug!(target: "agent::checks", %node, %check, %status, "storing the result of a check");
+        }
+        CheckEffect::Output(output) => {
+            tracing::warn!(target: "agent::checks", %node, %check, output, "a stored check cannot be run");
+        }
+        CheckEffect::RemoveService => {
+            tracing::info!(target: "agent::checks", %node, %check, "deregistering a service that stayed critical for too long");
+        }
+    }
+}

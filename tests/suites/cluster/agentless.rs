@@ -1,0 +1,402 @@
+//! Tests of shared registrations, and of the checks that the cluster runs.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tests::balancer::{self, SHARING, application_address};
+use tests::dns::Question;
+use tests::http::{self, Response};
+use tests::pki::TestCa;
+use tests::{Agent, Cluster, Program, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const ROOT: &str = "9f3b1c52-7d0e-4a61-8b47-2c5e6f7a8d90";
+const EXTERNAL: &str = "-hcl=external_checks { enabled = true }";
+const REGISTER: &str = "/v1/agent/service/register";
+
+/// Caller with an address and a token, behind a balancer.
+#[derive(Clone)]
+struct Caller {
+    ip: IpAddr,
+    api: SocketAddr,
+    token: String,
+}
+
+impl Caller {
+    fn new(servers: &[Agent], token: &str) -> Self {
+        let ip = application_address();
+        Self { ip, api: balancer::start(servers, ip), token: token.to_owned() }
+    }
+
+    /// Sends a request again while it fails because of an election.
+    fn send(&self, method: &str, path: &str, body: &Value) -> Response {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let headers = [("X-Consul-Token", self.token.as_str())];
+        eventually(path, TIMEOUT, || {
+            let response = http::request(self.api, method, path, &headers, body.as_bytes())?;
+            if response.status == 500 { Err(response.text()) } else { Ok(response) }
+        })
+    }
+
+    #[track_caller]
+    fn put(&self, path: &str, body: &Value) -> Value {
+        let response = self.send("PUT", path, body);
+        assert_eq!(response.status, 200, "{path}: {}", response.text());
+        serde_json::from_slice(&response.body).unwrap_or_default()
+    }
+
+    #[track_caller]
+    fn refused(&self, path: &str, body: &Value, (status, text): (u16, &str)) {
+        let response = self.send("PUT", path, body);
+        let found = response.text();
+        assert!(
+            response.status == status && found.contains(text),
+            "{body}: {} {found}",
+            response.status
+        );
+    }
+
+    fn get(&self, path: &str) -> Value {
+        self.send("GET", path, &Value::Null).json()
+    }
+
+    fn wait_for(&self, path: &str, fits: impl Fn(&Value) -> bool) -> Value {
+        eventually(path, TIMEOUT, || {
+            let found = self.get(path);
+            if fits(&found) { Ok(found) } else { Err(found.to_string()) }
+        })
+    }
+
+    fn has_status(&self, service: &str, status: &str) -> Value {
+        self.wait_for(&format!("/v1/health/checks/{service}"), |all| {
+            rows(all).iter().all(|check| check["Status"] == status && check["Output"] != "")
+                && *all != json!([])
+        })
+    }
+
+    /// Creates a token with these rules.
+    fn with_rules(&self, servers: &[Agent], name: &str, rules: &str) -> Self {
+        self.put("/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
+        let token = self.put("/v1/acl/token", &json!({"Policies": [{"Name": name}]}));
+        Self::new(servers, token["SecretID"].as_str().unwrap())
+    }
+}
+
+fn rows(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn acls() -> String {
+    let tokens =
+        format!("tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} dns = {ROOT:?} }}");
+    format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" {tokens} }}"#)
+}
+
+fn administrator(servers: &[Agent]) -> Caller {
+    let root = Caller::new(servers, ROOT);
+    eventually("the first token", TIMEOUT, || {
+        let response = root.send("GET", "/v1/acl/token/self", &Value::Null);
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+    root
+}
+
+/// HTTP server that records the heads of requests, and responds with a head that can be changed.
+struct Target {
+    address: SocketAddr,
+    state: Arc<Mutex<(String, String)>>,
+}
+
+impl Target {
+    fn start() -> Self {
+        let listener = TcpListener::bind((application_address(), 0)).unwrap();
+        let state = Arc::new(Mutex::new(("200 OK".to_owned(), String::new())));
+        let target = Self { address: listener.local_addr().unwrap(), state: Arc::clone(&state) };
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                let mut state = state.lock().unwrap();
+                state.1 = head;
+                // The check may have given up.
+                let _ = write!(
+                    stream,
+                    "HTTP/1.1 {}\r\nContent-Length: 12\r\n\r\nprivate body",
+                    state.0
+                );
+            }
+        });
+        target
+    }
+
+    fn respond(&self, head: &str) {
+        head.clone_into(&mut self.state.lock().unwrap().0);
+    }
+}
+
+#[test]
+fn an_instance_and_its_lock_belong_to_no_server() {
+    let ca = TestCa::new("servers");
+    ca.issue("server", &["server.dc1.consul"], 2099);
+    let tls =
+        format!("-hcl={} verify_outgoing = true verify_incoming_rpc = true", ca.config("server"));
+    let mut cluster = Cluster { servers: Vec::new() };
+    for _ in 0..3 {
+        cluster.add(&Program::ours(), &["-bootstrap-expect=3", SHARING, &acls(), &tls]);
+    }
+    let root = administrator(&cluster.servers);
+    root.wait_for("/v1/status/peers", |peers| rows(peers).len() == 3);
+    let rules = r#"service "web" { policy = "write" } node_prefix "shared-services--" { policy = "read" }
+        session_prefix "shared-services--" { policy = "write" } key "lock" { policy = "write" }"#;
+    let app = root.with_rules(&cluster.servers, "web", rules);
+    let mut service = json!({"ID": "web-1", "Name": "web", "Port": 80, "Check": {"TTL": "10m"}});
+    let healthy = || rows(&app.get("/v1/health/service/web?passing")).len();
+    let beat = || app.put("/v1/agent/check/pass/service:web-1", &Value::Null);
+    app.put(REGISTER, &service);
+    beat();
+    assert_eq!(healthy(), 1);
+    let stored = app.get("/v1/health/service/web");
+    assert_eq!(stored[0]["Service"]["Address"], app.ip.to_string());
+    for _ in 0..3 {
+        app.put(REGISTER, &service);
+        beat();
+        assert_eq!(app.get("/v1/agent/services")["web-1"]["Port"], 80);
+        assert_eq!(app.get("/v1/agent/checks")["service:web-1"]["Status"], "passing");
+    }
+    assert_eq!(app.get("/v1/agent/service/web-1")["Service"], "web");
+    assert_eq!(app.get("/v1/agent/health/service/id/web-1")["AggregatedStatus"], "passing");
+    assert_eq!(app.get("/v1/health/service/web"), stored, "something was written");
+    for (enable, count) in [(true, 0), (false, 1)] {
+        app.put(&format!("/v1/agent/service/maintenance/web-1?enable={enable}"), &Value::Null);
+        assert_eq!(healthy(), count);
+    }
+
+    // Each server creates a session, and the leader dies.
+    let sessions =
+        [(); 3].map(|()| app.put("/v1/session/create", &json!({"TTL": "10m"}))["ID"].take());
+    assert_eq!(
+        app.put(&format!("/v1/kv/lock?acquire={}", sessions[0].as_str().unwrap()), &json!(1)),
+        true
+    );
+    let leader = cluster.leader();
+    cluster.servers[leader].kill();
+    for _ in 0..3 {
+        beat();
+        assert_eq!(healthy(), 1);
+    }
+    root.wait_for("/v1/health/state/critical", |checks| checks[0]["CheckID"] == "serfHealth");
+    assert_eq!(rows(&app.get("/v1/session/list")).len(), 3);
+    assert_eq!(app.get("/v1/kv/lock")[0]["Session"], sessions[0]);
+
+    // The application dies.
+    let dns = cluster.servers[(leader + 1) % 3].address().port(8600);
+    let resolves = || {
+        Question::parse("web.service.consul A")
+            .send_request(dns)
+            .unwrap()
+            .contains(&app.ip.to_string())
+    };
+    assert!(resolves());
+    service["Check"]["TTL"] = "1s".into();
+    app.put(REGISTER, &service);
+    assert_eq!(app.has_status("web", "critical")[0]["Output"], "TTL expired");
+    eventually("DNS without it", TIMEOUT, || if resolves() { Err(String::new()) } else { Ok(()) });
+    app.put("/v1/agent/service/deregister/web-1", &Value::Null);
+    app.refused("/v1/agent/check/pass/service:web-1", &Value::Null, (404, "Unknown check ID"));
+    assert_eq!(rows(&app.get("/v1/catalog/nodes")).len(), 1, "only that of the sessions remains");
+}
+
+#[test]
+fn runners_that_die_or_reach_no_target_change_no_status() {
+    let mut cluster = Cluster::start(&Program::ours(), 2, &[SHARING]);
+    let (app, target) = (Caller::new(&cluster.servers[..1], ""), Target::start());
+    // The third server fails each probe.
+    let cut_off = format!(r#"-hcl=cluster_checks {{ deny = ["{}/32"] }}"#, target.address.ip());
+    cluster.add(&Program::ours(), &[SHARING, &cut_off]);
+    cluster.wait_for_voters(3);
+    let url = format!("http://user:hunter2@{}/health", target.address);
+    for number in 0..12 {
+        let check = json!({"HTTP": url, "Interval": "1s", "Timeout": "30s", "Header": {"X-Key": ["hunter2"]}});
+        app.put(REGISTER, &json!({"ID": format!("web-{number}"), "Name": "web", "Check": check}));
+    }
+    let stored = app.has_status("web", "passing");
+    assert_eq!((&stored[0]["Interval"], &stored[0]["Timeout"]), (&json!("1s"), &json!("30s")));
+    assert!(target.state.lock().unwrap().1.contains("hunter2"));
+    for path in ["health/service/web", "agent/checks", "internal/ui/nodes", "health/runs"] {
+        let text = app.get(&format!("/v1/{path}")).to_string();
+        assert!(!text.contains("hunter2") && !text.contains("private body"), "{text}");
+    }
+    assert!(cluster.servers[0].output_of(&["catalog", "checks", "-service=web"]).contains("s ago"));
+
+    // A restore keeps the private parts of the probes.
+    let snapshot = cluster.servers[0].request_with_retry("GET", "/v1/snapshot", b"").body;
+    assert_eq!(cluster.servers[0].request_with_retry("PUT", "/v1/snapshot", &snapshot).status, 200);
+    target.state.lock().unwrap().1.clear();
+    cluster.servers[1].kill();
+    app.wait_for("/v1/health/runs", |runs| {
+        rows(runs).len() == 12 && rows(runs).iter().all(|run| run["Runner"] == "n1")
+    });
+    assert!(target.state.lock().unwrap().1.contains("hunter2"));
+    let outputs =
+        |checks: &Value| Vec::from_iter(rows(checks).iter().map(|it| it["Output"].clone()));
+    assert_eq!(outputs(&app.get("/v1/health/checks/web")), outputs(&stored));
+    target.respond("503 Service Unavailable");
+    app.has_status("web", "critical");
+}
+
+#[test]
+fn forbidden_targets_and_invalid_definitions_change_nothing() {
+    let servers = [Agent::server(&Program::ours(), &["-node=n1", SHARING, EXTERNAL])];
+    let (app, target) = (Caller::new(&servers, ""), Target::start());
+    let node = |definition: &Value| {
+        json!({
+            "Node": "db", "Address": "db.example", "NodeMeta": {"external-node": "true"},
+            "Service": {"Service": "db"}, "Check": {"Name": "c", "ServiceID": "db", "Status": "passing", "Definition": definition},
+        })
+    };
+    for (mut check, field) in [
+        (json!({"HTTP": "http://localhost:8080/health"}), "HTTP: 127.0.0.1 is a loopback"),
+        (json!({"HTTP": "http://0x7f000001/"}), "HTTP: 127.0.0.1 is a loopback"),
+        (json!({"HTTP": "http://[::ffff:169.254.169.254]/"}), "HTTP: 169.254.169.254"),
+        (
+            json!({"HTTP": "http://consul:8500/v1/agent/leave", "Method": "PUT"}),
+            "HTTP: 8500 is a port",
+        ),
+        (json!({"HTTP": "file:///etc/passwd"}), "HTTP: use a URL"),
+        (json!({"HTTP": "http://a/", "Header": {"A": ["b\r\nc"]}}), "Header"),
+        (json!({"HTTP": "http://a/", "Body": "x".repeat(20_000)}), "Body"),
+        (json!({"TCP": "a"}), "TCP: use the form"),
+        (json!({"UDP": "0.0.0.0:53"}), "UDP: 0.0.0.0"),
+        (json!({"GRPC": "[::1]:50051/a"}), "GRPC: ::1"),
+        (json!({"H2PING": "a:1", "Timeout": "1h"}), "Timeout"),
+    ] {
+        check["Interval"] = "1s".into();
+        app.refused(REGISTER, &json!({"Name": "web", "Check": check}), (400, field));
+        app.refused("/v1/catalog/register", &node(&check), (400, field));
+    }
+    let script = json!({"ScriptArgs": ["true"], "Interval": "1s"});
+    app.refused("/v1/catalog/register", &node(&script), (400, "ScriptArgs"));
+    let gossip = json!({"Name": "web", "Check": {"CheckID": "serfHealth", "TTL": "1h"}});
+    app.refused(REGISTER, &gossip, (400, "CheckID"));
+    let reserved = json!({"Node": "Shared-Services--1-2-3-4", "Address": "1.2.3.4"});
+    app.refused("/v1/catalog/register", &reserved, (400, "reserved"));
+    assert!(rows(&app.get("/v1/catalog/nodes")).iter().all(|node| node["Node"] == "n1"));
+
+    // The rules also apply after a redirect, and a stored definition follows its target.
+    let check = json!({"HTTP": format!("http://{}/", target.address), "Interval": "1s"});
+    target.respond(&format!(
+        "302 Found\r\nLocation: http://{}/v1/agent/self",
+        servers[0].address().port(8500)
+    ));
+    app.put("/v1/catalog/register", &node(&check));
+    assert!(app.has_status("db", "critical")[0]["Output"].as_str().unwrap().contains("loopback"));
+    target.respond("200 OK");
+    app.has_status("db", "passing");
+    app.put("/v1/catalog/deregister", &json!({"Node": "db"}));
+    app.wait_for("/v1/health/runs", |runs| *runs == json!([]));
+}
+
+#[test]
+fn a_token_only_reaches_the_instances_of_its_service() {
+    let servers = [Agent::server(&Program::ours(), &["-node=n1", SHARING, &acls()])];
+    let root = administrator(&servers);
+    let [web, evil] = ["web", "evil"].map(|name| {
+        root.with_rules(&servers, name, &format!(r#"service "{name}" {{ policy = "write" }}"#))
+    });
+    let service = |name: &str, address: &str| json!({"ID": "a", "Name": name, "Address": address, "Check": {"TTL": "1h"}});
+    web.put(REGISTER, &service("web", "192.0.2.1"));
+    let denied = (403, "Permission denied");
+    evil.refused(REGISTER, &service("evil", "192.0.2.1"), denied);
+    let takes_check = json!({"Name": "evil", "Address": "192.0.2.1", "Check": {"CheckID": "service:a", "TTL": "1h"}});
+    evil.refused(REGISTER, &takes_check, denied);
+    for path in [
+        "check/pass/service:a",
+        "check/deregister/service:a",
+        "service/deregister/a",
+        "service/maintenance/a?enable=true",
+    ] {
+        evil.refused(&format!("/v1/agent/{path}"), &Value::Null, denied);
+    }
+    evil.refused(
+        "/v1/agent/check/register",
+        &json!({"Name": "c", "ServiceID": "a", "TTL": "1h"}),
+        denied,
+    );
+    evil.refused("/v1/agent/check/register", &json!({"Name": "c", "TTL": "1h"}), denied);
+    evil.refused("/v1/session/create", &json!({"TTL": "1h"}), denied);
+    assert_eq!(
+        (evil.get("/v1/agent/services"), evil.get("/v1/health/runs")),
+        (json!({}), json!([]))
+    );
+
+    // The same ID at another address, or on the server itself, catches no heartbeat.
+    evil.put(REGISTER, &service("evil", "192.0.2.2"));
+    evil.put(REGISTER, &service("evil", "127.0.0.1"));
+    Caller::new(&servers, &web.token).put("/v1/agent/check/pass/service:a", &Value::Null);
+    assert_eq!(root.get("/v1/health/checks/web")[0]["Status"], "passing");
+
+    // The instance outlives its token, which cannot keep it healthy.
+    let accessor = web.get("/v1/acl/token/self")["AccessorID"].take();
+    root.send("DELETE", &format!("/v1/acl/token/{}", accessor.as_str().unwrap()), &Value::Null);
+    web.refused("/v1/agent/check/pass/service:a", &Value::Null, (403, "not found"));
+    assert_eq!(rows(&root.get("/v1/catalog/service/web")).len(), 1);
+}
+
+#[test]
+fn replicas_with_the_same_id_stay_apart() {
+    let servers = [Agent::server(&Program::ours(), &["-node=n1", SHARING])];
+    let [one, two, proxy] = [(); 3].map(|()| Caller::new(&servers, ""));
+    for (replica, host) in [(&one, "pod-1"), (&two, "pod-2")] {
+        replica.put(
+            REGISTER,
+            &json!({"ID": "shop-8080", "Name": "shop", "Address": host, "Check": {"TTL": "1h"}}),
+        );
+    }
+    let addresses = |query: &str| {
+        let all = proxy.get(&format!("/v1/health/service/shop{query}"));
+        Vec::from_iter(
+            rows(&all).iter().map(|row| row["Service"]["Address"].as_str().unwrap().to_owned()),
+        )
+    };
+    two.put("/v1/agent/check/pass/service:shop-8080", &Value::Null);
+    assert_eq!((addresses("?passing"), addresses("").len()), (vec!["pod-2".to_owned()], 2));
+    assert_eq!(proxy.get("/v1/agent/services").as_object().unwrap().len(), 2);
+    assert_eq!(two.get("/v1/agent/service/shop-8080")["Address"], "pod-2");
+    // A session can depend on the check of its own replica.
+    let session = two.put("/v1/session/create", &json!({"Checks": ["service:shop-8080"]}));
+    proxy.refused("/v1/agent/service/deregister/shop-8080", &Value::Null, (400, "instance-id"));
+    proxy.put("/v1/agent/service/deregister/shop-8080?address=pod-2", &Value::Null);
+    assert_eq!(addresses(""), ["pod-1"]);
+    assert_eq!(
+        proxy.get(&format!("/v1/session/info/{}", session["ID"].as_str().unwrap())),
+        json!([])
+    );
+}
+
+#[test]
+fn the_setting_moves_only_the_instances_of_other_machines() {
+    let dir = tempfile::tempdir().unwrap();
+    let configuration = format!("-config-dir={}", dir.path().display());
+    let mut server = Agent::server(&Program::ours(), &["-node=n1", &configuration]);
+    for (name, address) in [("remote", "192.0.2.1"), ("own", ""), ("loopback", "127.0.0.1")] {
+        let service = json!({"Name": name, "Address": address, "Check": {"TTL": "1h"}});
+        server.put(REGISTER, &service.to_string());
+        server.put(&format!("/v1/agent/check/pass/service:{name}"), "");
+    }
+    std::fs::write(dir.path().join("sharing.hcl"), SHARING.trim_start_matches("-hcl=")).unwrap();
+    server.restart();
+    let app = Caller::new(std::slice::from_ref(&server), "");
+    app.wait_for("/v1/health/service/remote?passing", |all| {
+        rows(all).len() == 1 && all[0]["Node"]["Node"] == "shared-services--192-0-2-1"
+    });
+    server.put(REGISTER, r#"{"Name": "later", "Check": {"TTL": "1h"}}"#);
+    for name in ["own", "loopback", "later"] {
+        app.put(&format!("/v1/agent/check/pass/service:{name}"), &Value::Null);
+        app.wait_for(&format!("/v1/health/service/{name}?passing"), |all| {
+            all[0]["Node"]["Node"] == "n1"
+        });
+    }
+}
