@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::stage::Log;
 use crate::tools;
 
-/// Runs both tests, or those whose names contain an argument. Prints the worst requests.
+/// Runs all tests, or those whose names contain an argument. Prints the worst requests.
 pub fn run_command(arguments: &[String]) -> Result<()> {
     Log::create("costs")?.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["costs"]);

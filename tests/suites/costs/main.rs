@@ -2,6 +2,8 @@
 //! `cargo xtask costs` runs it. `COST_CASES` is the number of generated requests, and `COST_FILTER`
 //! a text that their descriptions must contain.
 
+mod shared_instances;
+
 use std::cmp::Reverse;
 
 use tests::Program;
