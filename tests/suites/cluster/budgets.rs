@@ -275,3 +275,27 @@ fn a_transaction_cannot_multiply_its_results() {
         "the size of a hidden value is not shown"
     );
 }
+
+#[test]
+fn streams_cannot_remember_more_keys_than_their_budget_holds() {
+    let agent = Agent::server(&Program::ours().with_memory(512), &[]);
+    for part in 0..25 {
+        let key = |number| format!("app/{part}/{number}/{}", "k".repeat(8000));
+        let sets = (0..40).map(|number| json!({"KV": {"Verb": "set", "Key": key(number)}}));
+        agent.put_with_retry("/v1/txn", &json!(Vec::from_iter(sets)).to_string());
+    }
+    let index = agent.request_with_retry("GET", "/v1/kv/app/0/0/?recurse", b"").index() + 24;
+    let mut open = Vec::new();
+    let is_refused = (0..16).any(|_| {
+        let mut stream = std::net::TcpStream::connect(agent.address().port(8500)).unwrap();
+        write!(stream, "GET /v1/kv/app/?recurse&stream&index={index} HTTP/1.1\r\nHost: a\r\n\r\n")
+            .unwrap();
+        let mut lines =
+            std::io::BufRead::lines(std::io::BufReader::new(&stream)).map(Result::unwrap);
+        let last = lines.find(|line| ["event: current", "event: end"].contains(&line.as_str()));
+        open.push(stream);
+        last.unwrap() == "event: end"
+    });
+    assert!(is_refused && open.len() > 4, "{} streams", open.len());
+    agent.put("/v1/kv/other", "");
+}

@@ -142,3 +142,6 @@ pub const PRETTY_PART: usize = 4;
 
 /// Number of large responses that are compressed at the same time.
 pub const GZIP_AT_ONCE_MAX: usize = 8;
+
+/// Memory with which a stream remembers a key, without its name, in bytes.
+pub const STREAM_KEY_BYTES: usize = 80;

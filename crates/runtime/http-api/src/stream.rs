@@ -32,8 +32,8 @@ use tokio::time::{Instant, timeout};
 
 use super::extract::{Call, parse_u64, unexpected};
 use super::limits::{
-    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_QUEUED_FRAME_BYTES_MAX, STREAM_RESET_AFTER_RESTORE,
-    STREAM_ROW_BYTES, STREAM_ROWS_MAX, STREAM_STALL_MAX, STREAM_TURN,
+    STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_KEY_BYTES, STREAM_QUEUED_FRAME_BYTES_MAX,
+    STREAM_RESET_AFTER_RESTORE, STREAM_ROW_BYTES, STREAM_ROWS_MAX, STREAM_STALL_MAX, STREAM_TURN,
 };
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -324,12 +324,53 @@ fn within_limit(rows: usize) -> Result<(), End> {
     )))
 }
 
+/// Keys that a client has, and the memory for them.
+#[derive(Default)]
+struct KnownKeys {
+    keys: BTreeSet<Key>,
+    /// Size of the keys in memory.
+    bytes: usize,
+    /// Share of the budget, with its size.
+    memory: (Share<'static>, usize),
+}
+
+impl KnownKeys {
+    fn new(keys: BTreeSet<Key>) -> Self {
+        Self { bytes: keys.iter().map(Self::size).sum(), keys, ..Self::default() }
+    }
+
+    fn size(key: &Key) -> usize {
+        key.len() + STREAM_KEY_BYTES
+    }
+
+    fn apply(&mut self, event: &KeyEvent) {
+        match event {
+            KeyEvent::Put(entry) if self.keys.insert(entry.key.clone()) => {
+                self.bytes += Self::size(&entry.key);
+            }
+            KeyEvent::Delete { key, .. } if self.keys.remove(key) => self.bytes -= Self::size(key),
+            _ => {}
+        }
+    }
+
+    /// Adjusts the share to the keys. It has some slack, so that this is rare.
+    fn charge(&mut self, frames: &Frames) -> Result<(), End> {
+        within_limit(self.keys.len())?;
+        if !(self.memory.1 / 2..=self.memory.1).contains(&self.bytes) {
+            let bytes = self.bytes + self.bytes / 16;
+            self.memory = Default::default();
+            self.memory = (frames.take(bytes)?, bytes);
+        }
+        Ok(())
+    }
+}
+
 /// Stream of keys, with what its client has received.
 struct KeyStream {
     source: StreamSource,
     frames: Frames,
     prefix: Key,
-    known: BTreeSet<Key>,
+    known: KnownKeys,
     /// Index up to which the deletions are sent.
     deleted: u64,
     /// Position of the first entry that is not sent.
@@ -359,7 +400,9 @@ async fn watch_keys(
 ) -> Result<(), End> {
     // Read the keys first. Later deletions are included in the following changes, so none are
     // missed.
-    let known = source.known_keys(&prefix).await?;
+    let keys = if resume == 0 { BTreeSet::new() } else { source.known_keys(&prefix).await? };
+    let mut known = KnownKeys::new(keys);
+    known.charge(&frames)?;
     let mut stream = KeyStream {
         source,
         frames,
@@ -413,7 +456,7 @@ impl KeyStream {
 
     /// Returns the first page of all entries, for a client that has none.
     async fn list(&mut self) -> Result<KeyPage, End> {
-        self.known.clear();
+        self.known = KnownKeys::default();
         (self.deleted, self.from, self.is_listing) = (0, KvPosition::after(0), true);
         let mut page = self.read(0).await?;
         page.changes.deleted.clear();
@@ -478,7 +521,7 @@ impl KeyStream {
     async fn events(&self, changes: KvSince) -> Result<Vec<KeyEvent>, End> {
         let under = |prefix: &Key| {
             let prefix = prefix.clone();
-            self.known.range(prefix.clone()..).take_while(move |key| key.starts_with(&prefix))
+            self.known.keys.range(prefix.clone()..).take_while(move |key| key.starts_with(&prefix))
         };
         // A deleted key may represent a recursive delete. The remaining keys then determine which
         // ones were deleted.
@@ -515,14 +558,11 @@ impl KeyStream {
             let id = (is_last_of_index && at < next.index).then_some(at);
             let name = if event.entry().is_some() { "put" } else { "delete" };
             if !self.frames.offer(frame(name, id, event), turn).await? {
-                return within_limit(self.known.len()).map(|()| number);
+                return self.known.charge(&self.frames).map(|()| number);
             }
-            match event {
-                KeyEvent::Put(entry) => self.known.insert(entry.key.clone()),
-                KeyEvent::Delete { key, .. } => self.known.remove(key),
-            };
+            self.known.apply(event);
         }
-        within_limit(self.known.len()).map(|()| events.len())
+        self.known.charge(&self.frames).map(|()| events.len())
     }
 }
 
