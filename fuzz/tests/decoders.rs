@@ -62,7 +62,7 @@ fn peer_messages() -> Vec<Vec<u8>> {
     let row = CheckServiceNode {
         node: Default::default(),
         service: Default::default(),
-        checks: vec![Default::default()],
+        checks: vec![Default::default()].into(),
     };
     let service = ImportedService {
         service: "web".into(),

@@ -23,6 +23,7 @@ mod field;
 mod gateway;
 mod hex;
 mod ids;
+mod instance_checks;
 mod intention;
 mod json;
 mod kv;
@@ -90,6 +91,7 @@ pub use field::{Decimal, FreeForm, Keyword, List, Open, Sparse, is_default, null
 pub use gateway::{GatewayLink, Named, common_host};
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
+pub use instance_checks::{CheckList, InstanceChecks};
 pub use intention::{
     ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionAction, IntentionRule, IntentionSide,
     InvalidName, WILDCARD, qualified_name, same_name, split_name,

@@ -1,11 +1,11 @@
 //! Prepared queries: stored service lookups that are executed by name, also through DNS.
 
-use std::sync::Arc;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::{CheckId, CheckServiceNode, HealthCheck, Node, NodeService, SessionId, TextMap, Token};
+use crate::{
+    CheckId, CheckServiceNode, InstanceChecks, Node, NodeService, SessionId, TextMap, Token,
+};
 
 /// Only supported type of template.
 pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
@@ -128,7 +128,7 @@ pub struct QueryDns {
 struct Row<'a> {
     node: &'a Node,
     service: &'a NodeService,
-    checks: Option<&'a [Arc<HealthCheck>]>,
+    checks: Option<&'a InstanceChecks>,
 }
 
 fn without_empty_checks<S: Serializer>(

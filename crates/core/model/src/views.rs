@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::valid::{Host, Port};
 use crate::{
-    ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, Proximity, ProxySettings,
+    ConnectSettings, InstanceChecks, Json, Locality, Node, NodeService, Proximity, ProxySettings,
     ServiceAddress, ServicePort, TextMap, Weights, is_default,
 };
 
@@ -24,7 +24,7 @@ pub struct CheckServiceNode {
     /// Service instance.
     pub service: Arc<NodeService>,
     /// Checks of the node, then of the instance.
-    pub checks: Vec<Arc<HealthCheck>>,
+    pub checks: InstanceChecks,
 }
 
 impl CheckServiceNode {

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use model::entry::EntryBody;
-use model::{ConfigEntry, HealthCheck, Node, PreparedQuery, Registration, ServiceQuery, WILDCARD};
+use model::{
+    ConfigEntry, InstanceChecks, Node, PreparedQuery, Registration, ServiceQuery, WILDCARD,
+};
 use state::limits::{DOCUMENT, ENCODED, NAME};
 use state::{Command, Cost, ImportServices, Level, Quota, View};
 pub use state::{Excess, check_check_limits, check_service_limits, weight};
@@ -193,7 +195,8 @@ impl Repetition {
             Rows::Kv(rows) => check_escapes(rows.iter().map(|it| it.key.as_bytes())),
             Rows::Keys(keys) => check_escapes(keys.iter().map(model::Key::as_bytes)),
             Rows::ServiceNodes(rows) => {
-                rows.iter().try_for_each(|row| seen.add_node(&row.node, &[]))
+                let none = InstanceChecks::default();
+                rows.iter().try_for_each(|row| seen.add_node(&row.node, &none))
             }
             _ => Ok(()),
         }
@@ -203,12 +206,12 @@ impl Repetition {
     pub(crate) fn add_node(
         &mut self,
         node: &Arc<Node>,
-        checks: &[Arc<HealthCheck>],
+        checks: &InstanceChecks,
     ) -> Result<(), Excess> {
         let measure = |size: &mut Option<u64>| {
             size.get_or_insert_with(|| {
-                weight(node)
-                    + weight(&checks[..checks.partition_point(|it| it.service_id.is_empty())])
+                let of_node = checks.iter().take_while(|it| it.service_id.is_empty());
+                weight(node) + weight(&Vec::from_iter(of_node))
             });
         };
         let size = *self.nodes.entry(Arc::as_ptr(node).addr()).and_modify(measure).or_default();

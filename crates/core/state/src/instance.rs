@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
-use model::{CheckServiceNode, HealthCheck, Node, NodeService};
+use model::{CheckServiceNode, InstanceChecks, Node, NodeService};
 
 use crate::radix::Stamp;
 use crate::size::{self, ROW, Row};
@@ -20,16 +20,12 @@ pub struct Instance {
     /// Definition of the instance.
     pub service: Arc<NodeService>,
     /// Checks of the node, followed by those of the instance, each sorted by ID.
-    pub checks: Arc<[Arc<HealthCheck>]>,
+    pub checks: InstanceChecks,
     json: OnceLock<Box<[u8]>>,
 }
 
 impl Instance {
-    pub(crate) fn new(
-        node: Arc<Node>,
-        service: Arc<NodeService>,
-        checks: Arc<[Arc<HealthCheck>]>,
-    ) -> Self {
+    pub(crate) fn new(node: Arc<Node>, service: Arc<NodeService>, checks: InstanceChecks) -> Self {
         Self { node, service, checks, json: OnceLock::new() }
     }
 
@@ -45,7 +41,7 @@ impl Instance {
         CheckServiceNode {
             node: Arc::clone(&self.node),
             service: Arc::clone(&self.service),
-            checks: self.checks.to_vec(),
+            checks: self.checks.clone(),
         }
     }
 

@@ -143,9 +143,9 @@ fn in_front_of(service: &ServiceName, gateway: &Instance, is_up: bool) -> CheckS
         ..NodeService::default()
     };
     let of_gateway =
-        own.checks.first().map_or(Status::Passing.into(), |check| check.status.clone());
+        own.checks.iter().next().map_or(Status::Passing.into(), |check| check.status.clone());
     let status = if is_up { of_gateway } else { Status::Critical.into() };
-    let checks = vec![Arc::new(check_of(gateway, &proxy, status))];
+    let checks = vec![Arc::new(check_of(gateway, &proxy, status))].into();
     CheckServiceNode { node: Arc::clone(&gateway.node), service: Arc::new(proxy), checks }
 }
 

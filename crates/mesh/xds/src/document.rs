@@ -309,7 +309,7 @@ mod tests {
         let document = |key: &InputKey, port, tag: &str| {
             let service = json!({"Address": "10.0.0.1", "Port": port, "Tags": [tag]});
             let service: Arc<NodeService> = serde_json::from_value(service).unwrap();
-            let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new() };
+            let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new().into() };
             Document::new(key, model::to_json(&[row]).unwrap().into())
         };
         let (key, long) = (InputKey::instances("db", "dc1", ""), "a".repeat(10_000));

@@ -211,7 +211,7 @@ mod tests {
         let connect = json!({"PeerMeta": {"SNI": [name], "SpiffeID": ["spiffe://x"]}});
         let connect = serde_json::from_value(connect).unwrap();
         let service = Arc::new(NodeService { connect, ..instance });
-        let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new() };
+        let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new().into() };
         let mut inputs = Inputs::default();
         for (key, document) in [
             (InputKey::Datacenters, json!(["dc1", "dc2", "DC1", "*"])),

@@ -63,7 +63,7 @@ mod tests {
             CheckServiceNode {
                 node: Arc::new(node),
                 service: Arc::new(NodeService::default()),
-                checks: Vec::new(),
+                checks: Vec::new().into(),
             }
         };
         Arc::new((0..instances).map(row).collect())
@@ -112,7 +112,7 @@ mod tests {
         let row = |port| CheckServiceNode {
             node: Arc::clone(&node),
             service: Arc::new(NodeService { port, ..NodeService::default() }),
-            checks: Vec::new(),
+            checks: Vec::new().into(),
         };
         let rows: Arc<Rows> = Arc::new((1..=100).map(row).collect());
         let _shared = Arc::clone(&rows);

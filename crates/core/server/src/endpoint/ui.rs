@@ -126,7 +126,7 @@ impl<'a> Summary<'a> {
         if let Some(source) = source.filter(|source| !source.is_empty()) {
             self.external_sources.get_or_insert_default().push(source);
         }
-        for check in instance.checks.iter() {
+        for check in &instance.checks {
             match check.status.as_str() {
                 "passing" => self.checks_passing += 1,
                 "warning" => self.checks_warning += 1,

@@ -264,7 +264,9 @@ fn validate(row: &CheckServiceNode) -> Result<(), Refusal> {
 fn set_peer_name(row: &mut CheckServiceNode, peer: &str) {
     peer.clone_into(&mut Arc::make_mut(&mut row.node).peer_name);
     peer.clone_into(&mut Arc::make_mut(&mut row.service).peer_name);
-    for check in &mut row.checks {
+    let mut checks = Vec::from_iter(std::mem::take(&mut row.checks).iter().cloned());
+    for check in &mut checks {
         peer.clone_into(&mut Arc::make_mut(check).peer_name);
     }
+    row.checks = checks.into();
 }

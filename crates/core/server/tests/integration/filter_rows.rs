@@ -30,7 +30,7 @@ fn instance() -> CheckServiceNode {
                     "Output": "o", "ServiceID": "w1", "ServiceName": "web", "ServiceTags": ["v1"], "Type": "ttl"}),
             ),
             read(json!({"Node": "a1", "CheckID": "c2", "Name": "two", "Status": "warning"})),
-        ],
+        ].into(),
     }
 }
 
@@ -106,7 +106,8 @@ fn rows_and_their_json_match_the_same_expressions() {
     agrees_with_json(&NODE, &NodeRow(&health.node), &*health.node);
     agrees_with_json(&NODE_SERVICE, &NodeServiceRow(&health.service), &*health.service);
     agrees_with_json(&SERVICE_INSTANCE, &ServiceInstanceRow(&flat), &flat);
-    agrees_with_json(&CHECK, &CheckRow(&health.checks[0]), &*health.checks[0]);
-    agrees_with_json(&CHECK, &CheckRow(&health.checks[1]), &*health.checks[1]);
+    for check in &health.checks {
+        agrees_with_json(&CHECK, &CheckRow(check), &**check);
+    }
     agrees_with_json(&HEALTH, &HealthRow(&health), &health);
 }

@@ -37,7 +37,7 @@ impl Imported {
         let size = service.size();
         let joined = |rows: Vec<CheckServiceNode>| {
             rows.into_iter()
-                .map(|row| Arc::new(Instance::new(row.node, row.service, row.checks.into())))
+                .map(|row| Arc::new(Instance::new(row.node, row.service, row.checks)))
                 .collect()
         };
         let instances = joined(std::mem::take(&mut service.instances));

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use model::agentless::is_shared_node;
-use model::{HealthCheck, NodeService, ServiceAddress, VIRTUAL_ADDRESS_TAG};
+use model::{
+    CheckList, HealthCheck, InstanceChecks, NodeService, ServiceAddress, VIRTUAL_ADDRESS_TAG,
+};
 
 use super::{Draft, Tables};
 use crate::instance::Instance;
@@ -90,8 +92,7 @@ impl Draft {
     /// If the node does not exist, nothing happens.
     pub(crate) fn insert_service(&mut self, node: &str, service: Arc<NodeService>) {
         let Some(node) = self.tables.node(node).cloned() else { return };
-        let of_node = self.checks_attached_to(&node.node, "");
-        let checks = self.checks_with(&node.node, &service.id, of_node);
+        let checks = self.checks_of(&node.node, &service.id);
         let instance = Arc::new(Instance::new(node, service, checks));
         let (node, service) = (&instance.node.node, &instance.service);
         let (by_node, by_name) =
@@ -173,15 +174,17 @@ impl Draft {
         self.tables.attached_checks.prefix(&key([node, service_id])).cloned().collect()
     }
 
-    fn checks_with(
-        &self,
-        node: &str,
-        service_id: &str,
-        mut checks: Vec<Arc<HealthCheck>>,
-    ) -> Arc<[Arc<HealthCheck>]> {
-        if !service_id.is_empty() {
-            checks.extend(self.tables.attached_checks.prefix(&key([node, service_id])).cloned());
-        }
-        checks.into()
+    /// Returns the checks of an instance. It shares those of the node with the first instance there,
+    /// which [`Self::join_node`] updates first.
+    fn checks_of(&self, node: &str, service_id: &str) -> InstanceChecks {
+        let list = |id: &str| match self.checks_attached_to(node, id) {
+            checks if checks.is_empty() => CheckList::default(),
+            checks => checks.into(),
+        };
+        let own = if service_id.is_empty() { CheckList::default() } else { list(service_id) };
+        let current = || self.tables.attached_checks.prefix(&key([node, ""])).map(Arc::as_ptr);
+        let known = self.tables.services.prefix(&key([node])).next().map(|it| it.checks.shared());
+        let known = known.filter(|known| known.iter().map(Arc::as_ptr).eq(current()));
+        InstanceChecks::new(known.map_or_else(|| list(""), Arc::clone), own)
     }
 }

@@ -158,3 +158,32 @@ fn trees_are_copied_and_moved_as_one_change() {
         Outcome::Error("the key \"c/1\" would have no name".to_owned())
     );
 }
+
+/// Otherwise, memory would grow with the product of instances and node checks, which no quota counts.
+#[test]
+fn instances_and_their_rows_share_the_list_of_node_checks() {
+    let mut store = state::Store::new();
+    for (id, is_service) in [("m", true), ("1", false), ("z", true), ("2", false), ("a", true)] {
+        let service_id = if is_service { id } else { "" }.into();
+        let service =
+            model::NodeService { id: id.into(), service: "web".into(), ..Default::default() };
+        let check = model::HealthCheck {
+            node: "n".into(),
+            check_id: id.into(),
+            service_id,
+            ..Default::default()
+        };
+        let registration = model::Registration {
+            node: "n".into(),
+            address: "10.0.0.1".to_owned(),
+            service: is_service.then_some(service),
+            checks: vec![check],
+            ..Default::default()
+        };
+        store.apply(store.index() + 1, &state::Command::Register(registration).encode());
+    }
+    store.publish();
+    let rows = Vec::from_iter(store.reader().view().instances().map(|it| it.row().checks));
+    assert_eq!(Vec::from_iter(rows.iter().map(model::InstanceChecks::len)), [3; 3]);
+    assert!(rows.iter().all(|it| std::sync::Arc::ptr_eq(it.shared(), rows[0].shared())));
+}
