@@ -17,6 +17,10 @@ where
             let start = Instant::now();
             let result = test();
             print!("({:.1} s) ", start.elapsed().as_secs_f64());
+            if let Err(error) = &result {
+                // The summary is lost if the run is interrupted.
+                println!("{error:#}");
+            }
             result.map_err(|error| format!("{error:#}").into())
         })
     });

@@ -271,6 +271,11 @@ pub fn repairs_drift(environment: &Environment) -> Result<()> {
     wait_for("the cluster still ready", READY_MAX, || {
         Ok(condition(&consul(environment)?, "Ready").then_some(()))
     })?;
+    // The new Service has another address, which the nodes learn later.
+    wait_for("a response through the Service", READY_MAX, || {
+        let address = api(environment, None)?;
+        crate::load::get(&environment.node_namespace, &address, "/v1/status/leader").map(Some)
+    })?;
     ensure!(agents()? == pods, "agents were restarted");
     Ok(())
 }

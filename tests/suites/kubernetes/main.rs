@@ -55,8 +55,8 @@ const CASES: &[Case] = &[
         discovery::write_and_read_across_nodes,
     ),
     ("a_registered_service_resolves_in_every_pod", discovery::register_and_resolve),
-    ("a_changed_child_is_put_right", cluster::repairs_drift),
     ("anonymous_callers_cannot_administer", production::anonymous_is_limited),
+    ("a_changed_child_is_put_right", cluster::repairs_drift),
     // The production example needs a node for each server.
     ("five_servers_and_three_again_lose_nothing", lifecycle::resized),
     ("the_production_example_is_applied_without_a_loss", production::applied),

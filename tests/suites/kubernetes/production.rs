@@ -27,6 +27,8 @@ use crate::load::{Load, get};
 const CONTROL: &str = "c0471201-0000-4000-8000-000000000000";
 /// Management token in a Secret of the user.
 const OWN_TOKEN: &str = "0b7e5a90-64c2-4d1f-8a37-91e4c5d2f6a8";
+/// Token for DNS in a Secret of the user.
+const DNS_TOKEN: &str = "7c1d9e42-3b58-4f06-a2d7-6e90b1c4f835";
 /// Pod with a shell, from an earlier test.
 const SHELL: &str = "shell-test-node2";
 
@@ -156,13 +158,18 @@ fn resolves(environment: &Environment) -> Result<()> {
 }
 
 fn takes_only_a_known_dns_token(environment: &Environment) -> Result<()> {
-    let (right, wrong) =
-        (format!("--from-literal=right={TOKEN}"), format!("--from-literal=wrong={CONTROL}"));
-    environment.kubectl.run(&["create", "secret", "generic", "dns", &right, &wrong])?;
+    let token = json!({"SecretID": DNS_TOKEN, "ServiceIdentities": [{"ServiceName": "dns"}]});
+    let (node, address) = (&environment.node_namespace, api(environment, None)?);
+    let (status, reply) = send(node, "PUT", &address, "/v1/acl/token", &token.to_string())?;
+    ensure!(status == 200, "{reply}");
+    let [right, wrong, root] = [("right", DNS_TOKEN), ("wrong", CONTROL), ("root", TOKEN)]
+        .map(|(key, token)| format!("--from-literal={key}={token}"));
+    environment.kubectl.run(&["create", "secret", "generic", "dns", &right, &wrong, &root])?;
     let (own, generated) = (|key| json!({"name": "dns", "key": key}), &tokens(environment)?[3]);
     for (source, expected, is_ready) in [
         (own("wrong"), generated.as_str(), false),
-        (own("right"), TOKEN, true),
+        (own("right"), DNS_TOKEN, true),
+        (own("root"), DNS_TOKEN, false),
         (Value::Null, generated, true),
     ] {
         patch(
