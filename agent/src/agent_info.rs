@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use backend::tokens::Tokens;
+use client::dial::Reach;
 use client::tls::TlsSettings;
 use config::Config;
 use http_api::AgentContext;
@@ -61,6 +62,10 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
         expose_ports: config.ports.exposed.0..=config.ports.exposed.1,
         tokens,
         flap_half_life: config.check_flap_half_life,
+        restricted_reach: match config.server && config.agentless.shares_services {
+            true => Reach::Within(crate::sharing::targets(config)),
+            false => Reach::Remote,
+        },
         check_tls: match config.tls.for_checks {
             true => TlsSettings {
                 ca_file: config.tls.internal_rpc.ca_file.clone(),

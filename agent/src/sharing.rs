@@ -7,6 +7,7 @@ use config::Config;
 use local::cluster_runner::{self, RunnerSettings};
 use local::{LocalAgent, ServerCall, Sharing};
 use model::NodeName;
+use model::agentless::TargetRules;
 use server_runtime::schedule::Schedule;
 use server_runtime::server::Server;
 
@@ -31,6 +32,11 @@ pub(crate) fn schedule(config: &Config) -> Schedule {
     Schedule::new(NodeName::new(&config.node_name), settings)
 }
 
+/// Returns the rules for the targets of checks. They live as long as the process.
+pub(crate) fn targets(config: &Config) -> &'static TargetRules {
+    Box::leak(Box::new(config.agentless.targets.clone()))
+}
+
 /// Starts the runner. Returns the choice of shared registrations, if the server takes them.
 pub(crate) fn start(
     config: &Config,
@@ -38,8 +44,7 @@ pub(crate) fn start(
     server: Arc<Server>,
     local: &Arc<LocalAgent>,
 ) -> Option<Sharing> {
-    // The rules live as long as the process.
-    let targets = &*Box::leak(Box::new(config.agentless.targets.clone()));
+    let targets = targets(config);
     let settings = RunnerSettings {
         node: NodeName::new(&config.node_name),
         takes_external: config.agentless.runs_external_checks,

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, Service}
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use model::RaftConfiguration;
+use operator_api::Agentless;
 use operator_api::DatacenterStatus;
-use operator_api::agentless::{Agentless, DEFAULTS_ANNOTATION};
 use operator_api::names::Names;
 use operator_api::resources::quantity;
 
@@ -34,7 +34,7 @@ pub struct Observed {
     pub revision: Option<String>,
     /// The server pods, by name.
     pub pods: Vec<ServerPod>,
-    /// Defaults that the cluster got at its creation; `None` without a StatefulSet.
+    /// Defaults that the cluster got at its creation; `None` if it is new.
     pub agentless: Option<Agentless>,
     /// Size of new volumes in the StatefulSet.
     pub volume_size: Option<String>,
@@ -290,8 +290,7 @@ pub async fn fetch(
     }
     Ok(Observed {
         revision: statefulset.as_ref().and_then(|set| set.status.as_ref()?.update_revision.clone()),
-        agentless: (statefulset.as_ref())
-            .map(|it| Agentless::of_annotation(it.annotations().get(DEFAULTS_ANNOTATION))),
+        agentless: Agentless::stored(statefulset.as_ref(), &claims.items),
         volume_size: statefulset.as_ref().and_then(volume_size),
         servers: statefulset.as_ref().map(servers).unwrap_or_default(),
         clients: daemonset.as_ref().map(clients).unwrap_or_default(),

@@ -129,6 +129,12 @@ pub async fn rejection(
             Some(own) => own.name.clone(),
             None => Names::of(cluster).management_token(),
         };
+        if cluster.status.as_ref().is_some_and(|it| it.seeding.is_some()) {
+            return format!(
+                "the restored servers reject the token in the Secret {secret}, which may be older than the backup: store a current one, \
+                 or delete the cluster, its claims and its token Secrets, and apply it without copies of them"
+            );
+        }
         format!(
             "the servers reject the management token, so their state is unknown: store one without expiration in the Secret {secret}; \
              without any, see the reset in docs/acl.md"

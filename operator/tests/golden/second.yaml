@@ -425,6 +425,8 @@ spec:
   - apiVersion: v1
     kind: PersistentVolumeClaim
     metadata:
+      annotations:
+        concord.dev/agentless-defaults: '{"sharedServices":true,"externalChecks":true}'
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: consul

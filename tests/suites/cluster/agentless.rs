@@ -266,6 +266,7 @@ fn forbidden_targets_and_invalid_definitions_change_nothing() {
             "HTTP: 8500 is a port",
         ),
         (json!({"HTTP": "file:///etc/passwd"}), "HTTP: use a URL"),
+        (json!({"HTTP": "http:/user:password@a/"}), "HTTP: use a URL"),
         (json!({"HTTP": "http://a/", "Header": {"A": ["b\r\nc"]}}), "Header"),
         (json!({"HTTP": "http://a/", "Body": "x".repeat(20_000)}), "Body"),
         (json!({"TCP": "a"}), "TCP: use the form"),
@@ -365,7 +366,7 @@ fn replicas_with_the_same_id_stay_apart() {
     assert_eq!((addresses("?passing"), addresses("").len()), (vec!["pod-2".to_owned()], 2));
     assert_eq!(proxy.get("/v1/agent/services").as_object().unwrap().len(), 2);
     assert_eq!(two.get("/v1/agent/service/shop-8080")["Address"], "pod-2");
-    // A session can depend on the check of its own replica.
+    // A session can depend on the check of the replica that creates it.
     let session = two.put("/v1/session/create", &json!({"Checks": ["service:shop-8080"]}));
     proxy.refused("/v1/agent/service/deregister/shop-8080", &Value::Null, (400, "instance-id"));
     proxy.put("/v1/agent/service/deregister/shop-8080?address=pod-2", &Value::Null);
@@ -399,4 +400,23 @@ fn the_setting_moves_only_the_instances_of_other_machines() {
             all[0]["Node"]["Node"] == "n1"
         });
     }
+}
+
+#[test]
+fn a_registration_that_stays_on_a_server_does_not_escape_the_rules() {
+    let (allowed, denied) = (Target::start(), Target::start());
+    let deny = format!(r#"-hcl=cluster_checks {{ deny = ["{}/32"] }}"#, denied.address.ip());
+    let mut servers = [Agent::server(&Program::ours(), &["-node=n1", SHARING, &deny])];
+    let app = Caller::new(&servers, "");
+    for (name, target) in [("allowed", &allowed), ("denied", &denied)] {
+        let check = json!({"HTTP": format!("http://{}/", target.address), "Interval": "1s"});
+        app.put(REGISTER, &json!({"Name": name, "Address": "127.0.0.1", "Check": check}));
+    }
+    servers[0].restart();
+    let checks = app.wait_for("/v1/agent/checks", |checks| {
+        let output = checks["service:denied"]["Output"].to_string();
+        checks["service:allowed"]["Status"] == "passing" && output.contains("cluster_checks.deny")
+    });
+    assert!(!checks.to_string().contains("private body"), "{checks}");
+    assert_eq!(denied.state.lock().unwrap().1, "");
 }

@@ -207,6 +207,7 @@ const OURS: &[(&str, &str, [u16; 5])] = &[
     ("GET", "exported-services", [403, 403, 403, 403, 200]),
     ("GET", "health/connect/web", [403, 403, 403, 200, 200]),
     ("GET", "health/ingress/web", [403, 403, 403, 200, 200]),
+    ("GET", "health/runs", [200, 403, 200, 200, 200]),
     ("GET", "imported-services", [403, 403, 403, 403, 200]),
     ("GET", "health/services", [200, 403, 200, 200, 200]),
     ("PUT", "internal/service-virtual-ip", [400, 400, 400, 400, 400]),

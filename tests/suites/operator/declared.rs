@@ -1,7 +1,7 @@
 //! Tests of keys, ACL objects, config entries and intentions that are declared as Kubernetes
 //! objects.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tests::eventually;
 
 use super::world::{TIMEOUT, World};

@@ -262,7 +262,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("telemetry", &["client", "config", "model", "stored-file"]),
     ("xtask", &["config"]),
     ("acl", &["hcl"]),
-    ("client", &["model"]),
+    ("client", &["bounded-cache", "model"]),
     ("config", &["filter", "hcl", "lenient", "model"]),
     ("dns", &["model"]),
     ("operator-api", &["lenient", "model"]),

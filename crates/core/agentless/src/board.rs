@@ -17,8 +17,8 @@ use crate::definition::{Plan, plan};
 use crate::entry::{Entry, Key, Round};
 use crate::limits::{
     CHANGED_BYTES_PER_WRITE_MAX, CHANGES_PER_WRITE_MAX, CONFIRMATIONS_MAX, EXCLUSION,
-    FIRST_RUN_SPREAD_MAX, JOBS_PER_REPORT_MAX, LONG_STALL, RESULT_GRACE, RUNNERS_MAX, SLOW_PROBE,
-    STALL,
+    FIRST_RUN_SPREAD_MAX, JOBS_PER_REPORT_MAX, LATE, LONG_STALL, OLD_FAILURE, RESULT_GRACE,
+    RUNNERS_MAX, SLOW_PROBE, STALL,
 };
 use crate::resolve::Departures;
 use crate::runners::{Runner, Runners, Task, hash};
@@ -149,7 +149,7 @@ impl Board {
             return;
         };
         entry.failing_since = None;
-        entry.wanted.take_if(|it| it.effect == CheckEffect::RemoveService);
+        entry.wanted.take_if(|it| it.effect == CheckEffect::Deregister);
         if let Ok(Plan::Ttl(ttl)) = entry.plan {
             entry.due = now + ttl;
         }
@@ -294,17 +294,31 @@ impl Board {
     fn take_result(&mut self, runner: &NodeName, task: &Task, result: &JobResult, now: Instant) {
         let entry = self.entries.get_mut(&task.key).filter(|entry| is_current(entry, task));
         let Some(entry) = entry else { return };
-        entry.last_run = Some((now, runner.clone()));
+        if result.status.is_some() {
+            entry.last_run = Some((now, runner.clone()));
+        }
         entry.is_slow = Duration::from_millis(result.took_ms) >= SLOW_PROBE;
         let is_decisive =
             entry.status() != Status::Critical || entry.is_overdue(&self.settings, now);
         let Some(round) = &mut entry.round else { return };
-        round.pending -= 1;
-        if result.status != Status::Critical {
+        match (result.status, &round.failure) {
+            (Some(_), _) => round.pending -= 1,
+            // The failure stays unconfirmed until this runner has tried.
+            (None, Some(_)) => {
+                return self.runners.push(runner, Task { is_slow: true, ..task.clone() });
+            }
+            // Nothing was observed, so the check is still due, at the next runner.
+            (None, None) => {
+                (entry.round, entry.preferred) = (None, None);
+                entry.turn = entry.turn.wrapping_add(1);
+                return;
+            }
+        }
+        if let Some(status) = result.status.filter(|it| *it != Status::Critical) {
             if round.failure.is_some() || std::mem::take(&mut entry.turn) > 0 {
                 entry.preferred = Some(runner.clone());
             }
-            entry.finish(result.status, &result.output, &self.settings, now);
+            entry.finish(status, &result.output, &self.settings, now);
             return enqueue(&mut self.changed, &task.key, entry);
         }
         if round.failure.is_none() && is_decisive {
@@ -313,10 +327,19 @@ impl Board {
                 round.pending += 1;
                 self.runners.push(other, Task { is_slow: entry.is_slow, ..task.clone() });
             }
-            round.is_confirmed = true;
+            (round.is_confirmed, round.first) = (true, Some((runner.clone(), now)));
         }
         let output = round.failure.get_or_insert_with(|| result.output.clone()).clone();
-        if round.pending == 0 {
+        let Ok(Plan::Probe { timeout, .. }) = entry.plan else { return };
+        // The target may have recovered while a busy runner held up the confirmation.
+        let is_old = |(_, at): &mut (_, Instant)| now > *at + timeout + OLD_FAILURE;
+        if round.pending == 0
+            && let Some((first, _)) = round.first.take_if(is_old)
+            && self.runners.all.contains_key(&first)
+        {
+            round.pending = 1;
+            self.runners.push(&first, task.clone());
+        } else if round.pending == 0 {
             (entry.preferred, entry.turn) = (None, entry.turn.wrapping_add(1));
             entry.finish(Status::Critical, &output, &self.settings, now);
             enqueue(&mut self.changed, &task.key, entry);
@@ -339,11 +362,26 @@ impl Board {
         {
             let Some(mut entry) = self.refreshed(view, &key, now) else { continue };
             let was_queued = std::mem::take(&mut entry.is_queued);
+            // Without the check of their node, these instances would become healthy.
+            let check = &entry.check;
+            let is_needed = || {
+                check.service_id.is_empty()
+                    && view
+                        .instances_on(&check.node)
+                        .any(|it| it.service.create_index < check.modify_index)
+            };
+            if entry
+                .wanted
+                .take_if(|it| it.effect == CheckEffect::Deregister && is_needed())
+                .is_some()
+            {
+                entry.failing_since = None;
+            }
             if let Some(wanted) = entry.wanted.as_mut().filter(|_| was_queued) {
                 let (check, effect) = (&entry.check, wanted.effect.clone());
                 wanted.is_proposed = true;
                 bytes += weight(&**check) + weight(&effect);
-                if effect == CheckEffect::RemoveService
+                if effect == CheckEffect::Deregister
                     && let Some(instance) = view.instance(&check.node, &check.service_id)
                 {
                     self.departures.add(view, instance);
@@ -393,6 +431,10 @@ impl Board {
             let problem = match &entry.plan {
                 Err(problem) => problem.to_string(),
                 Ok(Plan::Probe { .. }) if !has_runner => "no server reports as a runner".to_owned(),
+                Ok(Plan::Probe { timeout, .. }) if now > entry.due + 2 * *timeout + LATE => {
+                    let seconds = (now - entry.due).as_secs();
+                    format!("due for {seconds}s: targets or names that do not respond keep the servers busy")
+                }
                 Ok(_) => String::new(),
             };
             let last = entry.last_run.as_ref();
@@ -426,7 +468,8 @@ fn assign(runners: &mut Runners, key: &Key, entry: &mut Entry, round: u64, now: 
     let preferred = all.iter().find(|name| Some(*name) == entry.preferred.as_ref());
     let Some(name) = preferred.or_else(|| all.get(entry.turn % all.len().max(1))) else { return };
     entry.round = Some(Round { id: round, pending: 1, ..Round::default() });
-    runners.push(name, Task { key: key.clone(), round, is_slow: entry.is_slow });
+    let service = hash(entry.check.service_name.to_lowercase());
+    runners.push(name, Task { key: key.clone(), round, is_slow: entry.is_slow, service });
 }
 
 /// Ends the rounds in which a runner takes part without a result, so that they start again.

@@ -116,6 +116,12 @@ pub fn has_local_target(probe: &NetworkProbe, rules: &TargetRules) -> bool {
     target_of(probe).is_ok_and(|(host, _)| is_local_host(&host, rules))
 }
 
+/// Returns the host of a probe; empty if the probe is invalid.
+#[must_use]
+pub fn host_of(probe: &NetworkProbe) -> String {
+    target_of(probe).map(|(host, _)| host).unwrap_or_default()
+}
+
 /// Returns whether a host can only mean the machine that uses it.
 #[must_use]
 pub fn is_local_host(host: &str, rules: &TargetRules) -> bool {
@@ -136,8 +142,13 @@ fn target_of(probe: &NetworkProbe) -> Result<(String, u16), InvalidField> {
     let address = match probe.kind {
         ProbeKind::Http(_) => {
             let url = Url::parse(target).or_else(|error| invalid(field, error))?;
+            // The parser repairs other forms, in which outputs would show the password.
+            let rest = target.get(url.scheme().len()..).and_then(|it| it.strip_prefix("://"));
+            let is_plain = rest.is_some_and(|it| !it.starts_with(['/', '\\']));
             return match (url.scheme(), url.host_str(), url.port_or_known_default()) {
-                ("http" | "https", Some(host), Some(port)) => Ok((host.to_owned(), port)),
+                ("http" | "https", Some(host), Some(port)) if is_plain => {
+                    Ok((host.to_owned(), port))
+                }
                 _ => invalid(field, "use a URL that starts with http:// or https://"),
             };
         }

@@ -34,6 +34,8 @@ pub(crate) struct Round {
     pub(crate) pending: usize,
     /// Output of the first run, if it has failed.
     pub(crate) failure: Option<String>,
+    /// Runner and time of the first failure, until the run is repeated there.
+    pub(crate) first: Option<(NodeName, Instant)>,
     /// True if all other runners were asked.
     pub(crate) is_confirmed: bool,
 }
@@ -125,7 +127,8 @@ impl Entry {
         self.check.definition.deregister_critical_service_after.0 > 0
     }
 
-    /// Returns whether the instance has failed for so long that it must be removed.
+    /// Returns whether the check has failed for so long that its instance must be removed, or the
+    /// check itself if it belongs to a shared node.
     pub(crate) fn is_overdue(&self, settings: &Settings, now: Instant) -> bool {
         let default = if is_shared_node(&self.check.node) {
             settings.deregister_after
@@ -134,7 +137,7 @@ impl Entry {
         };
         let limit = self.check.definition.deregister_critical_service_after.or(default);
         !limit.is_zero()
-            && !self.check.service_id.is_empty()
+            && (!self.check.service_id.is_empty() || is_shared_node(&self.check.node))
             && self.status() == Status::Critical
             && self
                 .failing_since
@@ -180,7 +183,7 @@ impl Entry {
             self.failing_since.get_or_insert(now);
         }
         if self.is_overdue(settings, now) {
-            self.want(CheckEffect::RemoveService);
+            self.want(CheckEffect::Deregister);
         } else if now >= self.due && self.wanted.is_none() {
             let last = &self.check.output;
             let is_marked = last.starts_with(TTL_EXPIRED) || settings.output_bytes_max == 0;
@@ -219,7 +222,7 @@ impl Entry {
         let is_failing = status == Status::Critical && self.status() == Status::Critical;
         self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(now));
         if is_confirmed && self.is_overdue(settings, now) {
-            self.want(CheckEffect::RemoveService);
+            self.want(CheckEffect::Deregister);
         }
     }
 
@@ -232,7 +235,7 @@ impl Entry {
             }
             CheckEffect::Output(output) => *is_proposed || check.output == *output,
             // If the instance still exists, a newer result decides again.
-            CheckEffect::RemoveService => *is_proposed,
+            CheckEffect::Deregister => *is_proposed,
         });
     }
 }

@@ -45,7 +45,12 @@ pub const RUNNER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that the leader waits for further runners after the first one, so that it has some to
 /// confirm failures.
 pub const RUNNERS_WAIT: Duration = Duration::from_millis(1500);
-/// Time after the timeout of a probe at which its result is overdue.
+/// Age from which a failure is checked again before it counts, in addition to a timeout.
+pub const OLD_FAILURE: Duration = Duration::from_secs(3);
+/// Delay from which a probe is reported as late, in addition to two timeouts.
+pub const LATE: Duration = Duration::from_secs(10);
+/// Time after the timeout of a probe at which its result is overdue. It includes the wait for a
+/// lookup.
 pub const RESULT_GRACE: Duration = Duration::from_secs(10);
 /// Time for which a runner gets no jobs after an overdue result or repeated lost messages.
 pub const EXCLUSION: Duration = Duration::from_secs(30);
@@ -57,6 +62,10 @@ pub const CONFIRMATIONS_MAX: usize = 4;
 pub const JOBS_MAX: usize = 1024;
 /// Concurrent probes of a runner that are new or were slow, so that the others always find a place.
 pub const SLOW_JOBS_MAX: usize = JOBS_MAX / 2;
+/// Further places for new or slow probes, only for services that have few of them.
+pub const RESERVED_SLOW_JOBS: usize = JOBS_MAX / 4;
+/// New or slow probes of a service from which it cannot use [`RESERVED_SLOW_JOBS`].
+pub const FEW_SLOW_JOBS: usize = 8;
 /// Duration from which a probe is slow.
 pub const SLOW_PROBE: Duration = Duration::from_secs(1);
 /// Jobs in one response to a runner.
@@ -67,4 +76,4 @@ pub const CHANGES_PER_WRITE_MAX: usize = 256;
 /// Size of the checks in one Raft entry after which no further one is added, in bytes.
 pub const CHANGED_BYTES_PER_WRITE_MAX: u64 = 1 << 20;
 /// Removed instances whose callers the leader remembers.
-pub const DEPARTURES_MAX: usize = 4096;
+pub const DEPARTURES_MAX: usize = 65_536;

@@ -3,7 +3,8 @@
 //! An ID is only unique for one address, because libraries give all replicas the same one by
 //! default. A request that names an ID concerns the only instance with it, or else that of the caller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::agentless::{
@@ -23,7 +24,11 @@ use state::{Instance, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet}
 use crate::definition::validate;
 use crate::entry::TTL_EXPIRED;
 use crate::limits::{ALL_CHECKS, CHECKS, DEPARTURES_MAX, NAMESAKES};
+use crate::runners::hash;
 use crate::settings::Settings;
+
+/// Stored caller of a registration that a server has moved, or got through a Unix socket.
+const UNKNOWN_CALLER: &str = "0.0.0.0";
 
 /// Work of the leader for a request.
 #[derive(Debug)]
@@ -45,26 +50,43 @@ pub enum Action {
 /// Callers whose instances were removed. A replica that is gone must not keep another one alive,
 /// or deregister it, because that is now the only one with its ID.
 #[derive(Default)]
-pub struct Departures(BTreeMap<(String, String), u64>);
+pub struct Departures {
+    /// Index up to which instances belong to others, by the hash of an ID and a caller.
+    indexes: BTreeMap<u64, u64>,
+    /// Hashes, oldest first.
+    order: VecDeque<u64>,
+}
 
 impl Departures {
     /// Records an instance that is about to be removed.
     pub fn add(&mut self, view: &View, instance: &Instance) {
         let service = &instance.service;
-        if view.shared_instances_with(&service.id).nth(1).is_none() {
-            return;
+        let caller = Some(caller_of(service)).filter(|it| *it != UNKNOWN_CALLER);
+        let caller = caller.unwrap_or(&service.address);
+        // The address of a proxy can also be that of later instances.
+        let index = match caller == service.address {
+            true => u64::MAX,
+            false if view.shared_instances_with(&service.id).nth(1).is_some() => view.index(),
+            false => return,
+        };
+        let key = hash((service.id.to_lowercase(), caller));
+        if self.indexes.insert(key, index).is_none() {
+            self.order.push_back(key);
         }
-        if self.0.len() >= DEPARTURES_MAX {
-            self.0.pop_first();
+        if self.order.len() > DEPARTURES_MAX {
+            self.order.pop_front().and_then(|oldest| self.indexes.remove(&oldest));
         }
-        self.0.insert((service.id.to_lowercase(), caller_of(service).to_owned()), view.index());
     }
 
-    /// Returns whether a caller had another instance beside this one.
+    /// Returns whether a caller had another instance than this one.
     fn has(&self, caller: &str, instance: &Instance) -> bool {
-        let key = (instance.service.id.to_lowercase(), caller.to_owned());
-        self.0.get(&key).is_some_and(|index| instance.service.create_index <= *index)
+        let key = hash((instance.service.id.to_lowercase(), caller));
+        self.indexes.get(&key).is_some_and(|index| instance.service.create_index <= *index)
     }
+}
+
+fn is_self_registered(service: &NodeService) -> bool {
+    caller_of(service) == service.address
 }
 
 /// Instance or check with the requested ID.
@@ -147,7 +169,8 @@ pub fn resolve(
             }
         }),
         SharedChange::Heartbeat { id, status, output } => {
-            let check = resolver.check(id)?.and_then(|found| found.check);
+            let found = resolver.check(id)?.filter(|found| resolver.may_beat(found));
+            let check = found.and_then(|found| found.check);
             check.map(|check| Action::Heartbeat(Arc::clone(check), *status, output.clone()))
         }
         SharedChange::CreateSession(session) => resolver.session(session)?,
@@ -190,6 +213,20 @@ impl<'a> Resolver<'a> {
 
     fn check(&self, id: &'a str) -> Result<Option<Candidate<'a>>, RequestError> {
         self.choose(id, self.checks_with(id), |found| self.may_write(found))
+    }
+
+    /// Returns whether a heartbeat can be meant for a check. An instance that has registered itself
+    /// also sends its own heartbeats, so others come from a replica that must register again.
+    fn may_beat(&self, found: &Candidate<'_>) -> bool {
+        let Origin { caller, selected } = self.origin;
+        let is_ipv4 = |text: &str| text.parse::<IpAddr>().ok().map(|ip| ip.is_ipv4());
+        // One host can use both families.
+        let is_comparable =
+            is_ipv4(caller).is_some() && is_ipv4(caller) == is_ipv4(found.address());
+        !selected.is_empty()
+            || !is_comparable
+            || found.is_of(caller)
+            || found.instance.is_some_and(|it| !is_self_registered(&it.service))
     }
 
     /// Selects among the objects with an ID. Those that the caller may not use do not count, so that
@@ -240,8 +277,10 @@ impl<'a> Resolver<'a> {
         }
         service.clear_peer();
         service.tagged_addresses.remove(CALLER_ADDRESS_TAG);
-        if !caller.is_empty() && *caller != service.address {
-            let address = ServiceAddress { address: caller.clone(), port: 0 };
+        if *caller != service.address {
+            // The caller of a moved registration is unknown, so it must not count as the instance.
+            let address = if caller.is_empty() { UNKNOWN_CALLER } else { caller }.to_owned();
+            let address = ServiceAddress { address, port: 0 };
             service.tagged_addresses.insert(CALLER_ADDRESS_TAG.to_owned(), address);
         }
         let node = node_for(&service.address);
@@ -317,6 +356,11 @@ impl<'a> Resolver<'a> {
                 && check.check_id.strip_prefix(SERVICE_MAINTENANCE_PREFIX)
                     == Some(&check.service_id)
                 && check.probe.is_none();
+            if !is_maintenance && check.check_id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
+                return Err(refusal(format!(
+                    "Invalid check: CheckID: the prefix {SERVICE_MAINTENANCE_PREFIX} is reserved"
+                )));
+            }
             if is_maintenance || stored.is_some_and(|it| it.service_id == check.service_id) {
                 continue;
             }

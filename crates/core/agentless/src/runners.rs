@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::{Duration, Instant};
 
 use model::NodeName;
 
 use crate::entry::Key;
-use crate::limits::{JOBS_MAX, RUNNER_TIMEOUT, RUNNERS_WAIT, SLOW_JOBS_MAX};
+use crate::limits::{
+    FEW_SLOW_JOBS, JOBS_MAX, RESERVED_SLOW_JOBS, RUNNER_TIMEOUT, RUNNERS_WAIT, SLOW_JOBS_MAX,
+};
 
 /// Returns a number that only depends on a value.
 pub(crate) fn hash(value: impl std::hash::Hash) -> u64 {
@@ -22,6 +25,51 @@ pub(crate) struct Task {
     pub(crate) key: Key,
     pub(crate) round: u64,
     pub(crate) is_slow: bool,
+    /// Hash of the name of its service.
+    pub(crate) service: u64,
+}
+
+/// New or slow tasks. Their services take turns, so that none can hold up the others.
+#[derive(Default)]
+struct SlowTasks {
+    /// Waiting tasks by service; no queue is empty.
+    waiting: BTreeMap<u64, VecDeque<Task>>,
+    /// Service that had the last turn.
+    last: u64,
+    /// Numbers of running tasks by service, without zeros.
+    running: BTreeMap<u64, usize>,
+    total: usize,
+}
+
+impl SlowTasks {
+    fn next(&mut self) -> Option<Task> {
+        if self.total >= SLOW_JOBS_MAX + RESERVED_SLOW_JOBS {
+            return None;
+        }
+        let later = self.waiting.range((Excluded(self.last), Unbounded));
+        let mut services = later.chain(self.waiting.range(..=self.last)).map(|(it, _)| *it);
+        let has_few =
+            |service: &u64| self.running.get(service).is_none_or(|it| *it < FEW_SLOW_JOBS);
+        self.last = services.find(|it| self.total < SLOW_JOBS_MAX || has_few(it))?;
+        let mut queue = self.waiting.remove(&self.last)?;
+        let task = queue.pop_front();
+        if !queue.is_empty() {
+            self.waiting.insert(self.last, queue);
+        }
+        task
+    }
+
+    fn start(&mut self, service: u64) {
+        self.total += 1;
+        *self.running.entry(service).or_default() += 1;
+    }
+
+    fn finish(&mut self, service: u64) {
+        self.total -= 1;
+        if let Some(count @ 2..) = self.running.remove(&service) {
+            self.running.insert(service, count - 1);
+        }
+    }
 }
 
 pub(crate) struct Runner {
@@ -33,11 +81,11 @@ pub(crate) struct Runner {
     pub(crate) restarted_at: Option<Instant>,
     /// Time until which it gets no tasks.
     pub(crate) excluded_until: Option<Instant>,
-    /// Tasks that it has not fetched, the quick ones first.
-    waiting: [VecDeque<Task>; 2],
+    /// Quick tasks that it has not fetched.
+    quick: VecDeque<Task>,
+    slow: SlowTasks,
     /// Fetched tasks by the IDs of their jobs, with the times at which they are overdue.
     running: BTreeMap<u64, (Task, Instant)>,
-    running_slow: usize,
 }
 
 impl Runner {
@@ -48,51 +96,60 @@ impl Runner {
             serial: 0,
             restarted_at: None,
             excluded_until: None,
-            waiting: Default::default(),
+            quick: VecDeque::new(),
+            slow: SlowTasks::default(),
             running: BTreeMap::new(),
-            running_slow: 0,
         }
     }
 
     pub(crate) fn push(&mut self, task: Task) {
-        self.waiting[usize::from(task.is_slow)].push_back(task);
+        match task.is_slow {
+            true => self.slow.waiting.entry(task.service).or_default().push_back(task),
+            false => self.quick.push_back(task),
+        }
     }
 
     /// Returns the next task for which it has a place. The queue of slow tasks goes first if
     /// `prefers_slow` is set.
     pub(crate) fn next(&mut self, prefers_slow: bool) -> Option<Task> {
-        let [quick, slow] = &mut self.waiting;
-        let mut of_slow =
-            || if self.running_slow < SLOW_JOBS_MAX { slow.pop_front() } else { None };
         match prefers_slow {
             _ if self.running.len() >= JOBS_MAX => None,
-            true => of_slow().or_else(|| quick.pop_front()),
-            false => quick.pop_front().or_else(of_slow),
+            true => self.slow.next().or_else(|| self.quick.pop_front()),
+            false => self.quick.pop_front().or_else(|| self.slow.next()),
         }
     }
 
     pub(crate) fn start(&mut self, job: u64, task: Task, overdue_at: Instant) {
-        self.running_slow += usize::from(task.is_slow);
+        if task.is_slow {
+            self.slow.start(task.service);
+        }
         self.running.insert(job, (task, overdue_at));
     }
 
     /// Returns the task of a finished job; `None` if the runner does not have it.
     pub(crate) fn finish(&mut self, job: u64) -> Option<Task> {
         let (task, _) = self.running.remove(&job)?;
-        self.running_slow -= usize::from(task.is_slow);
+        if task.is_slow {
+            self.slow.finish(task.service);
+        }
         Some(task)
     }
 
     /// Removes the waiting tasks for which `is_wanted` returns false.
     pub(crate) fn retain(&mut self, is_wanted: impl Fn(&Task) -> bool) {
-        self.waiting.iter_mut().for_each(|queue| queue.retain(&is_wanted));
+        self.quick.retain(&is_wanted);
+        self.slow.waiting.retain(|_, queue| {
+            queue.retain(&is_wanted);
+            !queue.is_empty()
+        });
     }
 
     /// Takes all tasks away. Its next report is answered with a restart.
     pub(crate) fn withdraw(&mut self) -> impl Iterator<Item = Task> + use<> {
-        (self.running_slow, self.serial) = (0, 0);
+        self.serial = 0;
         let running = std::mem::take(&mut self.running).into_values().map(|(task, _)| task);
-        running.chain(std::mem::take(&mut self.waiting).into_iter().flatten())
+        let slow = std::mem::take(&mut self.slow).waiting.into_values().flatten();
+        running.chain(std::mem::take(&mut self.quick)).chain(slow)
     }
 
     pub(crate) fn is_silent(&self, now: Instant) -> bool {

@@ -31,6 +31,8 @@ enum Mode {
     Stuck,
     /// It gets no responses.
     Deaf,
+    /// It has no place for any lookup.
+    Busy,
 }
 
 struct Runner {
@@ -144,6 +146,7 @@ impl World {
         // Few instances can have the same IDs.
         if number >= 100 {
             registration.service.id = format!("web-{number}").into();
+            registration.service.service = "many".into();
             registration.checks[0].check.check_id = format!("c{number}").into();
         }
         assert!(self.request(from, &SharedChange::Register(Box::new(registration))).unwrap());
@@ -179,7 +182,12 @@ impl World {
                 let has_failed = mode == Mode::CutOff || takes(&job).is_some();
                 let status = if has_failed { Status::Critical } else { Status::Passing };
                 let took_ms = takes(&job).unwrap_or_default().as_millis() as u64;
-                JobResult { id: job.id, status, output: status.to_string(), took_ms }
+                JobResult {
+                    id: job.id,
+                    status: (mode != Mode::Busy).then_some(status),
+                    output: status.to_string(),
+                    took_ms,
+                }
             });
             let (results, serial) = (results.collect(), runner.serial);
             let report = Report {
@@ -333,6 +341,90 @@ fn many_unresponsive_targets_do_not_delay_the_others() {
     world.down.insert(target(1), Duration::ZERO);
     world.pass(2);
     assert_eq!(world.status(1), Some(Status::Critical));
+}
+
+#[test]
+fn a_service_with_unresponsive_targets_does_not_delay_the_first_run_of_another() {
+    let mut world = World::new(&[Mode::Working]);
+    for number in 100..100 + JOBS_MAX {
+        world.down.insert(target(number), Duration::from_secs(10));
+        world.register("a", number, Some(Counts::default()));
+    }
+    world.pass(4);
+    world.register("a", 1, Some(Counts::default()));
+    world.pass(1);
+    assert_eq!(world.status(1), Some(Status::Passing));
+}
+
+#[test]
+fn a_probe_that_was_not_run_is_no_failure_but_is_reported() {
+    let mut world = World::new(&[Mode::Working; 2]);
+    world.register("a", 1, Some(Counts::default()));
+    world.pass(4);
+    world.runners.iter_mut().for_each(|it| it.mode = Mode::Busy);
+    world.pass(120);
+    assert_eq!(world.status(1), Some(Status::Passing));
+    assert!(world.board.runs(|_| true, world.now).all(|run| run.problem.starts_with("due for")));
+    world.runners[0].mode = Mode::CutOff;
+    world.pass(120);
+    assert_eq!(world.status(1), Some(Status::Passing));
+    world.runners[1].mode = Mode::CutOff;
+    world.pass(2);
+    assert_eq!(world.status(1), Some(Status::Critical));
+}
+
+#[test]
+fn an_instance_that_a_server_has_moved_takes_heartbeats_from_any_address() {
+    let mut world = World::new(&[]);
+    world.register("", 1, None);
+    assert!(world.beat(&address(2)).unwrap());
+    world.register(&address(2), 2, None);
+    let removal = SharedChange::DeregisterService("web".into());
+    assert_eq!([(); 2].map(|()| world.request(&address(1), &removal).unwrap()), [true, false]);
+}
+
+#[test]
+fn a_late_confirmation_does_not_apply_a_failure_that_has_ended() {
+    let mut world = World::new(&[Mode::Working, Mode::Busy]);
+    world.register("a", 1, Some(Counts::default()));
+    world.pass(4);
+    world.down.insert(target(1), Duration::ZERO);
+    world.pass(30);
+    world.down.clear();
+    world.runners[1].mode = Mode::CutOff;
+    for _ in 0..20 {
+        world.step();
+        assert_eq!(world.status(1), Some(Status::Passing));
+    }
+}
+
+#[test]
+fn a_removed_replica_is_not_mistaken_for_one_that_has_registered_again() {
+    let mut world = World::new(&[]);
+    [1, 2].into_iter().for_each(|number| world.register(&address(number), number, None));
+    world.pass(620);
+    world.register(&address(1), 1, None);
+    assert!(!world.request(&address(2), &SharedChange::DeregisterService("web".into())).unwrap());
+    world.elect();
+    assert!(!world.beat(&address(2)).unwrap() && world.beat(&address(1)).unwrap());
+}
+
+#[test]
+fn the_check_of_a_node_ends_unless_it_keeps_earlier_instances_critical() {
+    for is_earlier in [true, false] {
+        let mut world = World::new(&[Mode::Working]);
+        let definition =
+            CheckDefinition { ttl: Nanos(SECOND), ..CheckDefinition::default() }.into();
+        let check = HealthCheck { check_id: "host".into(), definition, ..HealthCheck::default() };
+        let change = SharedChange::RegisterCheck(Box::new(ProbedCheck { check, probe: None }));
+        assert!(world.request(&address(1), &change).unwrap());
+        world.pass(if is_earlier { 0 } else { 5 });
+        world.register("a", 1, Some(Counts::default()));
+        world.pass(620);
+        let view = world.store.reader().view();
+        assert_eq!(view.instances().next().unwrap().is_passing(), !is_earlier);
+        assert!(world.writes < 5);
+    }
 }
 
 fn mode() -> impl Strategy<Value = Mode> {

@@ -397,7 +397,7 @@ fn shared_step(a: u8, b: u8, store: &Store) -> Command {
     let node = model::agentless::node_for(&format!("10.0.0.{}", a % 2));
     let stored = store.snapshot().tables().check(&node, "own").map_or(0, |it| it.modify_index);
     let effect = match a % 8 {
-        0 => CheckEffect::RemoveService,
+        0 => CheckEffect::Deregister,
         1..=3 => CheckEffect::Health(model::Status::Passing, "o".repeat(b.into()).repeat(4)),
         _ => {
             let probe = NetworkProbe { target: format!("t{b}"), ..NetworkProbe::default() };

@@ -52,6 +52,6 @@ pub enum CheckEffect {
     Health(Status, String),
     /// New output; the status stays.
     Output(String),
-    /// Deregistration of the instance of the check.
-    RemoveService,
+    /// Deregistration of the instance of the check; of the check itself if it has none.
+    Deregister,
 }

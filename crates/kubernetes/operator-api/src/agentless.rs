@@ -1,12 +1,16 @@
 //! Settings of a cluster for services without an agent.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::api::ObjectMeta;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ConsulClusterSpec;
 
-/// Annotation of the servers' StatefulSet with the defaults that the cluster got at its creation.
-pub const DEFAULTS_ANNOTATION: &str = "concord.dev/agentless-defaults";
+/// Annotation of the servers' StatefulSet and claims with the defaults that the cluster got at its
+/// creation.
+const DEFAULTS_ANNOTATION: &str = "concord.dev/agentless-defaults";
 
 /// Services without an agent.
 #[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -29,17 +33,30 @@ impl Agentless {
         Self { shared_services: Some(true), external_checks: Some(spec.migration.is_none()) }
     }
 
-    /// Returns the defaults in the value of [`DEFAULTS_ANNOTATION`]. Without one, all is off.
+    /// Returns the defaults that a cluster got at its creation; `None` if it is new. The claims keep
+    /// them while the StatefulSet is replaced. Without an annotation, all is off.
     #[must_use]
-    pub fn of_annotation(value: Option<&String>) -> Self {
-        value.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    pub fn stored(servers: Option<&StatefulSet>, claims: &[PersistentVolumeClaim]) -> Option<Self> {
+        let of = |metadata: &ObjectMeta| {
+            serde_json::from_str(metadata.annotations.as_ref()?.get(DEFAULTS_ANNOTATION)?).ok()
+        };
+        let found = match servers {
+            Some(set) => of(&set.metadata),
+            None if claims.is_empty() => return None,
+            None => claims.iter().find_map(|claim| of(&claim.metadata)),
+        };
+        Some(found.unwrap_or_default())
     }
 
-    /// Returns these settings as the entry for [`DEFAULTS_ANNOTATION`]; `None` if all are unset.
-    #[must_use]
-    pub fn annotation(self) -> Option<(String, String)> {
-        let value = serde_json::json!(self).to_string();
-        (self != Self::default()).then(|| (DEFAULTS_ANNOTATION.to_owned(), value))
+    /// Stores these defaults in a StatefulSet and in the claims that it creates.
+    pub fn store(self, servers: &mut StatefulSet) {
+        let entry = (DEFAULTS_ANNOTATION.to_owned(), serde_json::json!(self).to_string());
+        let claims =
+            servers.spec.iter_mut().flat_map(|it| &mut it.volume_claim_templates).flatten();
+        let all = claims.map(|claim| &mut claim.metadata).chain([&mut servers.metadata]);
+        for metadata in all.filter(|_| self != Self::default()) {
+            metadata.annotations.get_or_insert_default().extend([entry.clone()]);
+        }
     }
 
     /// Fills the unset fields from defaults.
@@ -56,5 +73,27 @@ impl Agentless {
         [("shared_services", self.shared_services), ("external_checks", self.external_checks)]
             .into_iter()
             .filter_map(|(section, is_on)| (is_on == Some(true)).then_some(section))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defaults_outlive_the_stateful_set() {
+        for defaults in [Agentless::default(), Agentless::for_new(&ConsulClusterSpec::default())] {
+            let spec =
+                serde_json::json!({"selector": {}, "template": {}, "volumeClaimTemplates": [{}]});
+            let mut set = StatefulSet {
+                spec: serde_json::from_value(spec).unwrap(),
+                ..StatefulSet::default()
+            };
+            defaults.store(&mut set);
+            assert_eq!(Agentless::stored(Some(&set), &[]), Some(defaults));
+            let claims = set.spec.unwrap().volume_claim_templates.unwrap();
+            assert_eq!(Agentless::stored(None, &claims), Some(defaults));
+        }
+        assert_eq!(Agentless::stored(None, &[]), None);
     }
 }

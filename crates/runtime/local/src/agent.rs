@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::ArcSwap;
 use backend::tokens::Tokens;
+use client::dial::Reach;
 use client::tls::TlsSettings;
 use futures::future::BoxFuture;
 use model::{CheckId, Node, NodeService, ServiceId, Status, Token};
@@ -22,6 +23,7 @@ use super::build::{
     BuiltCheck, Rules, build_service, build_service_as, build_service_checks,
     build_standalone_check,
 };
+use super::checks::CheckContext;
 use super::error::LocalError;
 use super::expose::rerouted;
 use super::keyed_locks::KeyedLocks;
@@ -60,6 +62,8 @@ pub struct LocalSettings {
     pub expose_ports: RangeInclusive<u16>,
     /// CA certificates and client certificate for checks over TLS.
     pub check_tls: TlsSettings,
+    /// Addresses that restricted checks may connect to.
+    pub restricted_reach: Reach,
     /// Half-life of the penalty for flapping checks; zero disables damping.
     pub flap_half_life: Duration,
 }
@@ -77,6 +81,7 @@ impl Default for LocalSettings {
             sidecar_ports: None,
             expose_ports: 21_500..=21_755,
             check_tls: TlsSettings::default(),
+            restricted_reach: Reach::Remote,
             flap_half_life: Duration::ZERO,
         }
     }
@@ -124,7 +129,7 @@ impl LocalAgent {
         Self {
             runner: Runner::new(
                 this,
-                settings.check_tls.clone(),
+                CheckContext::new(settings.check_tls.clone(), settings.restricted_reach),
                 send_request,
                 settings.flap_half_life,
             ),
@@ -295,7 +300,7 @@ impl LocalAgent {
                 is_sidecar: true,
             });
         }
-        if self.admit(author, &all)? == Grant::Registration {
+        if self.admit(author, &all)? == Grant::Registration || author.is_restricted {
             all.iter_mut()
                 .flat_map(|it| &mut it.checks)
                 .for_each(|it| it.spec.is_restricted = true);
@@ -529,7 +534,7 @@ impl LocalAgent {
             build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
         let grant =
             self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
-        built.spec.is_restricted |= grant == Grant::Registration;
+        built.spec.is_restricted |= grant == Grant::Registration || author.is_restricted;
         self.allow_script(&built.spec, source)?;
         let owner = service.as_ref().map(|(service, _)| &**service);
         self.with_registry(|registry| {

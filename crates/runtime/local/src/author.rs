@@ -19,6 +19,8 @@ pub struct Author {
     pub(crate) caller: Caller,
     /// Permissions for the sidecar of a registered service.
     pub(crate) sidecar: Caller,
+    /// True if its checks are restricted, whichever permissions it has.
+    pub(crate) is_restricted: bool,
 }
 
 impl Author {
@@ -26,13 +28,19 @@ impl Author {
     /// authorize these with the token of each registration.
     #[must_use]
     pub fn local() -> Self {
-        Self { source: Source::Local, caller: Caller::everything(), sidecar: Caller::everything() }
+        Self { source: Source::Local, ..Self::remote(Caller::everything()) }
     }
 
     /// Returns a client of the HTTP API.
     #[must_use]
     pub fn remote(caller: Caller) -> Self {
-        Self { source: Source::Remote, sidecar: caller.clone(), caller }
+        Self { source: Source::Remote, sidecar: caller.clone(), caller, is_restricted: false }
+    }
+
+    /// Restricts its checks to [`crate::LocalSettings::restricted_reach`].
+    #[must_use]
+    pub fn restricted(self) -> Self {
+        Self { is_restricted: true, ..self }
     }
 
     /// Sets the permissions of a sidecar that has its own token.

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use agentless::flapping::FlapDamper;
 use agentless::thresholds::Thresholds;
 use client::dial::Reach;
-use client::tls::TlsSettings;
 use model::{CheckId, HealthCheck, Status, Token};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -65,7 +64,7 @@ impl Runner {
     #[must_use]
     pub fn new(
         local: Weak<LocalAgent>,
-        tls: TlsSettings,
+        context: CheckContext,
         send_request: Option<ServerCall>,
         flap_half_life: Duration,
     ) -> Self {
@@ -73,7 +72,7 @@ impl Runner {
             local,
             running: Mutex::default(),
             ttl_started: Notify::new(),
-            context: Arc::new(CheckContext::new(tls)),
+            context: Arc::new(context),
             send_request,
             remote_aliases: Arc::new(Semaphore::new(REMOTE_ALIASES_MAX)),
             flap_half_life,

@@ -13,7 +13,7 @@ use model::agentless::{Job, JobResult, Report, TargetRules, Work};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::checks::{output, run_network};
+use crate::checks::{output, run_restricted};
 use crate::limits::CLUSTER_OUTPUT_BYTES_MAX;
 
 /// Settings of a runner.
@@ -56,14 +56,15 @@ pub fn run(settings: RunnerSettings, exchange: Exchange) -> BoxFuture<'static, (
 }
 
 async fn run_job(Job { id, probe, timeout_ms }: Job, dialer: Arc<CheckTls>) -> JobResult {
-    let started = Instant::now();
-    // Whoever can register a check can read its output, so it has nothing of the body.
-    let outcome = run_network(&probe.into(), &dialer, Duration::from_millis(timeout_ms), 0).await;
-    let status_line = outcome.output.split(" Output: ").next().unwrap_or_default();
+    let (started, host) = (Instant::now(), agentless::definition::host_of(&probe));
+    let (action, timeout) = (probe.into(), Duration::from_millis(timeout_ms));
+    let run = run_restricted(&action, &dialer, timeout);
+    let outcome = client::lookup::with_place(&host, run).await.flatten();
+    let status_line = outcome.as_ref().and_then(|it| it.output.split(" Output: ").next());
     JobResult {
         id,
-        status: outcome.status,
-        output: output::truncate(status_line, CLUSTER_OUTPUT_BYTES_MAX),
+        status: outcome.as_ref().map(|it| it.status),
+        output: output::truncate(status_line.unwrap_or_default(), CLUSTER_OUTPUT_BYTES_MAX),
         took_ms: started.elapsed().as_millis() as u64,
     }
 }

@@ -256,7 +256,8 @@ pub struct CheckSpec {
     /// Maximum size of stored output in bytes; 0 uses the agent's limit.
     #[serde(deserialize_with = "null_as_default")]
     pub output_max_size: i64,
-    /// Set by the agent if only the rule `registration` has allowed the check; see [`Self::reach`].
+    /// Set by the agent if only the rule `registration` has allowed the check, or if a server that
+    /// shares registrations has got it from another machine; see [`Self::reach`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(skip)]
     pub is_restricted: bool,

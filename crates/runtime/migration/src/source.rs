@@ -161,12 +161,12 @@ impl Source {
     /// it has a new leader, because they may be waiting for the old one. Never returns.
     pub async fn watch_server(&self) {
         // Giving up early only helps if another server can take over.
-        let patience =
+        let timeout =
             if self.servers.len() > 1 { limits::PROBE_TIMEOUT } else { limits::REQUEST_TIMEOUT };
         let mut leader = None;
         loop {
             let number = self.failovers.load(Ordering::Relaxed);
-            let server = self.servers[number % self.servers.len()].clone().with_timeout(patience);
+            let server = self.servers[number % self.servers.len()].clone().with_timeout(timeout);
             let has_stalled = match server.leader().await {
                 Ok(current) => {
                     !current.is_empty()

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -48,22 +47,6 @@ pub enum Reach {
     Within(&'static TargetRules),
 }
 
-/// Places for the lookups of names that untrusted parties choose. Each takes a thread.
-static UNTRUSTED_LOOKUPS: Semaphore = Semaphore::const_new(64);
-
-/// Returns the addresses of a host. The place stays taken if the caller gives up, as the thread does.
-async fn look_up_untrusted(host: &str, port: u16) -> Vec<SocketAddr> {
-    if let Ok(ip) = host.parse() {
-        return vec![SocketAddr::new(ip, port)];
-    }
-    let (place, host) = (UNTRUSTED_LOOKUPS.acquire().await, host.to_owned());
-    let lookup = tokio::task::spawn_blocking(move || {
-        let _place = place;
-        (host, port).to_socket_addrs().into_iter().flatten().collect()
-    });
-    lookup.await.unwrap_or_default()
-}
-
 impl Reach {
     /// Returns the allowed addresses of a host, at least one.
     ///
@@ -74,7 +57,7 @@ impl Reach {
             Self::Any => {
                 tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect()
             }
-            Self::Remote | Self::Within(_) => look_up_untrusted(host, port).await,
+            Self::Remote | Self::Within(_) => crate::lookup::addresses(host, port).await,
         };
         let allowed =
             Vec::from_iter(found.iter().copied().filter(|it| self.refusal(*it).is_none()));

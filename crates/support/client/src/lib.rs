@@ -19,6 +19,7 @@ pub mod http1;
 mod keyring;
 mod kv;
 mod lock;
+pub mod lookup;
 mod monitor;
 mod operator;
 pub mod proxy;

@@ -47,12 +47,10 @@ pub fn servers(input: &Input<'_>) -> Value {
                 when_scaled: some("Retain"),
             });
     }
-    let mut metadata = metadata(names.server(), names.labels("server"));
-    metadata.annotations = input.agentless.annotation().map(|entry| [entry].into());
-    with_changes(
-        &StatefulSet { metadata, spec: Some(set), status: None },
-        &spec.server.pod_template,
-    )
+    let metadata = metadata(names.server(), names.labels("server"));
+    let mut set = StatefulSet { metadata, spec: Some(set), status: None };
+    input.agentless.store(&mut set);
+    with_changes(&set, &spec.server.pod_template)
 }
 
 fn data_claim(names: &Names, storage: &Storage) -> PersistentVolumeClaim {

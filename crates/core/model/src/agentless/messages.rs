@@ -106,8 +106,8 @@ pub struct Report {
 pub struct JobResult {
     /// [`Job::id`].
     pub id: u64,
-    /// Observed status.
-    pub status: Status,
+    /// Observed status; `None` if the runner was too busy to run the probe.
+    pub status: Option<Status>,
     /// Output, without the body of a response.
     pub output: String,
     /// Duration of the run, in milliseconds.

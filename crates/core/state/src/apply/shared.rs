@@ -34,8 +34,12 @@ pub(super) fn apply_changes(draft: &mut Draft, index: u64, changes: Vec<CheckCha
                 CheckEffect::Output(output) => {
                     draft.put_result(index, HealthCheck { output, ..stored });
                 }
-                CheckEffect::RemoveService => {
-                    draft.delete_service(index, &node, &stored.service_id);
+                CheckEffect::Deregister => {
+                    if stored.service_id.is_empty() {
+                        draft.delete_check(index, &node, &stored.check_id);
+                    } else {
+                        draft.delete_service(index, &node, &stored.service_id);
+                    }
                     draft.prune_shared_node(index, &node);
                 }
             }

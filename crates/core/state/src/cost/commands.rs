@@ -269,7 +269,7 @@ impl Cost {
             CheckEffect::Health(_, output) | CheckEffect::Output(output) => {
                 (escaped_len(output) as u64).saturating_sub(size::of_output(stored))
             }
-            CheckEffect::RemoveService => 0,
+            CheckEffect::Deregister => 0,
         };
         self.optional += added;
         self.write(stored.size() + added)

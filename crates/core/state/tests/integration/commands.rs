@@ -240,7 +240,6 @@ fn transaction() -> Vec<TxnOp> {
     ]
 }
 
-#[expect(clippy::too_many_lines, reason = "one row for each command")]
 fn shared_samples() -> [(&'static str, Command); 2] {
     let node = NodeName::from("shared-services--10-0-0-1");
     let check = HealthCheck { check_id: "c".into(), node: node.clone(), ..HealthCheck::default() };
@@ -256,7 +255,7 @@ fn shared_samples() -> [(&'static str, Command); 2] {
     let effects = [
         CheckEffect::Health(Status::Warning, "slow".to_owned()),
         CheckEffect::Output("fast".to_owned()),
-        CheckEffect::RemoveService,
+        CheckEffect::Deregister,
     ];
     let change =
         |effect| CheckChange { node: node.clone(), check_id: "c".into(), modify_index: 7, effect };
@@ -274,6 +273,7 @@ fn samples() -> Vec<(&'static str, Command)> {
     first_samples().into_iter().chain(shared_samples()).collect()
 }
 
+#[expect(clippy::too_many_lines, reason = "one row for each command")]
 fn first_samples() -> Vec<(&'static str, Command)> {
     let change = KvChange {
         verb: KvVerb::Cas,

@@ -8,7 +8,10 @@ use crate::reply::Failure;
 
 /// Returns the author of a request.
 pub async fn author(call: &Call<'_>) -> Result<Author, Failure> {
-    Ok(Author::remote(call.caller().await?))
+    let author = Author::remote(call.caller().await?);
+    // A registration that stays on the server must not escape the rules for shared checks.
+    let is_foreign = call.state.agent.sharing.as_ref().is_some_and(|it| !it.is_own(call.client));
+    Ok(if is_foreign { author.restricted() } else { author })
 }
 
 /// Returns the author of a service registration, whose sidecar may have its own token.

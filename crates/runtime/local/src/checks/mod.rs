@@ -45,17 +45,17 @@ pub struct CheckContext {
 }
 
 impl CheckContext {
-    /// Creates the context with the TLS settings for all checks. The address of the Docker daemon
-    /// is read from `DOCKER_HOST`.
+    /// Creates the context with the TLS settings for all checks, and the reach of restricted ones.
+    /// The address of the Docker daemon is read from `DOCKER_HOST`.
     #[must_use]
-    pub fn new(tls: TlsSettings) -> Self {
+    pub fn new(tls: TlsSettings, restricted: Reach) -> Self {
         let docker = std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty());
         Self {
             programs: Semaphore::new(CONCURRENT_PROGRAMS_MAX),
             probes: Pool::of_slots(CONCURRENT_PROBES_MAX),
             reserves: (0..POOL_LANES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
             hasher: RandomState::new(),
-            restricted: CheckTls::restricted(tls.clone(), Reach::Remote),
+            restricted: CheckTls::restricted(tls.clone(), restricted),
             tls: CheckTls::new(tls),
             docker: docker.unwrap_or_else(|| docker::HOST_DEFAULT.to_owned()),
         }
@@ -98,9 +98,21 @@ impl CheckContext {
     }
 }
 
+/// Runs a network check whose target an untrusted party has chosen. That party can read the output,
+/// so it has nothing of the body. Returns `None` if the lookups of others may have caused a failure.
+pub(crate) async fn run_restricted(
+    action: &Action,
+    dialer: &CheckTls,
+    timeout: Duration,
+) -> Option<Outcome> {
+    let run = Box::pin(run_network(action, dialer, timeout, 0));
+    let (outcome, has_waited) = client::lookup::noting_waits(run).await;
+    (!has_waited || outcome.status != Status::Critical).then_some(outcome)
+}
+
 /// Runs a check that sends something over the network, and refuses any other. The output has up to
 /// `limit` bytes of the body of a response.
-pub(crate) async fn run_network(
+async fn run_network(
     action: &Action,
     dialer: &CheckTls,
     timeout: Duration,

@@ -120,7 +120,7 @@ fn log(CheckChange { node, check_id: check, effect, .. }: &CheckChange) {
         CheckEffect::Output(output) => {
             tracing::warn!(target: "agent::checks", %node, %check, output, "a stored check cannot be run");
         }
-        CheckEffect::RemoveService => {
+        CheckEffect::Deregister => {
             tracing::info!(target: "agent::checks", %node, %check, "deregistering a service that stayed critical for too long");
         }
     }

@@ -21,6 +21,8 @@ func main() {
 		logger.Log("error", err)
 		os.Exit(1)
 	}
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
 	client := consul.NewClient(connection)
 	registrar := consul.NewRegistrar(client, &api.AgentServiceRegistration{ID: "shop-1", Name: "shop", Port: 8081}, logger)
 	registrar.Register()
@@ -31,8 +33,6 @@ func main() {
 	// Register sends the first event before it returns.
 	events := make(chan sd.Event, 1)
 	instancer.Register(events)
-	stop := make(chan os.Signal, 1)
-	signal.Notify(stop, syscall.SIGTERM)
 	for {
 		select {
 		case event := <-events:

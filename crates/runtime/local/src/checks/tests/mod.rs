@@ -254,8 +254,10 @@ async fn checks_that_never_end_leave_room_for_those_of_other_tokens() {
     let open = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let quick =
         crate::Action::Tcp { address: open.local_addr().expect("bound").to_string(), tls: None };
-    let (context, forever) =
-        (super::CheckContext::new(Default::default()), Duration::from_secs(3600));
+    let (context, forever) = (
+        super::CheckContext::new(Default::default(), client::dial::Reach::Remote),
+        Duration::from_secs(3600),
+    );
     let tokens = Vec::from_iter((0..8).map(|number| model::Token::new(format!("token{number}"))));
     let flood = (0..CONCURRENT_PROBES_MAX)
         .map(|_| context.run(&endless, Reach::Any, &tokens[0], forever, 100));
