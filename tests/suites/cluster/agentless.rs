@@ -338,6 +338,11 @@ fn a_token_only_reaches_the_instances_of_its_service() {
     evil.put(REGISTER, &service("evil", "127.0.0.1"));
     Caller::new(&servers, &web.token).put("/v1/agent/check/pass/service:a", &Value::Null);
     assert_eq!(root.get("/v1/health/checks/web")[0]["Status"], "passing");
+    // Nor does it catch a session.
+    let rules = r#"service "web" { policy = "write" } session_prefix "" { policy = "write" }"#;
+    let session = json!({"ServiceChecks": [{"ID": "service:a"}]});
+    root.with_rules(&servers, "locks", rules).put("/v1/session/create", &session);
+    assert_eq!(root.get("/v1/session/list")[0]["Node"], "shared-services--192-0-2-1");
 
     // The instance outlives its token, which cannot keep it healthy.
     let accessor = web.get("/v1/acl/token/self")["AccessorID"].take();
@@ -367,7 +372,8 @@ fn replicas_with_the_same_id_stay_apart() {
     assert_eq!(proxy.get("/v1/agent/services").as_object().unwrap().len(), 2);
     assert_eq!(two.get("/v1/agent/service/shop-8080")["Address"], "pod-2");
     // A session can depend on the check of the replica that creates it.
-    let session = two.put("/v1/session/create", &json!({"Checks": ["service:shop-8080"]}));
+    let session =
+        two.put("/v1/session/create", &json!({"Checks": ["serfHealth", "service:shop-8080"]}));
     proxy.refused("/v1/agent/service/deregister/shop-8080", &Value::Null, (400, "instance-id"));
     proxy.put("/v1/agent/service/deregister/shop-8080?address=pod-2", &Value::Null);
     assert_eq!(addresses(""), ["pod-1"]);

@@ -122,6 +122,11 @@ impl Board {
         if let Some(entry) = self.entries.get_mut(&key)
             && (Arc::ptr_eq(&entry.check, check) || entry.continues_as(check))
         {
+            // A registration has overwritten the observed status.
+            let is_overwritten = entry.wanted.is_none() && entry.check.status != check.status;
+            if is_overwritten && matches!(entry.plan, Ok(Plan::Probe { .. })) {
+                entry.due = entry.due.min(now);
+            }
             (entry.check, entry.pass) = (Arc::clone(check), self.pass);
             return Some(key);
         }

@@ -381,12 +381,17 @@ impl<'a> Resolver<'a> {
     fn session(&self, given: &'a Session) -> Result<Option<Action>, RequestError> {
         let is_of_gossip = |id: &model::CheckId| id.as_str() == SERF_CHECK_ID;
         let node = match given.bound_checks().find(|id| !is_of_gossip(id)) {
-            Some(id) if self.view.check(&given.node, id).is_some() => None,
             Some(id) => {
                 let may_use = |it: &Candidate<'_>| {
                     self.authorize(Object::Session(it.node.node.clone()), None)
                 };
-                self.choose(id, self.checks_with(id), may_use)?.map(|it| it.node.node.clone())
+                // Another service can have a check with this ID, so those of the caller go first.
+                let found = match self.check(id) {
+                    Ok(Some(own)) => Some(own),
+                    _ if self.view.check(&given.node, id).is_some() => None,
+                    _ => self.choose(id, self.checks_with(id), may_use)?,
+                };
+                found.map(|it| it.node.node.clone())
             }
             // Without a TTL, only the failure of the server would end it.
             None => parse_nanos(&given.ttl)

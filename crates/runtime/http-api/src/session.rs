@@ -37,10 +37,13 @@ struct CreateFields {
 }
 
 impl CreateFields {
-    /// Returns whether the session asks for a node, or for the check of the agent.
+    /// Returns whether the session asks for a node, or only for the check of the agent.
     fn names_its_node(&self) -> bool {
-        let mut checks = self.checks.iter().chain(&self.node_checks).flatten();
-        self.node.is_some() || checks.any(|id| id.as_str() == SERF_CHECK_ID)
+        let of_services = self.service_checks.iter().flatten().map(|check| &check.id);
+        let of_node = self.checks.iter().chain(&self.node_checks).flatten();
+        let mut checks = of_node.chain(of_services).peekable();
+        self.node.is_some()
+            || checks.peek().is_some() && checks.all(|id| id.as_str() == SERF_CHECK_ID)
     }
 }
 

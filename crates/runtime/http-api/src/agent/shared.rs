@@ -16,6 +16,10 @@ use crate::reply::Failure;
 /// Time for which a server waits until its state has the writes that the leader has, in milliseconds.
 const CATCH_UP_MS: u64 = 5000;
 
+/// Part of the error of a leader that is older than shared registrations. It is upgraded last, and
+/// until then, the agents work as before.
+const UNKNOWN_TO_LEADER: &str = "invalid request: unknown variant `Agentless`";
+
 /// Object that a request names.
 #[derive(Clone, Copy)]
 pub enum Named<'a> {
@@ -41,9 +45,11 @@ fn origin(call: &Call<'_>) -> Origin {
 /// Sends a change to the leader. Returns false if it concerns nothing that is shared.
 async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
     let request = Box::new(Request::Change(origin(call), change));
-    match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await? {
-        Response::Agentless(reply) => Ok(matches!(*reply, Reply::Done)),
-        other => Err(unexpected(&other)),
+    match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await {
+        Ok(Response::Agentless(reply)) => Ok(matches!(*reply, Reply::Done)),
+        Ok(other) => Err(unexpected(&other)),
+        Err(failure) if failure.message().contains(UNKNOWN_TO_LEADER) => Ok(false),
+        Err(failure) => Err(failure),
     }
 }
 
@@ -100,12 +106,14 @@ pub async fn register_check(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Resu
 
 /// Creates a session that survives this server, if it can. Returns false if it stays on this one.
 pub async fn create_session(call: &Call<'_>, session: &Session) -> Result<bool, Failure> {
-    let needs_no_server = !session.ttl.is_empty()
-        || session.bound_checks().any(|id| id.as_str() != model::SERF_CHECK_ID);
-    if call.state.agent.sharing.is_none() || call.is_elsewhere() || !needs_no_server {
-        return Ok(false);
+    let check = session.bound_checks().find(|id| id.as_str() != model::SERF_CHECK_ID);
+    let creation = || SharedChange::CreateSession(Box::new(session.clone()));
+    match check {
+        _ if call.state.agent.sharing.is_none() || call.is_elsewhere() => Ok(false),
+        Some(id) => change(call, Named::Check(id), creation).await,
+        None if session.ttl.is_empty() => Ok(false),
+        None => Box::pin(send(call, creation())).await,
     }
-    Box::pin(send(call, SharedChange::CreateSession(Box::new(session.clone())))).await
 }
 
 /// Reads rows of the shared nodes. They include all acknowledged writes, unless `?stale` is given.
