@@ -57,6 +57,7 @@ impl StopMode {
 /// # Errors
 /// Fails when a part cannot start or stops unexpectedly; the message names the cause and the fix.
 pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMode> {
+    budget::Transit::set_memory(crate::memory::of_process());
     let mut signals = Signals::listen()?;
     let (loaded, issued, received) = tokio::select! {
         issued = request_auto_config(loaded, &read_again) => issued?,

@@ -129,7 +129,6 @@ pub(crate) async fn start(
     control: ControlHandle,
     issued: Option<AutoConfigResult>,
 ) -> Result<RunningAgent> {
-    budget::Transit::set_memory(crate::memory::of_process());
     let lock = hold_data_dir(&config)?;
     let id = local::load_node_id(config.data_dir.as_deref(), config.node_id.as_deref())?;
     let tls = load_tls(&config)?;

@@ -114,7 +114,7 @@ pub async fn send(server: usize, action: Action) -> Result<Response, NoResponse>
             }
             _ => NoResponse::Unknown,
         }),
-        Err(CallError::Lost(_)) => Err(NoResponse::Unknown),
+        Err(CallError::Lost(_) | CallError::TooLarge) => Err(NoResponse::Unknown),
         Err(CallError::NotSent(_) | CallError::Refused) => Err(NoResponse::ProposeError),
     }
 }

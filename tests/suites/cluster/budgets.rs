@@ -299,3 +299,52 @@ fn streams_cannot_remember_more_keys_than_their_budget_holds() {
     assert!(is_refused && open.len() > 4, "{} streams", open.len());
     agent.put("/v1/kv/other", "");
 }
+
+/// Registers instances of `web` whose tags need about 230 KB of memory each.
+fn register_tagged(agent: &Agent, numbers: std::ops::Range<usize>) {
+    for number in numbers {
+        let service = json!({"ID": number.to_string(), "Service": "web", "Tags": vec!["t"; 4000]});
+        let body = json!({"Node": "n", "Address": "10.0.0.1", "Service": service});
+        agent.put_with_retry("/v1/catalog/register", &body.to_string());
+    }
+}
+
+#[test]
+fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
+    let server = Agent::server(&Program::ours(), &[]);
+    let join = format!("-retry-join={}", server.address());
+    let client = Agent::start(&Program::ours().with_memory(192), &[&join]);
+    register_tagged(&server, 0..150);
+    client.request_with_retry("GET", "/v1/catalog/nodes", b"");
+    let open = || {
+        let mut stream = TcpStream::connect(client.address().port(8500)).unwrap();
+        write!(stream, "GET /v1/health/service/web?stream HTTP/1.0\r\n\r\n").unwrap();
+        std::io::BufRead::lines(std::io::BufReader::new(stream)).map(Result::unwrap)
+    };
+    // Each result is several times as large as the share of a stream, and arrives in batches.
+    let unread: Vec<_> = (0..3).map(|_| open()).collect();
+    let events = open().take_while(|line| line != "event: current");
+    assert_eq!(events.filter(|line| line == "event: put").count(), 150);
+    drop(unread);
+
+    register_tagged(&server, 150..900);
+    let reason = open().find(|line| line.starts_with("data: ")).expect("an event");
+    assert!(reason.contains("too large for the memory of this agent"), "{reason:.200}");
+    let page = client.request_with_retry("GET", "/v1/health/service/web?limit=2", b"");
+    assert_eq!(page.json().as_array().map(Vec::len), Some(2));
+}
+
+#[test]
+fn a_reply_that_is_too_long_only_fails_its_own_call() {
+    let server = Agent::server(&Program::ours(), &[]);
+    let join = format!("-retry-join={}", server.address());
+    let client = Agent::start(&Program::ours().with_memory(192), &[&join]);
+    for number in 0..70 {
+        server.put_with_retry(&format!("/v1/kv/large/{number}"), &"v".repeat(500_000));
+    }
+    client.request_with_retry("GET", "/v1/kv/large/0", b"");
+    let response = client.request("GET", "/v1/kv/large?recurse", b"").expect("a response");
+    assert_eq!(response.status, 400);
+    assert!(response.text().contains("memory of this agent"), "{}", response.text());
+    client.put("/v1/kv/small", "");
+}

@@ -208,6 +208,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "acl",
             "bounded-cache",
+            "budget",
             "config",
             "connect-ca",
             "model",

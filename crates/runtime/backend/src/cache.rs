@@ -21,10 +21,6 @@ use crate::retry::is_refusal;
 
 /// Maximum number of cached results.
 const ENTRIES_MAX: usize = 2048;
-/// Maximum total size of the cached results, in bytes.
-const BYTES_MAX: usize = 64 << 20;
-/// Total size from which unused results give way to new ones, in bytes.
-const CROWDED_BYTES: usize = BYTES_MAX / 4 * 3;
 /// Size that smaller cached rows count as, in bytes.
 const ROWS_BYTES_MIN: usize = 2048;
 /// Time after which an unused result expires.
@@ -44,6 +40,16 @@ const STALE_MAX: Duration = Duration::from_secs(5);
 const NOTICE_MAX: Duration = Duration::from_secs(30);
 /// Duration of each background query, in milliseconds.
 const WAIT_MS: u64 = 600_000;
+
+/// Returns the maximum total size of the cached results, in bytes.
+fn bytes_max() -> usize {
+    budget::Transit::get().cache_bytes_max
+}
+
+/// Returns the total size from which unused results give way to new ones, in bytes.
+fn crowded_bytes() -> usize {
+    bytes_max() / 4 * 3
+}
 
 /// Key of a cached read.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -215,10 +221,10 @@ impl ResponseCache {
         }
         entries.retain(|_, entry| !entry.task.is_finished());
         let is_full = |entries: &HashMap<Key, Entry>| {
-            entries.len() >= ENTRIES_MAX || self.bytes.load(Ordering::Relaxed) >= BYTES_MAX
+            entries.len() >= ENTRIES_MAX || self.bytes.load(Ordering::Relaxed) >= bytes_max()
         };
         // A result that does not fit is not kept, so the bytes rarely reach their limit.
-        if is_full(&entries) || self.bytes.load(Ordering::Relaxed) >= CROWDED_BYTES {
+        if is_full(&entries) || self.bytes.load(Ordering::Relaxed) >= crowded_bytes() {
             entries.retain(|_, entry| {
                 now.saturating_sub(entry.used.load(Ordering::Relaxed)) < UNUSED_SECONDS
             });
@@ -336,7 +342,7 @@ impl Follower {
         // The previous result is dropped in both cases. Without one, callers ask the servers.
         let replaced =
             self.sender.borrow().as_ref().and_then(|it| Some(it.as_ref().ok()?.spent.bytes));
-        let fits = (before + bytes).saturating_sub(replaced.unwrap_or(0)) <= BYTES_MAX;
+        let fits = (before + bytes).saturating_sub(replaced.unwrap_or(0)) <= bytes_max();
         self.sender.send_replace(fits.then_some(Ok(result)));
         fits
     }
@@ -440,7 +446,7 @@ mod tests {
         let (backend, started) = (Backend::new(Arc::new(SilentServer)), Instant::now());
         let (used, bytes) = Default::default();
         let follower = Follower { backend, key: key("a"), sender, used, bytes, started };
-        for (length, fits) in [(BYTES_MAX, true), (BYTES_MAX, true), (BYTES_MAX + 1, false)] {
+        for (length, fits) in [(bytes_max(), true), (bytes_max(), true), (bytes_max() + 1, false)] {
             let body = CachedBody::Json(vec![0; length].into());
             assert_eq!(follower.publish(ReadMeta::default(), body, None), fits);
             assert_eq!(seen.borrow().is_some(), fits);

@@ -9,7 +9,7 @@
 //! the rest again, so a slow client never keeps that memory from other streams.
 
 use std::collections::hash_map::DefaultHasher;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{Hash, Hasher};
 use std::pin::pin;
 use std::sync::Arc;
@@ -604,6 +604,8 @@ async fn watch_health(
 ) -> Result<(), End> {
     let (mut known, mut memory) = (KnownInstances::new(), Share::default());
     let (mut index, mut seen, mut resume) = (0, resume, Some(resume));
+    // True if the leader has confirmed that the state is older than the last result.
+    let mut is_replaced = false;
     loop {
         let (meta, rows, turn) = source.next(&frames, query.clone(), index).await?;
         let Rows::Health(rows) = rows else {
@@ -612,9 +614,11 @@ async fn watch_health(
             ));
         };
         within_limit(rows.len())?;
-        if meta.index == index || (meta.index < seen && source.is_behind(&query, seen).await) {
+        // The rows must be gone before any wait, because the turn may only cover a part of them.
+        if meta.index == index || (meta.index < seen && !is_replaced) {
             drop((rows, turn));
-            index = seen;
+            is_replaced = meta.index != index && !source.is_behind(&query, seen).await;
+            index = if is_replaced { 0 } else { seen };
             frames.send(Bytes::from_static(NOTHING_NEW)).await?;
             continue;
         }
@@ -628,26 +632,30 @@ async fn watch_health(
         );
         // Deleted instances are not stored, so a stream can only be resumed if the client has
         // missed nothing.
-        match resume.take() {
-            None | Some(0) => {}
-            Some(last) if last == meta.index => known = rows.iter().map(fingerprint).collect(),
-            Some(_) => frames.event("reset", None, &json!({"Index": meta.index})).await?,
+        let last = resume.take().filter(|last| *last != 0);
+        if last == Some(meta.index) {
+            known = rows.iter().map(fingerprint).collect();
         }
-        let gone = send_instances(&frames, &mut known, &rows, &turn).await?;
-        drop((rows, turn));
-        let Some(gone) = gone else {
+        let batch = Batch::of(&known, &rows, Transit::get().streamed.share_bytes_max());
+        drop(rows);
+        if last.is_some_and(|last| last != meta.index) {
+            frames.event("reset", None, &json!({"Index": meta.index})).await?;
+        }
+        let Some(gone) = batch.send(&frames, &mut known, turn).await? else {
             // The old instances are only removed after all new ones are sent.
             within_limit(known.len() / 2)?;
             frames.drained().await?;
             index = 0;
             continue;
         };
-        for (service, node, id) in gone.into_keys() {
+        for name in gone {
+            known.remove(&name);
+            let (service, node, id) = name;
             frames
                 .event("delete", None, &json!({"Service": service, "Node": node, "ServiceID": id}))
                 .await?;
         }
-        (index, seen) = (meta.index, meta.index);
+        (index, seen, is_replaced) = (meta.index, meta.index, false);
         frames.event("current", Some(index), &json!({"Index": index})).await?;
     }
 }
@@ -660,23 +668,46 @@ fn fingerprint(row: &CheckServiceNode) -> (InstanceName, u64) {
     (name, hasher.finish())
 }
 
-/// Sends the new and changed instances. Returns those that are gone, or `None` if the turn was
-/// claimed before the end.
-async fn send_instances(
-    frames: &Frames,
-    known: &mut KnownInstances,
-    rows: &[CheckServiceNode],
-    turn: &Turn,
-) -> Result<Option<KnownInstances>, End> {
-    let mut gone = std::mem::take(known);
-    for row in rows {
-        let (name, hash) = fingerprint(row);
-        if gone.get(&name) != Some(&hash) && !frames.offer(frame("put", None, row), turn).await? {
-            known.extend(gone);
-            return Ok(None);
+/// Part of a result that a client lacks.
+struct Batch {
+    /// New and changed instances, with their fingerprints.
+    changed: Vec<((InstanceName, u64), CheckServiceNode)>,
+    /// Instances that are gone; `None` if further changes did not fit.
+    gone: Option<Vec<InstanceName>>,
+}
+
+impl Batch {
+    /// Selects changes up to `bytes_max` of memory, and at least one.
+    fn of(known: &KnownInstances, rows: &[CheckServiceNode], bytes_max: usize) -> Self {
+        let mut gone: HashSet<&InstanceName> = known.keys().collect();
+        let (mut changed, mut bytes) = (Vec::new(), 0);
+        for row in rows {
+            let (name, hash) = fingerprint(row);
+            gone.remove(&name);
+            if known.get(&name) != Some(&hash) {
+                bytes += server::cost::weight(row);
+                if bytes > bytes_max as u64 && !changed.is_empty() {
+                    return Self { changed, gone: None };
+                }
+                changed.push(((name, hash), row.clone()));
+            }
         }
-        gone.remove(&name);
-        known.insert(name, hash);
+        Self { changed, gone: Some(gone.into_iter().cloned().collect()) }
     }
-    Ok(Some(gone))
+
+    /// Sends the instances. Returns those that are gone, or `None` if changes remain.
+    async fn send(
+        self,
+        frames: &Frames,
+        known: &mut KnownInstances,
+        turn: Turn,
+    ) -> Result<Option<Vec<InstanceName>>, End> {
+        for ((name, hash), row) in self.changed {
+            if !frames.offer(frame("put", None, &row), &turn).await? {
+                return Ok(None);
+            }
+            known.insert(name, hash);
+        }
+        Ok(self.gone)
+    }
 }

@@ -142,7 +142,9 @@ impl Client {
                 CallError::NotSent(_) | CallError::Refused => {
                     RPCError::Unreachable(Unreachable::new(&error))
                 }
-                CallError::Lost(_) => RPCError::Network(NetworkError::new(&error)),
+                CallError::Lost(_) | CallError::TooLarge => {
+                    RPCError::Network(NetworkError::new(&error))
+                }
             },
         )?;
         match message::decode::<Result<T, String>>(&response) {

@@ -5,7 +5,6 @@
 //! address until the response is written.
 
 use std::collections::HashMap;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,13 +14,12 @@ use budget::{Charge, Exhausted, MemoryBudget, Share, Transit};
 use bytes::{Buf as _, Bytes, BytesMut};
 use model::Token;
 use server::request::{ErrorKind, RequestError};
-use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{ALL_CALLS, ReadError, read_frame, write_frames};
+use super::connection::{ALL_CALLS, ReadError, fill, read_frame, skip_frame, write_frames};
 use super::frame::{ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind};
 use super::wire::{Reader, Wire};
 use super::{decoded_size, limits, message};
@@ -188,13 +186,7 @@ impl<H: Handler> Incoming<'_, H> {
     /// Reads a large frame if it has valid credentials, and skips it otherwise. The connection
     /// stays open, because a client agent shares it between many callers.
     async fn next_large(&mut self, length: usize) -> Result<Option<Received>, ReadError> {
-        while self.buffer.len() < 4 + HEADER_BYTES + limits::HEAD_BYTES {
-            self.buffer.reserve(limits::HEAD_BYTES);
-            let read = timeout(limits::FRAME_TIMEOUT, self.reader.read_buf(&mut self.buffer)).await;
-            if read.map_err(|_| ReadError::Slow)?? == 0 {
-                return Err(ReadError::Cut);
-            }
-        }
+        fill(&mut self.reader, &mut self.buffer, 4 + HEADER_BYTES + limits::HEAD_BYTES).await?;
         // The length and the kind precede the method.
         let mut head = &self.buffer[5..];
         let (method, call) = (head.get_u8(), head.get_u64_le());
@@ -214,15 +206,8 @@ impl<H: Handler> Incoming<'_, H> {
             }
             Err(response) => response,
         };
-        let buffered = self.buffer.len().min(4 + length);
-        self.buffer.advance(buffered);
-        let rest = (4 + length - buffered) as u64;
-        let skip = async {
-            tokio::io::copy(&mut (&mut self.reader).take(rest), &mut tokio::io::sink()).await
-        };
-        let skipped: io::Result<u64> =
-            timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)?;
-        if skipped? < rest { Err(ReadError::Cut) } else { Ok(Some(Received::Rejected(response))) }
+        skip_frame(&mut self.reader, &mut self.buffer, length).await?;
+        Ok(Some(Received::Rejected(response)))
     }
 }
 

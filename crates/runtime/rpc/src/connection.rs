@@ -9,7 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use bytes::{Bytes, BytesMut};
+use budget::limits::MESSAGE_FREE_BYTES;
+use budget::{Share, Transit};
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
@@ -17,10 +19,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse, Kind,
+    Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HEADER_BYTES, HandshakeRequest, HandshakeResponse,
+    Kind,
 };
-use super::limits;
 use super::wire::{Reader, Wire, Writer};
+use super::{decoded_size, limits};
 use crate::tls::{Dial, reason};
 
 /// Reason why a call received no response.
@@ -36,13 +39,16 @@ pub enum CallError {
     /// The connection broke, or the response timed out. The call may or may not have been executed.
     #[error("{0}")]
     Lost(String),
+    /// The call was executed, but this agent has too little memory for its response.
+    #[error("the response is too large for the memory of this agent")]
+    TooLarge,
 }
 
 impl CallError {
     /// Returns whether the call was certainly not executed and can be retried on another server.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        !matches!(self, Self::Lost(_))
+        matches!(self, Self::NotSent(_) | Self::Refused)
     }
 }
 
@@ -50,7 +56,20 @@ impl CallError {
 /// call without a response has changed anything, and none will.
 pub(super) const ALL_CALLS: u64 = 0;
 
-type PendingCalls = HashMap<u64, oneshot::Sender<Result<Bytes, CallError>>>;
+/// Response to a call, with the memory for decoding it.
+type Outcome = Result<(Bytes, Share<'static>), CallError>;
+
+type PendingCalls = HashMap<u64, oneshot::Sender<Outcome>>;
+
+/// Limits for the replies on a connection.
+#[derive(Clone, Copy)]
+enum Replies {
+    /// Replies of a server, which can need this many bytes when they are decoded. A larger one only
+    /// fails its call.
+    OfServer(usize),
+    /// Replies up to this length. The caller limits their decoding.
+    UpTo(usize),
+}
 
 struct Shared {
     /// Pending calls; `None` once the connection is closed.
@@ -152,7 +171,11 @@ impl Connection {
             Err(_) => return Err(not_sent("no response to the handshake".to_owned())),
         };
         match HandshakeResponse::decode(response) {
-            Ok(HandshakeResponse::Accepted) => Ok(Self::run(wire)),
+            Ok(HandshakeResponse::Accepted) => {
+                let factor = if hello.is_from_server { 1 } else { 2 };
+                let bytes_max = Transit::get().decoded_reply_bytes_max.saturating_mul(factor);
+                Ok(Self::run(wire, Replies::OfServer(bytes_max)))
+            }
             Ok(HandshakeResponse::WrongServer) => {
                 Err(not_sent("another server has this address now".to_owned()))
             }
@@ -178,15 +201,14 @@ impl Connection {
         }
     }
 
-    /// Runs calls over a connection whose handshake is complete.
-    #[must_use]
-    pub fn run(wire: Wire) -> Self {
-        Self::run_limited(wire, limits::FRAME_TO_CLIENT_MAX)
-    }
-
-    /// Like [`Self::run`], with a limit for the size of responses, in bytes.
+    /// Runs calls over a connection whose handshake is complete, with a limit for the size of
+    /// responses, in bytes.
     #[must_use]
     pub fn run_limited(wire: Wire, frame_max: usize) -> Self {
+        Self::run(wire, Replies::UpTo(frame_max))
+    }
+
+    fn run(wire: Wire, replies: Replies) -> Self {
         let Wire { reader, writer } = wire;
         let (frames, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
         let shared = Arc::new(Shared {
@@ -195,7 +217,7 @@ impl Connection {
             closed: CancellationToken::new(),
         });
         tokio::spawn(write_frames(writer, queue, shared.closed.clone()));
-        tokio::spawn(read_replies(reader, shared.clone(), frame_max));
+        tokio::spawn(read_replies(reader, shared.clone(), replies));
         Self { frames, shared }
     }
 
@@ -213,6 +235,9 @@ impl Connection {
     /// Calls a method and waits for the response. There is no timeout; the caller sets one. Calls
     /// are sent in the order in which their futures are first polled.
     ///
+    /// A large response counts toward the budget for replies until the task next waits. A caller
+    /// that keeps it or its rows for longer needs another budget.
+    ///
     /// # Errors
     /// See [`CallError`].
     pub async fn call(&self, method: u8, payload: Bytes) -> Result<Bytes, CallError> {
@@ -229,9 +254,11 @@ impl Connection {
         if self.frames.send(frame).await.is_err() {
             return Err(closed());
         }
-        response
+        let (payload, memory) = response
             .await
-            .unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))
+            .unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))?;
+        memory.keep_until_task_waits();
+        Ok(payload)
     }
 }
 
@@ -366,30 +393,105 @@ pub(super) enum ReadError {
     Cut,
 }
 
-async fn read_replies(mut reader: Reader, shared: Arc<Shared>, frame_max: usize) {
+/// Reads at least `count` bytes into the buffer.
+pub(super) async fn fill(
+    reader: &mut Reader,
+    buffer: &mut BytesMut,
+    count: usize,
+) -> Result<(), ReadError> {
+    while buffer.len() < count {
+        buffer.reserve(count);
+        let read = timeout(limits::FRAME_TIMEOUT, reader.read_buf(buffer)).await;
+        if read.map_err(|_| ReadError::Slow)?? == 0 {
+            return Err(ReadError::Cut);
+        }
+    }
+    Ok(())
+}
+
+/// Discards the frame with this length that starts the buffer.
+pub(super) async fn skip_frame(
+    reader: &mut Reader,
+    buffer: &mut BytesMut,
+    length: usize,
+) -> Result<(), ReadError> {
+    let buffered = buffer.len().min(4 + length);
+    buffer.advance(buffered);
+    let rest = (4 + length - buffered) as u64;
+    let skip = async { tokio::io::copy(&mut reader.take(rest), &mut tokio::io::sink()).await };
+    let skipped = timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)??;
+    if skipped < rest { Err(ReadError::Cut) } else { Ok(()) }
+}
+
+impl Replies {
+    /// Reads the next frame. Returns the number of its call in place of one that is too large.
+    async fn read(
+        self,
+        reader: &mut Reader,
+        buffer: &mut BytesMut,
+    ) -> Result<Option<Result<Frame, u64>>, ReadError> {
+        let (kept_max, skipped_max) = match self {
+            Self::OfServer(_) => {
+                (Transit::get().reply_bytes_max.min(limits::FRAME_TO_CLIENT_MAX), usize::MAX)
+            }
+            Self::UpTo(max) => (max, max),
+        };
+        match read_frame(reader, buffer, kept_max).await {
+            Err(ReadError::Frame(FrameError::Length(length)))
+                if (HEADER_BYTES..=skipped_max).contains(&length) =>
+            {
+                fill(reader, buffer, 4 + HEADER_BYTES).await?;
+                // The length, the kind and the method precede the number.
+                let call = (&buffer[6..]).get_u64_le();
+                skip_frame(reader, buffer, length).await.map(|()| Some(Err(call)))
+            }
+            read => read.map(|frame| frame.map(Ok)),
+        }
+    }
+
+    /// Waits for the memory to decode a reply. Nothing is read meanwhile, so replies do not pile up;
+    /// the wait is short, because no holder of that memory waits for anything.
+    async fn admit(self, payload: Bytes) -> Outcome {
+        let (Self::OfServer(bytes_max), true) = (self, payload.len() > MESSAGE_FREE_BYTES) else {
+            return Ok((payload, Share::default()));
+        };
+        let bytes = decoded_size::of_reply(&payload);
+        if bytes > bytes_max {
+            return Err(CallError::TooLarge);
+        }
+        let taken = Transit::get().replies.take(bytes + payload.len(), || None::<()>).await;
+        taken.map(|share| (payload, share)).map_err(|error| CallError::Lost(error.to_string()))
+    }
+}
+
+async fn read_replies(mut reader: Reader, shared: Arc<Shared>, replies: Replies) {
     let mut buffer = BytesMut::new();
     let reason = loop {
         let read = tokio::select! {
-            read = read_frame(&mut reader, &mut buffer, frame_max) => read,
+            read = replies.read(&mut reader, &mut buffer) => read,
             () = shared.closed.cancelled() => break "the connection was closed".to_owned(),
         };
-        let frame = match read {
-            Ok(Some(frame)) => frame,
+        let (call, payload) = match read {
+            Ok(Some(Ok(frame))) => match frame.kind {
+                Kind::Reply => (frame.call, Ok(frame.payload)),
+                Kind::Refused if frame.call == ALL_CALLS => {
+                    let error = CallError::NotSent("the server is stopping".to_owned());
+                    return shared.close_with(&error);
+                }
+                Kind::Refused => (frame.call, Err(CallError::Refused)),
+                Kind::Call | Kind::Cancel => {
+                    break "the server sent an unexpected frame".to_owned();
+                }
+            },
+            Ok(Some(Err(call))) => (call, Err(CallError::TooLarge)),
             Ok(None) => break "the server closed the connection".to_owned(),
             Err(error) => break error.to_string(),
         };
-        let response = match frame.kind {
-            Kind::Reply => Ok(frame.payload),
-            Kind::Refused if frame.call == ALL_CALLS => {
-                return shared.close_with(&CallError::NotSent("the server is stopping".to_owned()));
-            }
-            Kind::Refused => Err(CallError::Refused),
-            Kind::Call | Kind::Cancel => break "the server sent an unexpected frame".to_owned(),
-        };
-        let sender = shared.with_waiting(|it| it.as_mut().and_then(|it| it.remove(&frame.call)));
+        let sender = shared.with_waiting(|it| it.as_mut().and_then(|it| it.remove(&call)));
         if let Some(sender) = sender {
+            let outcome = async { replies.admit(payload?).await }.await;
             // The caller may have stopped waiting.
-            let _ = sender.send(response);
+            let _ = sender.send(outcome);
         }
     };
     shared.close(&reason);

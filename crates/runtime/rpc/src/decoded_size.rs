@@ -8,7 +8,7 @@ use server::limits::{ENCODED, Limit, WHOLE_MESSAGE};
 
 use crate::limits::{
     CALL_BYTES, CONTENT_COPIES, DECODED_BYTES_MAX, DECODED_BYTES_PER_BYTE, DECODED_ITEM_BYTES,
-    DECODED_ITEMS_MAX, ELEMENT_BYTES, FIELD_BYTES, NESTING_MAX,
+    DECODED_ITEMS_MAX, ELEMENT_BYTES, FIELD_BYTES, MAP_BYTES, NESTING_MAX, REPLY_ITEM_BYTES,
 };
 
 /// Returns the bytes to charge for a call; `None` if it has too many items for an unauthenticated
@@ -74,6 +74,16 @@ pub(crate) fn estimate(payload: &[u8]) -> usize {
     })
 }
 
+/// Returns the memory of a decoded reply. Servers send all fields of a row, so their number bounds
+/// its size. An invalid reply is not decoded further than it can be measured.
+pub(crate) fn of_reply(payload: &[u8]) -> usize {
+    let mut items = Items::up_to(usize::MAX);
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(payload);
+    deserializer.set_max_depth(NESTING_MAX);
+    let _ = (&mut items).deserialize(&mut deserializer);
+    payload.len() + items.count * REPLY_ITEM_BYTES + items.spare
+}
+
 struct Items {
     count: usize,
     count_max: usize,
@@ -84,11 +94,13 @@ struct Items {
     structs: usize,
     /// Length of the longest text or binary value.
     longest: usize,
+    /// Memory that small maps need beyond that of their entries, in bytes.
+    spare: usize,
 }
 
 impl Items {
     fn up_to(count_max: usize) -> Self {
-        Self { count: 0, count_max, bytes: 0, containers: 0, structs: 0, longest: 0 }
+        Self { count: 0, count_max, bytes: 0, containers: 0, structs: 0, longest: 0, spare: 0 }
     }
 
     fn of(payload: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
@@ -163,9 +175,14 @@ impl<'de> Visitor<'de> for &mut Items {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
         self.containers += 1;
+        let mut count = 0;
         while fields.next_key_seed(&mut *self)?.is_some() {
             fields.next_value_seed(&mut *self)?;
             self.add(FIELD_BYTES)?;
+            count += 1;
+        }
+        if count > 0 {
+            self.spare += MAP_BYTES.saturating_sub(count * REPLY_ITEM_BYTES);
         }
         Ok(())
     }

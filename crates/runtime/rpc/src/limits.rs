@@ -71,6 +71,12 @@ pub const DECODED_ITEMS_MAX: usize = 640 << 10;
 /// Memory of an element or field for [`DECODED_BYTES_MAX`], in bytes. A struct in a list adds [`ELEMENT_BYTES`].
 pub const DECODED_ITEM_BYTES: usize = 32;
 
+/// Memory of an element or field in a reply, without its text, in bytes.
+pub const REPLY_ITEM_BYTES: usize = 56;
+
+/// Least memory of a map with entries, in bytes: one node of a B-tree.
+pub const MAP_BYTES: usize = 640;
+
 /// Number of copies of a call's content that are charged: the frame, the request, and copies for
 /// retries and caches.
 pub const CONTENT_COPIES: usize = 6;

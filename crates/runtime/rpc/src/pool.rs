@@ -231,7 +231,7 @@ impl ConnectionPool {
             match self.ping(target, &[], PROBE_TIMEOUT).await {
                 Ok(availability) => return Some(availability),
                 Err(CallError::NotSent(_)) => return None,
-                Err(CallError::Lost(_) | CallError::Refused) => {}
+                Err(CallError::Lost(_) | CallError::Refused | CallError::TooLarge) => {}
             }
         }
         self.ping_large(target).await.ok()

@@ -121,6 +121,7 @@ impl Router {
                     }
                     response => return response,
                 },
+                Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
                 Err(error) => error,
             };
             tracing::debug!(server = %server.name, %error, "request to a server failed");
@@ -236,6 +237,16 @@ fn lacks_leader(response: &Result<Response, RequestError>) -> bool {
     }
 }
 
+/// Returns the error for [`CallError::TooLarge`]. Another server would send the same response.
+#[must_use]
+pub fn too_large(is_read: bool) -> RequestError {
+    if !is_read {
+        return RequestError::lost_response();
+    }
+    let text = format!("{}: {}", CallError::TooLarge, server::limits::RESPONSE.fix);
+    RequestError::new(ErrorKind::BadRequest, text)
+}
+
 /// Converts a failed call to the error for the client.
 pub fn to_request_error(error: &CallError) -> RequestError {
     match error {
@@ -243,6 +254,7 @@ pub fn to_request_error(error: &CallError) -> RequestError {
             RequestError::failed(format!("rpc error getting client: failed to get conn: {cause}"))
         }
         CallError::Refused => RequestError::new(ErrorKind::Busy, error.to_string()).over_rpc(),
+        CallError::TooLarge => too_large(false),
         CallError::Lost(cause) => RequestError::new(
             ErrorKind::Unknown,
             format!("{cause}; the outcome of the request is unknown"),

@@ -21,7 +21,7 @@ use rpc::hold::Hold;
 use rpc::limits;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
-use rpc::router::to_request_error;
+use rpc::router::{to_request_error, too_large};
 use rpc::tls::AgentTls;
 use serf::{Pool, coordinates, member_tags};
 use server::request::{ErrorKind, Request, RequestError, Response};
@@ -402,6 +402,7 @@ impl Datacenters {
             // A link that loses packets holds each call for a while, although no server has it.
             let has_waited = match reply {
                 Ok(_) | Err(CallError::Refused) => true,
+                Err(CallError::TooLarge) => return Err(too_large(may_repeat)),
                 Err(CallError::Lost(_)) => start.elapsed() > limits::LOSS_NOTICE_MAX,
                 Err(CallError::NotSent(_)) => false,
             };

@@ -13,7 +13,7 @@ use rpc::hold::Hold;
 use rpc::limits;
 use rpc::message::{self, Method};
 use rpc::pool::Target;
-use rpc::router::to_request_error;
+use rpc::router::{to_request_error, too_large};
 use server::acl::{self, Caller, server_secret};
 use server::request::{Action, Consistency, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{Kind, Span};
@@ -327,6 +327,7 @@ impl Server {
             },
             Err(CallError::NotSent(_)) => Attempt::Retry,
             Err(CallError::Refused) => Attempt::Refused,
+            Err(CallError::TooLarge) => Attempt::Done(Err(too_large(may_repeat))),
             Err(CallError::Lost(_)) if may_repeat => Attempt::Lost,
             Err(error) => Attempt::Done(Err(to_request_error(&error))),
         }

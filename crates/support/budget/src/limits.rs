@@ -61,6 +61,16 @@ pub const REQUEST_OVERHEAD_BYTES: usize = 6 << 10;
 /// Divisor of the memory that gives the budget for unsent responses.
 pub const RESPONSES_PART: usize = 5;
 
+/// Divisor of the memory that gives the budget for decoding the replies of servers, and the limit for
+/// one reply. A client agent has no state, and allows twice that limit.
+pub const REPLIES_PART: usize = 4;
+
+/// Divisor of the memory that gives the size of the cache for responses.
+pub const CACHE_PART: usize = 8;
+
+/// Highest value of that size, in bytes.
+pub const CACHE_BYTES_MAX: usize = 64 << 20;
+
 /// Divisor of the memory that gives the limit for computing the configuration of a proxy.
 pub const PROXY_PART: usize = 4;
 

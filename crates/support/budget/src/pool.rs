@@ -1,6 +1,9 @@
 //! Memory that callers share, of which each can take half.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -74,6 +77,20 @@ impl Share<'static> {
         }
         if self.is_empty() { bytes } else { Bytes::from_owner(Charged(bytes, self)) }
     }
+
+    /// Keeps this share until the current task waits or ends. It then covers all that the callers
+    /// do with a result in one go, and none of them can hold it while waiting for another one.
+    pub fn keep_until_task_waits(self) {
+        struct Holder(#[expect(dead_code, reason = "it is only dropped")] Share<'static>);
+        impl Wake for Holder {
+            fn wake(self: Arc<Self>) {}
+        }
+        if !self.is_empty() {
+            // Tokio keeps the waker of a task that yields until the thread is between two tasks.
+            let waker = Waker::from(Arc::new(Holder(self)));
+            let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker));
+        }
+    }
 }
 
 /// Error for a budget without room.
@@ -109,6 +126,12 @@ impl Pool {
     pub(crate) fn with_reserves(bytes: usize) -> Self {
         let reserves = (0..POOL_LANES).map(|_| Semaphore::new(bytes / UNIT / 2 / POOL_LANES));
         Self { reserves: reserves.collect(), ..Self::new(bytes, 0) }
+    }
+
+    /// Returns the most that one item counts as, in bytes.
+    #[must_use]
+    pub fn share_bytes_max(&self) -> usize {
+        self.half as usize * UNIT
     }
 
     /// Returns the permits for an item; `None` if it does not count.
@@ -209,6 +232,17 @@ mod tests {
         assert!(pool.try_take(UNIT, || Some(0)).is_ok());
         drop(first);
         assert!(pool.try_take(2 * UNIT, || Some(0)).is_ok());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_share_can_last_until_its_task_waits() {
+        let pool: &Pool = Box::leak(Box::new(Pool::new(100 * UNIT, 0)));
+        let task = tokio::spawn(async {
+            pool.try_take(usize::MAX, || Some(0)).expect("an unused pool").keep_until_task_waits();
+            assert!(pool.is_in_use());
+            pool.take(usize::MAX, || Some(0)).await.is_ok()
+        });
+        assert!(task.await.expect("no panic"));
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::hash::Hash;
 use std::sync::OnceLock;
 
 use crate::limits::{
-    ALIASES_PART, CALL_BYTES_MIN, CALL_PART, DECODED_FREE_BYTES, FREE_STEPS, FURTHER_QUERIES_PART,
-    MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES, PROXY_BYTES_MAX, PROXY_INPUTS_PART,
-    PROXY_PART, QUEUED_STEPS, REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART, RUNNING_PART,
-    WAITING_PART,
+    ALIASES_PART, CACHE_BYTES_MAX, CACHE_PART, CALL_BYTES_MIN, CALL_PART, DECODED_FREE_BYTES,
+    FREE_STEPS, FURTHER_QUERIES_PART, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES,
+    PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART, QUEUED_STEPS, REPLIES_PART,
+    REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART, RUNNING_PART, WAITING_PART,
 };
 use crate::pool::{Exhausted, Pool, Share};
 use crate::responses::Responses;
@@ -41,6 +41,14 @@ pub struct Transit {
     pub aliases: Pool,
     /// Rows that change streams have not sent yet.
     pub streamed: Pool,
+    /// Replies of servers, while they are decoded and used.
+    pub replies: Pool,
+    /// Maximum size of such a reply as it arrives, in bytes. No larger one could be passed on.
+    pub reply_bytes_max: usize,
+    /// Maximum memory for a decoded reply on a server, in bytes.
+    pub decoded_reply_bytes_max: usize,
+    /// Memory for cached responses, in bytes.
+    pub cache_bytes_max: usize,
     /// Encoded responses that are not sent yet.
     pub responses: Responses,
     /// Maximum size of an RPC request of a client or a message of a peer, in bytes.
@@ -128,6 +136,10 @@ impl Transit {
             queued_steps: Pool::new(QUEUED_STEPS, FREE_STEPS),
             aliases: Pool::with_reserves(memory / ALIASES_PART),
             streamed: pool(),
+            replies: Pool::new(memory / REPLIES_PART, DECODED_FREE_BYTES),
+            reply_bytes_max: memory / RESPONSES_PART,
+            decoded_reply_bytes_max: memory / REPLIES_PART,
+            cache_bytes_max: (memory / CACHE_PART).min(CACHE_BYTES_MAX),
             responses: Responses::new(memory / RESPONSES_PART),
             call_bytes_max: (memory / CALL_PART).max(CALL_BYTES_MIN),
             proxy_bytes_max: (memory / PROXY_PART).min(PROXY_BYTES_MAX),
