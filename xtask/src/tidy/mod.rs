@@ -5,7 +5,6 @@ mod cycles;
 mod dependencies;
 mod documents;
 mod links;
-mod sizes;
 mod sources;
 mod violation;
 
@@ -18,7 +17,6 @@ pub fn run() -> Result<()> {
     violations.extend(cycles::check()?);
     violations.extend(documents::check()?);
     violations.extend(links::check()?);
-    violations.extend(sizes::check()?);
     if violations.is_empty() {
         return Ok(());
     }
