@@ -463,7 +463,7 @@ impl StatusInputs<'_> {
             return (true, "InvalidSpec", self.outcome.problems.join("; "));
         }
         if let Some(message) = &self.outcome.rejected_token {
-            return (true, "TokenRejected", message.clone());
+            return (true, crate::secrets::TOKEN_REJECTED, message.clone());
         }
         if let Some(message) = &self.outcome.restore {
             return (true, "RestoreFailed", message.clone());
@@ -495,7 +495,7 @@ impl StatusInputs<'_> {
             return (false, "Refused", outcome.refused.join("; "));
         }
         if let Some(message) = &outcome.rejected_token {
-            return (false, "TokenRejected", message.clone());
+            return (false, crate::secrets::TOKEN_REJECTED, message.clone());
         }
         if let Some(verdict @ (false, ..)) = self.tls() {
             return verdict;

@@ -33,7 +33,7 @@ enum TokenError {
     #[error("the cluster waits for a backup")]
     Seeding,
     #[error(
-        "spec.acl.dnsToken.secretRef names no token of this cluster, or a management token, which all nodes would get: create one for DNS, or correct the field"
+        "spec.acl.dnsToken.secretRef names no token of this cluster, or one with access to ACLs, which all nodes would get: create one for DNS, or correct the field"
     )]
     DnsToken,
     #[error(transparent)]
@@ -129,15 +129,12 @@ pub async fn rejection(
             Some(own) => own.name.clone(),
             None => Names::of(cluster).management_token(),
         };
-        if cluster.status.as_ref().is_some_and(|it| it.seeding.is_some()) {
-            return format!(
-                "the restored servers reject the token in the Secret {secret}, which may be older than the backup: store a current one, \
-                 or delete the cluster, its claims and its token Secrets, and apply it without copies of them"
-            );
-        }
+        let fix = match cluster.spec.federation.follows() {
+            true => "copy that of the primary datacenter to",
+            false => "store a new UUID in",
+        };
         format!(
-            "the servers reject the management token, so their state is unknown: store one without expiration in the Secret {secret}; \
-             without any, see the reset in docs/acl.md"
+            "the servers reject the management token, so their state is unknown: {fix} the Secret {secret}. The servers read it within two minutes"
         )
     })
 }

@@ -375,9 +375,15 @@ pub async fn is_management(client: &Client) -> Option<bool> {
 /// # Errors
 /// Returns the servers' error.
 pub async fn suits_dns(client: &Client, secret: &Token) -> Result<bool, AclError> {
-    let is_management =
-        |it: &KnownToken| it.policies.iter().any(|id| id == model::MANAGEMENT_POLICY_ID);
-    Ok(find(client, secret).await?.is_some_and(|it| !is_management(&it)))
+    if find(client, secret).await?.is_none() {
+        return Ok(false);
+    }
+    // A role or another policy can make it a management token too.
+    match read(&client.clone().with_token(secret)?, &["auth-methods"]).await {
+        Ok(_) => Ok(false),
+        Err(Error::Status { status: 403, .. }) => Ok(true),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Reports whether a secret can become that of the agents: it is new, or its token has their policy

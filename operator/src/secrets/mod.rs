@@ -42,6 +42,8 @@ use crate::kubernetes::lookup::Lookup as _;
 /// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute
 /// and caches Secrets for another minute.
 const SPREAD_SECONDS: i64 = 180;
+/// Reason of the conditions while the servers reject the management token.
+pub const TOKEN_REJECTED: &str = "TokenRejected";
 /// Key of the progress in the Secret of token rotations.
 const ROTATION_KEY: &str = "rotation.json";
 
@@ -333,7 +335,7 @@ impl<'a> Store<'a> {
             in_use => self.management(cluster, in_use).await?,
         };
         if let Some(own) = own.management.as_ref().filter(|own| **own != values.management)
-            && self.replaces_rejected(cluster, own).await
+            && self.replaces_rejected(cluster, &values.management, own).await?
         {
             self.note_deleted(&values.management).await?;
             self.write_token(&self.names.management_token(), own).await?;
@@ -387,12 +389,27 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Returns whether the servers reject the current management token, and accept that of the user.
-    /// A rotation would need the current one.
-    async fn replaces_rejected(&self, cluster: &ConsulCluster, own: &Token) -> bool {
-        let Ok(client) = connect(&self.client, cluster).await else { return false };
-        acl::is_management(&client).await == Some(false)
-            && matches!(acl::find(&client, own).await, Ok(Some(it)) if it.require_management().is_ok())
+    /// Returns whether `new` can replace a management token that the servers reject, which a rotation
+    /// would need. It must be a management token, or a new secret that the leader makes into one.
+    async fn replaces_rejected(
+        &self,
+        cluster: &ConsulCluster,
+        current: &Token,
+        new: &Token,
+    ) -> Result<bool, SecretError> {
+        let Ok(client) = connect(&self.client, cluster).await else { return Ok(false) };
+        let Ok(client) = client.with_token(current) else { return Ok(false) };
+        if acl::is_management(&client).await != Some(false) {
+            return Ok(false);
+        }
+        // A new leader needs a moment to create the current token.
+        let mut conditions = cluster.status.iter().flat_map(|status| &status.conditions);
+        let has_lasted = conditions.any(|condition| condition.reason == TOKEN_REJECTED);
+        Ok(match acl::find(&client, new).await {
+            Ok(Some(known)) => known.require_management().is_ok(),
+            Ok(None) => has_lasted && !self.rotation().await?.is_deleted(new),
+            Err(_) => false,
+        })
     }
 
     async fn suits_dns(&self, cluster: &ConsulCluster, token: &Token) -> bool {
@@ -449,8 +466,8 @@ impl<'a> Store<'a> {
     }
 
     /// Returns the management token. If the Secret was changed, its token is used if the servers
-    /// know it as one. Otherwise, the token in use is restored, because the cluster would become
-    /// inaccessible.
+    /// know it as one, or reject the token in use. Otherwise, that is restored, because the cluster
+    /// would become inaccessible.
     async fn management(
         &self,
         cluster: &ConsulCluster,
@@ -469,6 +486,9 @@ impl<'a> Store<'a> {
                 Ok(None) => return self.note_deleted(&in_use_token).await.map(|()| found),
                 Err(_) => {}
             },
+            Some(false) if self.replaces_rejected(cluster, &in_use_token, &found).await? => {
+                return self.note_deleted(&in_use_token).await.map(|()| found);
+            }
             Some(false) => {
                 self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?;
             }

@@ -106,6 +106,33 @@ pub fn deleted_cluster(environment: &Environment) -> Result<()> {
     })
 }
 
+/// Returns from a backup with the copy of a management token that was deleted before it.
+pub fn outdated_token(environment: &Environment) -> Result<()> {
+    const OLD: &str = "01d01d00-0000-4000-8000-000000000001";
+    const NEW: &str = "0e00e000-0000-4000-8000-000000000002";
+    const SECRET: &str = "consul-bootstrap-acl-token";
+    Site { environment, namespace: "outdated-token" }.test(|site| {
+        start(site, 1)?;
+        let token = json!({"SecretID": OLD, "Policies": [{"Name": "global-management"}]});
+        let token =
+            serde_json::from_str(&site.call("PUT", "/v1/acl/token", &token.to_string())?)?;
+        site.call("DELETE", &format!("/v1/acl/token/{}", text(&token, "/AccessorID")), "")?;
+        let file = back_up(site)?;
+        site.run(&["delete", CLUSTER, "--cascade=foreground", "--timeout=120s"])?;
+        site.run(&["delete", "pvc,secrets", "-l", "app.kubernetes.io/instance=consul"])?;
+        site.run(&["create", "secret", "generic", SECRET, &format!("--from-literal=token={OLD}")])?;
+        cluster(site, 1, &json!({"fromBackup": {"store": store(), "file": file}}))?;
+        let advice = site.reason(CLUSTER, "Stalled", "TokenRejected")?;
+        ensure!(advice.contains(&format!("a new UUID in the Secret {SECRET}")), "{advice}");
+        let patch = json!({"stringData": {"token": NEW}}).to_string();
+        site.run(&["patch", "secret", SECRET, "-p", &patch])?;
+        site.first_serves("saved")?;
+        let tokens = site.call("GET", "/v1/acl/tokens", "")?;
+        ensure!(tokens.contains(NEW) && !tokens.contains(OLD), "{tokens}");
+        Ok(())
+    })
+}
+
 /// Occupies a port of the client agents on one node. The cluster must become ready, and update the
 /// other nodes.
 pub fn odd_node(environment: &Environment) -> Result<()> {

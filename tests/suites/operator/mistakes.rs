@@ -214,6 +214,14 @@ pub fn management_token(world: &World) {
     world.consul("PUT", anonymous, r#"{"Policies": [{"Name": "concord-agent"}]}"#);
     wait_for_condition(world, &path, "Secure", "False", "the anonymous token has concord-agent");
     world.consul("PUT", anonymous, "{}");
+    // Without any valid token, a new secret goes to the servers, whose leader creates its token.
+    let accessor = last["AccessorID"].as_str().expect("an ID");
+    world.consul("DELETE", &format!("/v1/acl/token/{accessor}"), "");
+    world.wait_for(&path, "Stalled", "TokenRejected");
+    let new = "0e00e000-0000-4000-8000-000000000002";
+    store(&json!({"SecretID": new}));
+    let data = json!({"token": model::encode_base64(new.as_bytes())});
+    wait_for_field(world, &secret("consul-bootstrap-acl-token"), "/data", &data);
     world.delete(&path);
 }
 
