@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use model::Status;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
@@ -14,7 +15,7 @@ use server::request::Cluster;
 use super::probes::{self, Agent, Probe};
 use super::servers::{self, Departure};
 use super::world::{self, CLIENTS, Cut, run_for};
-use super::{clients, disk, faults, followers, host, truth};
+use super::{applications, clients, disk, faults, followers, host, truth};
 
 /// Time after the last change from which all requests must succeed; see docs/outages.md.
 const RECOVERY: Duration = Duration::from_secs(30);
@@ -243,6 +244,53 @@ pub fn outlast_faults(seed: u64, root: &Path) -> Vec<String> {
         random.random(),
     );
     broken
+}
+
+/// Runs one seed with shared registrations. A minority of the servers reaches no application, and has
+/// a further permanent fault. The caller ends the world.
+pub fn keep_instances(seed: u64, root: &Path) {
+    let random = &mut StdRng::seed_from_u64(seed);
+    let voters = if random.random_ratio(2, 3) { 3 } else { 5 };
+    let plan = servers::Plan { shares_services: true, ..servers::Plan::new(root, voters) };
+    servers::create(seed, voters, plan);
+    servers::all().for_each(servers::start);
+    run_for(Duration::from_secs(3));
+    probes::start_agents();
+    applications::start();
+    let mut order: Vec<usize> = servers::all().collect();
+    order.shuffle(random);
+    if random.random_ratio(2, 3) {
+        let leader = faults::leader();
+        order.sort_by_key(|server| *server != leader);
+    }
+    let minority = &order[..voters / 2];
+    applications::blind(minority);
+    if random.random() {
+        let time = Duration::from_secs(random.random_range(1..12));
+        faults::inject_faults(host::now() + time.as_nanos() as u64, faults::Extra::None);
+        run_for(time);
+        faults::heal();
+    }
+    for server in minority {
+        if random.random_ratio(5, 6) {
+            let fault = *FAULTS.choose(random).expect("a fault");
+            make_permanent(fault, *server, random);
+        }
+    }
+    let observe = |time: Duration| {
+        for _ in 0..2 * time.as_secs() {
+            run_for(Duration::from_millis(500));
+            truth::wait_for_any_server(RECOVERY);
+            applications::require_probed_healthy();
+        }
+    };
+    observe(RECOVERY + NOTICE);
+    applications::require_status(None);
+    applications::stop_some();
+    observe(applications::NOTICE);
+    applications::require_status(Some(Status::Critical));
+    observe(applications::REMOVAL);
+    applications::require_status(None);
 }
 
 /// Restores an earlier state, to which the followers must return.

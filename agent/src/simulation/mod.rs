@@ -6,6 +6,7 @@
 //! `cargo xtask simulate --seed=N` repeats one. `SIMULATION_TRACE=1` prints the events,
 //! `SIMULATION_LOG=debug` the log of the servers.
 
+mod applications;
 mod clients;
 mod damage;
 mod disk;

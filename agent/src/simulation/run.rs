@@ -93,6 +93,8 @@ fn simulate_liveness(seed: u64, bug: Option<InjectedBug>) -> Verdict {
             liveness::restart_during_lease(seed, root);
         } else if seed % 100 == 7 {
             liveness::restart_during_catch_up(seed, root);
+        } else if seed % 20 >= 17 {
+            liveness::keep_instances(seed, root);
         } else {
             broken = liveness::outlast_faults(seed, root);
         }
@@ -231,6 +233,13 @@ fn one_seed() {
 #[test]
 fn a_majority_works_beside_broken_links_and_bad_disks() {
     for seed in [1, 2, 7, 8, 15, 360, 511, 1687, 3370] {
+        assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn shared_instances_keep_their_true_status_beside_faulty_servers() {
+    for seed in [17, 18, 19] {
         assert_eq!(simulate_liveness(seed, None).broken, [""; 0], "seed {seed}");
     }
 }

@@ -21,7 +21,7 @@ use server_runtime::sessions::SessionClocks;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{disk, world};
+use super::{applications, disk, world};
 
 /// Interval of gossip updates, and time after which an unreachable server is marked as failed.
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,6 +52,8 @@ pub struct Plan {
     pub trailing_logs: u64,
     /// Server that is a read replica.
     pub replica: Option<usize>,
+    /// True if the servers take shared registrations and run their checks.
+    pub shares_services: bool,
 }
 
 impl Plan {
@@ -63,6 +65,7 @@ impl Plan {
             snapshot_threshold: 5000,
             trailing_logs: 50,
             replica: None,
+            shares_services: false,
         }
     }
 }
@@ -146,14 +149,18 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
         Err(error) => return give_up(server, &format!("cannot start: {error}")),
     };
     let local = Server::new("dc1", raft.clone(), pool, directory)
-        .with_sessions(SessionClocks::new(TTL_MIN).with_early_expiry(true));
+        .with_sessions(SessionClocks::new(TTL_MIN).with_early_expiry(true))
+        .with_schedule(applications::schedule(&name_of(server), plan.shares_services));
     let local = Arc::new(local);
+    if plan.shares_services {
+        tokio::spawn(applications::run_checks(server, name_of(server), local.clone()));
+    }
     world::with(|world| world.listen(server, id_of(server), address, RpcHandler(local.clone())));
     let observer = local.clone();
     tokio::spawn(
         async move { observer.sessions().observe_lock_delays(observer.raft().reader()).await },
     );
-    tokio::spawn(lead(local.clone()));
+    tokio::spawn(lead(local.clone(), plan.shares_services));
     let expect = if server <= plan.expect { plan.expect as u32 } else { 0 };
     let manager = MembershipManager::new(local, expect, Rules::default());
     tokio::spawn(async move { manager.run().await });
@@ -192,13 +199,14 @@ fn give_up(server: usize, cause: &str) {
 }
 
 /// Runs the leader's tasks that do not depend on gossip.
-async fn lead(local: Arc<Server>) {
+async fn lead(local: Arc<Server>, shares_services: bool) {
     let raft = local.raft().clone();
     let mut leadership = raft.leadership();
     while leadership.wait_for(|state| state.is_local).await.is_ok() {
         raft.abandon_restores().await;
         tokio::select! {
             () = local.sessions().expire(&local) => {}
+            () = server_runtime::leader::schedule_checks(&local), if shares_services => {}
             lost = leadership.wait_for(|state| !state.is_local) => {
                 if lost.is_err() {
                     return;

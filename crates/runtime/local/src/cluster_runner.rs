@@ -33,9 +33,19 @@ pub type Exchange = Box<dyn Fn(Report) -> BoxFuture<'static, Option<Work>> + Sen
 
 /// Runs probes until dropped.
 pub fn run(settings: RunnerSettings, exchange: Exchange) -> BoxFuture<'static, ()> {
+    let RunnerSettings { node, takes_external, targets, tls } = settings;
+    let dialer = Arc::new(CheckTls::restricted(tls, Reach::Within(targets)));
+    run_with(node, takes_external, exchange, move |job| run_job(job, Arc::clone(&dialer)))
+}
+
+/// Like [`run`], with another function for the probes, as in a simulated network.
+pub fn run_with<F: Future<Output = JobResult> + Send + 'static>(
+    node: NodeName,
+    takes_external: bool,
+    exchange: Exchange,
+    execute: impl Fn(Job) -> F + Send + 'static,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let RunnerSettings { node, takes_external, targets, tls } = settings;
-        let dialer = Arc::new(CheckTls::restricted(tls, Reach::Within(targets)));
         let (mut running, mut serial) = (JoinSet::new(), 0);
         loop {
             let started = Instant::now();
@@ -48,7 +58,7 @@ pub fn run(settings: RunnerSettings, exchange: Exchange) -> BoxFuture<'static, (
             }
             serial = work.serial;
             for job in work.jobs.into_iter().take(JOBS_MAX.saturating_sub(running.len())) {
-                running.spawn(run_job(job, Arc::clone(&dialer)));
+                running.spawn(execute(job));
             }
             sleep_until(started + if work.is_idle { IDLE_TICK } else { TICK }).await;
         }

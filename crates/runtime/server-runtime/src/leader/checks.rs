@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use agentless::Notices;
 use agentless::limits::TICK;
+use futures::future::BoxFuture;
 use raft::node::ProposeError;
 use server::request::Consistency;
 use state::{CheckChange, CheckChanges, CheckEffect, Command, Level, Source, Table};
@@ -30,9 +31,11 @@ impl Drop for Leading<'_> {
 
 /// Schedules the checks and writes their results. The caller must cancel this future when the
 /// server loses its leadership.
-pub(super) async fn run(server: &Server) {
-    let _leading = Leading(&server.schedule);
-    tokio::join!(keep_time(server), write_changes(server));
+pub fn schedule_checks(server: &Server) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let _leading = Leading(&server.schedule);
+        tokio::join!(keep_time(server), write_changes(server));
+    })
 }
 
 /// Returns the term if this server is certain to be the leader, and knows all earlier writes.

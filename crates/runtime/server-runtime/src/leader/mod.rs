@@ -34,6 +34,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use self::context::{MESH_INTERVAL, RETRY_INTERVAL, propose};
 use self::unknown_nodes::UnknownNodes;
 
+pub use checks::schedule_checks;
 pub use context::LeaderContext;
 
 /// Maximum interval between two complete reconciliations of gossip and catalog, as in Consul.
@@ -89,7 +90,7 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
     tokio::select! {
         () = lead(context) => {}
         () = context.local.sessions().expire(&context.local) => {}
-        () = checks::run(&context.local) => {}
+        () = schedule_checks(&context.local) => {}
         () = expire_keys(&context.raft) => {}
         () = replication::copy_all(context) => {}
         () = peering::maintain_peerings(context) => {}
