@@ -44,7 +44,11 @@ thread_local! {
 }
 
 fn all() -> impl Iterator<Item = Application> {
-    (0..12).map(|number| Application { number, sends_heartbeats: number < 4, stops: number % 4 == 0 })
+    (0..12).map(|number| Application {
+        number,
+        sends_heartbeats: number < 4,
+        stops: number % 4 == 0,
+    })
 }
 
 fn violate(text: String) {

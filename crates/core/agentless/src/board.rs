@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::agentless::{CheckRun, Job, JobResult, Report, Work, is_external_node, is_shared_node};
+use model::agentless::{
+    CheckRun, Job, JobResult, ProbeKind, Report, Work, is_external_node, is_shared_node,
+};
 use model::{HealthCheck, NodeName, Status};
 use state::{CheckChange, CheckEffect, View, weight};
 
@@ -303,39 +305,44 @@ impl Board {
             entry.last_run = Some((now, runner.clone()));
         }
         entry.is_slow = Duration::from_millis(result.took_ms) >= SLOW_PROBE;
-        let is_decisive =
-            entry.status() != Status::Critical || entry.is_overdue(&self.settings, now);
+        let was_critical = entry.status() == Status::Critical;
+        let is_decisive = !was_critical || entry.is_overdue(&self.settings, now);
         let Some(round) = &mut entry.round else { return };
-        match (result.status, &round.failure) {
+        match (result.status, round.is_confirmed) {
             (Some(_), _) => round.pending -= 1,
-            // The failure stays unconfirmed until this runner has tried.
-            (None, Some(_)) => {
+            // The result stays unconfirmed until this runner has tried.
+            (None, true) => {
                 return self.runners.push(runner, Task { is_slow: true, ..task.clone() });
             }
             // Nothing was observed, so the check is still due, at the next runner.
-            (None, None) => {
+            (None, false) => {
                 (entry.round, entry.preferred) = (None, None);
                 entry.turn = entry.turn.wrapping_add(1);
                 return;
             }
         }
-        if let Some(status) = result.status.filter(|it| *it != Status::Critical) {
-            if round.failure.is_some() || std::mem::take(&mut entry.turn) > 0 {
+        let Ok(Plan::Probe { probe, timeout, .. }) = &entry.plan else { return };
+        // UDP passes without a response, so a runner that is cut off must not decide that alone.
+        let (needs_vote, timeout) = (probe.kind == ProbeKind::Udp, *timeout);
+        let success = result.status.filter(|it| *it != Status::Critical);
+        if let Some(status) = success.filter(|_| !needs_vote) {
+            if round.failures.count > 0 || std::mem::take(&mut entry.turn) > 0 {
                 entry.preferred = Some(runner.clone());
             }
             entry.finish(status, &result.output, &self.settings, now);
             return enqueue(&mut self.changed, &task.key, entry);
         }
-        if round.failure.is_none() && is_decisive {
+        if !round.is_confirmed && (is_decisive || needs_vote) {
             let all = self.runners.ranked(&task.key, !is_shared_node(&entry.check.node), now);
             for other in all.iter().filter(|it| *it != runner).take(CONFIRMATIONS_MAX) {
                 round.pending += 1;
                 self.runners.push(other, Task { is_slow: entry.is_slow, ..task.clone() });
             }
-            (round.is_confirmed, round.first) = (true, Some((runner.clone(), now)));
+            (round.is_confirmed, round.first) =
+                (true, (!needs_vote).then(|| (runner.clone(), now)));
         }
-        let output = round.failure.get_or_insert_with(|| result.output.clone()).clone();
-        let Ok(Plan::Probe { timeout, .. }) = entry.plan else { return };
+        if success.is_some() { &mut round.successes } else { &mut round.failures }
+            .add(&result.output);
         // The target may have recovered while a busy runner held up the confirmation.
         let is_old = |(_, at): &mut (_, Instant)| now > *at + timeout + OLD_FAILURE;
         if round.pending == 0
@@ -345,8 +352,9 @@ impl Board {
             round.pending = 1;
             self.runners.push(&first, task.clone());
         } else if round.pending == 0 {
+            let (status, output) = round.verdict(was_critical);
             (entry.preferred, entry.turn) = (None, entry.turn.wrapping_add(1));
-            entry.finish(Status::Critical, &output, &self.settings, now);
+            entry.finish(status, &output, &self.settings, now);
             enqueue(&mut self.changed, &task.key, entry);
         }
     }

@@ -180,7 +180,14 @@ fn check_request(request: &HttpRequest) -> Result<(), InvalidField> {
 
 /// Checks that the cluster can run a shared or external check.
 pub(crate) fn validate(check: &HealthCheck, rules: &TargetRules) -> Result<(), RequestError> {
-    plan_within(check, Some(rules)).map(drop).map_err(|error| {
+    let checked = plan_within(check, Some(rules)).and_then(|plan| match plan {
+        // Its status would never change, probably because of a misspelled field.
+        None if check.definition.interval.0 != 0 && check.definition.ttl.0 == 0 => {
+            invalid("Interval", "it needs a target in HTTP, TCP, UDP, GRPC or H2PING")
+        }
+        _ => Ok(()),
+    });
+    checked.map_err(|error| {
         let id = if check.check_id.is_empty() { &check.name } else { check.check_id.as_str() };
         RequestError::new(ErrorKind::BadRequest, format!("Invalid check {:?}: {error}", shown(id)))
     })

@@ -32,12 +32,40 @@ pub(crate) struct Round {
     pub(crate) id: u64,
     /// Runs without a result.
     pub(crate) pending: usize,
-    /// Output of the first run, if it has failed.
-    pub(crate) failure: Option<String>,
+    pub(crate) failures: Votes,
+    /// Successes that do not decide alone.
+    pub(crate) successes: Votes,
     /// Runner and time of the first failure, until the run is repeated there.
     pub(crate) first: Option<(NodeName, Instant)>,
     /// True if all other runners were asked.
     pub(crate) is_confirmed: bool,
+}
+
+impl Round {
+    /// Returns the result of the majority with its output. A tie changes nothing.
+    pub(crate) fn verdict(&self, was_critical: bool) -> (Status, String) {
+        match self.failures.count + usize::from(was_critical) > self.successes.count {
+            true => (Status::Critical, self.failures.output.clone()),
+            false => (Status::Passing, self.successes.output.clone()),
+        }
+    }
+}
+
+/// Runs of a round with the same result.
+#[derive(Debug, Default)]
+pub(crate) struct Votes {
+    pub(crate) count: usize,
+    /// Output of the first one.
+    output: String,
+}
+
+impl Votes {
+    pub(crate) fn add(&mut self, output: &str) {
+        if self.count == 0 {
+            output.clone_into(&mut self.output);
+        }
+        self.count += 1;
+    }
 }
 
 /// Change that is not known to be stored.

@@ -19,7 +19,7 @@ use model::{
 use server::acl::Caller;
 use server::acl::registration::{self, Registered};
 use server::request::{ErrorKind, RequestError};
-use state::{Instance, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet};
+use state::{CONSUL_SERVICE, Instance, Object, SERVICE_MAINTENANCE_PREFIX, Share, View, WriteSet};
 
 use crate::definition::validate;
 use crate::entry::TTL_EXPIRED;
@@ -51,8 +51,9 @@ pub enum Action {
 /// or deregister it, because that is now the only one with its ID.
 #[derive(Default)]
 pub struct Departures {
-    /// Index up to which instances belong to others, by the hash of an ID and a caller.
-    indexes: BTreeMap<u64, u64>,
+    /// Index up to which instances belong to others, and the hash of the removed address, by the
+    /// hash of an ID and a caller.
+    removed: BTreeMap<u64, (u64, u64)>,
     /// Hashes, oldest first.
     order: VecDeque<u64>,
 }
@@ -64,25 +65,35 @@ impl Departures {
         let caller = Some(caller_of(service)).filter(|it| *it != UNKNOWN_CALLER);
         let caller = caller.unwrap_or(&service.address);
         // The address of a proxy can also be that of later instances.
-        let index = match caller == service.address {
+        let index = match !is_other_host(caller, &service.address) {
             true => u64::MAX,
             false if view.shared_instances_with(&service.id).nth(1).is_some() => view.index(),
             false => return,
         };
         let key = hash((service.id.to_lowercase(), caller));
-        if self.indexes.insert(key, index).is_none() {
+        if self.removed.insert(key, (index, hash(&service.address))).is_none() {
             self.order.push_back(key);
         }
         if self.order.len() > DEPARTURES_MAX {
-            self.order.pop_front().and_then(|oldest| self.indexes.remove(&oldest));
+            self.order.pop_front().and_then(|oldest| self.removed.remove(&oldest));
         }
     }
 
     /// Returns whether a caller had another instance than this one.
     fn has(&self, caller: &str, instance: &Instance) -> bool {
         let key = hash((instance.service.id.to_lowercase(), caller));
-        self.indexes.get(&key).is_some_and(|index| instance.service.create_index <= *index)
+        self.removed.get(&key).is_some_and(|(index, address)| {
+            instance.service.create_index <= *index && hash(&instance.service.address) != *address
+        })
     }
+}
+
+/// Returns whether a caller is certainly not at an address. One host can use both families, and a
+/// name says nothing.
+fn is_other_host(caller: &str, address: &str) -> bool {
+    let parse = |text: &str| text.parse::<IpAddr>().ok();
+    let both = parse(caller).zip(parse(address));
+    both.is_some_and(|(one, other)| one.is_ipv4() == other.is_ipv4() && one != other)
 }
 
 fn is_self_registered(service: &NodeService) -> bool {
@@ -218,15 +229,20 @@ impl<'a> Resolver<'a> {
     /// Returns whether a heartbeat can be meant for a check. An instance that has registered itself
     /// also sends its own heartbeats, so others come from a replica that must register again.
     fn may_beat(&self, found: &Candidate<'_>) -> bool {
-        let Origin { caller, selected } = self.origin;
-        let is_ipv4 = |text: &str| text.parse::<IpAddr>().ok().map(|ip| ip.is_ipv4());
-        // One host can use both families.
-        let is_comparable =
-            is_ipv4(caller).is_some() && is_ipv4(caller) == is_ipv4(found.address());
+        let Origin { caller, selected, .. } = self.origin;
         !selected.is_empty()
-            || !is_comparable
+            || !is_other_host(caller, found.address())
             || found.is_of(caller)
             || found.instance.is_some_and(|it| !is_self_registered(&it.service))
+    }
+
+    /// Returns whether another replica with the same ID has stayed with a server.
+    fn has_local_replica(&self, instance: &Instance) -> bool {
+        let own = &instance.service;
+        let on_servers = self.view.instances_of(CONSUL_SERVICE);
+        on_servers
+            .filter_map(|server| self.view.instance(&server.node.node, &own.id))
+            .any(|it| it.service.service == own.service && it.service.address != own.address)
     }
 
     /// Selects among the objects with an ID. Those that the caller may not use do not count, so that
@@ -237,11 +253,17 @@ impl<'a> Resolver<'a> {
         all: impl Iterator<Item = Candidate<'a>>,
         permits: impl Fn(&Candidate<'_>) -> Result<(), RequestError>,
     ) -> Result<Option<Candidate<'a>>, RequestError> {
-        let Origin { caller, selected } = self.origin;
+        let Origin { caller, selected, is_forwarded } = self.origin;
         let selectable = all.filter(|it| selected.is_empty() || it.address() == selected);
-        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(|it| it.is_of(caller));
+        // The next request of a replica can come through another proxy than its registration.
+        let is_own = |it: &Candidate<'_>| {
+            let is_direct = !is_forwarded && !is_other_host(caller, it.address());
+            it.address() == caller || is_direct && it.is_of(caller)
+        };
+        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(is_own);
         let is_foreign = |it: &Candidate<'_>| {
-            selected.is_empty() && it.instance.is_some_and(|it| self.departures.has(caller, it))
+            let has_sibling = |it| self.departures.has(caller, it) || self.has_local_replica(it);
+            selected.is_empty() && it.instance.is_some_and(|it| has_sibling(it))
         };
         let mut denial = None;
         for group in [own, others] {
@@ -353,8 +375,10 @@ impl<'a> Resolver<'a> {
             let stored = view.check(node, &check.check_id);
             // Maintenance must be possible at the limits.
             let is_maintenance = !check.service_id.is_empty()
-                && check.check_id.strip_prefix(SERVICE_MAINTENANCE_PREFIX)
-                    == Some(&check.service_id)
+                && check
+                    .check_id
+                    .strip_prefix(SERVICE_MAINTENANCE_PREFIX)
+                    .is_some_and(|id| id.eq_ignore_ascii_case(&check.service_id))
                 && check.probe.is_none();
             if !is_maintenance && check.check_id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
                 return Err(refusal(format!(
@@ -386,8 +410,10 @@ impl<'a> Resolver<'a> {
                     self.authorize(Object::Session(it.node.node.clone()), None)
                 };
                 // Another service can have a check with this ID, so those of the caller go first.
-                let found = match self.check(id) {
-                    Ok(Some(own)) => Some(own),
+                let of_caller = self.checks_with(id).filter(|it| it.is_of(&self.origin.caller));
+                let own = self.check(id).ok().flatten();
+                let found = match own.or_else(|| self.choose(id, of_caller, may_use).ok()?) {
+                    Some(own) => Some(own),
                     _ if self.view.check(&given.node, id).is_some() => None,
                     _ => self.choose(id, self.checks_with(id), may_use)?,
                 };

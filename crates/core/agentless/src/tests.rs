@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::agentless::{
-    Counts, Job, JobResult, NetworkProbe, Origin, ProbedCheck, Report, SharedChange,
+    Counts, Job, JobResult, NetworkProbe, Origin, ProbeKind, ProbedCheck, Report, SharedChange,
     SharedRegistration, node_for,
 };
 use model::{CheckDefinition, HealthCheck, Nanos, NodeService, Status};
@@ -25,6 +25,8 @@ enum Mode {
     Working,
     /// It reaches the leader, but no target.
     CutOff,
+    /// Its datagrams are lost, which counts as passing.
+    Unanswered,
     /// It sends no reports.
     Dead,
     /// It reports, but finishes no job.
@@ -115,6 +117,17 @@ impl World {
 
     /// Registers the instance `web` at an address, with the check `c`.
     fn register(&mut self, from: &str, number: usize, probe: Option<Counts>) {
+        self.register_as(from, number, probe, |_| {});
+    }
+
+    /// Like [`Self::register`], with a change.
+    fn register_as(
+        &mut self,
+        from: &str,
+        number: usize,
+        probe: Option<Counts>,
+        change: impl FnOnce(&mut SharedRegistration),
+    ) {
         let definition = match probe {
             Some(_) => CheckDefinition {
                 interval: Nanos(SECOND),
@@ -149,6 +162,7 @@ impl World {
             registration.service.service = "many".into();
             registration.checks[0].check.check_id = format!("c{number}").into();
         }
+        change(&mut registration);
         assert!(self.request(from, &SharedChange::Register(Box::new(registration))).unwrap());
     }
 
@@ -179,7 +193,10 @@ impl World {
                 mode != Mode::Stuck && now >= *start + takes(job).unwrap_or_default()
             };
             let results = runner.jobs.extract_if(.., is_over).map(|(job, _)| {
-                let has_failed = mode == Mode::CutOff || takes(&job).is_some();
+                let has_failed = match mode {
+                    Mode::Unanswered => false,
+                    _ => mode == Mode::CutOff || takes(&job).is_some(),
+                };
                 let status = if has_failed { Status::Critical } else { Status::Passing };
                 let took_ms = takes(&job).unwrap_or_default().as_millis() as u64;
                 JobResult {
@@ -425,6 +442,76 @@ fn the_check_of_a_node_ends_unless_it_keeps_earlier_instances_critical() {
         assert_eq!(view.instances().next().unwrap().is_passing(), !is_earlier);
         assert!(world.writes < 5);
     }
+}
+
+#[test]
+fn one_runner_decides_no_udp_check() {
+    for odd in [Mode::Unanswered, Mode::CutOff] {
+        let mut world = World::new(&[odd, Mode::Working, Mode::Working]);
+        for number in 1..=12 {
+            world.register_as("a", number, Some(Counts::default()), |it| {
+                it.checks[0].probe.as_mut().unwrap().kind = ProbeKind::Udp;
+            });
+        }
+        world.pass(5);
+        world.down.extend((7..=12).map(|number| (target(number), Duration::ZERO)));
+        world.pass(5);
+        for _ in 0..40 {
+            world.step();
+            assert!((1..=6).all(|it| world.status(it) == Some(Status::Passing)), "{odd:?}");
+            assert!((7..=12).all(|it| world.status(it) == Some(Status::Critical)), "{odd:?}");
+        }
+    }
+}
+
+#[test]
+fn a_removed_replica_with_a_host_name_is_not_mistaken_for_its_successor() {
+    let (mut world, removal) = (World::new(&[]), SharedChange::DeregisterService("web".into()));
+    let register = |world: &mut World, from, name: &str| {
+        world.register_as(&address(from), 1, None, |it| it.service.address = name.to_owned());
+    };
+    register(&mut world, 1, "pod-1");
+    world.pass(620);
+    register(&mut world, 2, "pod-2");
+    assert!(!world.beat(&address(1)).unwrap() && !world.request(&address(1), &removal).unwrap());
+    // One instance can return through another proxy.
+    assert!(world.request(&address(2), &removal).unwrap());
+    register(&mut world, 3, "pod-2");
+    assert!(world.beat(&address(2)).unwrap());
+}
+
+#[test]
+fn the_address_of_a_proxy_does_not_tell_replicas_apart() {
+    let mut world = World::new(&[]);
+    world.register("10.9.0.1", 1, None);
+    assert!(world.beat("10.9.0.2").unwrap());
+    world.register("10.9.0.2", 2, None);
+    let removal = SharedChange::DeregisterService("web".into());
+    assert!(world.beat("10.9.0.2").is_err() && world.request("10.9.0.2", &removal).is_err());
+}
+
+#[test]
+fn a_replica_on_a_server_does_not_deregister_a_shared_one() {
+    let (mut world, removal) = (World::new(&[]), SharedChange::DeregisterService("web".into()));
+    world.register(&address(1), 1, None);
+    for name in [state::CONSUL_SERVICE, "web"] {
+        let (id, service) = (name.into(), name.into());
+        let service =
+            Some(NodeService { id, service, address: address(2), ..NodeService::default() });
+        let (node, address) = ("server".into(), address(9));
+        let registration = model::Registration { node, address, service, ..Default::default() };
+        world.apply(&Command::Register(registration));
+    }
+    assert!(!world.request(&address(2), &removal).unwrap());
+    assert!(world.request(&address(1), &removal).unwrap());
+}
+
+#[test]
+fn an_interval_needs_a_target() {
+    let definition = CheckDefinition { interval: Nanos(SECOND), ..CheckDefinition::default() };
+    let check = HealthCheck { definition: definition.into(), ..HealthCheck::default() };
+    let error = crate::definition::validate(&check, &Settings::default().targets).unwrap_err();
+    assert!(error.message.contains("Interval: it needs a target"), "{error}");
 }
 
 fn mode() -> impl Strategy<Value = Mode> {

@@ -45,6 +45,8 @@ pub struct Origin {
     pub caller: String,
     /// `?address`: registered address of the instance; empty if it is not given.
     pub selected: String,
+    /// True if a header says that the caller is a proxy.
+    pub is_forwarded: bool,
 }
 
 /// Change of a shared registration.

@@ -16,7 +16,7 @@ use crate::reply::Failure;
 /// Time for which a server waits until its state has the writes that the leader has, in milliseconds.
 const CATCH_UP_MS: u64 = 5000;
 
-/// Part of the error of a leader that is older than shared registrations. It is upgraded last, and
+/// Start of the error of a leader that is older than shared registrations. It is upgraded last, and
 /// until then, the agents work as before.
 const UNKNOWN_TO_LEADER: &str = "invalid request: unknown variant `Agentless`";
 
@@ -39,7 +39,14 @@ impl Named<'_> {
 
 fn origin(call: &Call<'_>) -> Origin {
     let caller = call.client.map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
-    Origin { caller, selected: call.query.text("address").to_owned() }
+    let is_forwarded =
+        ["forwarded", "x-forwarded-for"].iter().any(|it| call.headers.contains_key(*it));
+    Origin { caller, selected: call.query.text("address").to_owned(), is_forwarded }
+}
+
+/// Returns whether the leader is older than shared registrations. Other errors can quote the request.
+fn is_unknown_to_leader(failure: &Failure) -> bool {
+    failure.message().trim_start_matches("rpc error making call: ").starts_with(UNKNOWN_TO_LEADER)
 }
 
 /// Sends a change to the leader. Returns false if it concerns nothing that is shared.
@@ -48,7 +55,7 @@ async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
     match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await {
         Ok(Response::Agentless(reply)) => Ok(matches!(*reply, Reply::Done)),
         Ok(other) => Err(unexpected(&other)),
-        Err(failure) if failure.message().contains(UNKNOWN_TO_LEADER) => Ok(false),
+        Err(failure) if is_unknown_to_leader(&failure) => Ok(false),
         Err(failure) => Err(failure),
     }
 }
@@ -169,7 +176,7 @@ pub async fn instances(
         },
     };
     let Some(Rows::Health(rows)) = read(call, query).await? else { return Ok(Vec::new()) };
-    let Origin { caller, selected } = origin(call);
+    let Origin { caller, selected, .. } = origin(call);
     let mut rows = Arc::unwrap_or_clone(rows);
     rows.retain(|row| {
         is_shared_node(&row.node.node)

@@ -126,7 +126,12 @@ async fn run_network(
             within(timeout, &format!("dial tcp {address}"), run).await
         }
         Action::Udp(address) => {
-            within(timeout, &format!("dial udp {address}"), udp::run(address, dialer.reach())).await
+            within(
+                timeout,
+                &format!("dial udp {address}"),
+                udp::run(address, dialer.reach(), timeout),
+            )
+            .await
         }
         Action::Grpc(probe) => {
             let what = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";

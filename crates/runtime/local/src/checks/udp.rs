@@ -2,6 +2,7 @@
 //! because most services ignore it.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use client::dial::{Reach, split};
 use client::os_error_text;
@@ -11,9 +12,9 @@ use tokio::net::UdpSocket;
 use super::outcome::Outcome;
 use crate::limits::UDP_SILENCE;
 
-/// Sends one datagram and waits briefly for a rejection.
-pub async fn run(address: &str, reach: Reach) -> Outcome {
-    match send_request(address, reach).await {
+/// Sends one datagram and waits briefly for a rejection, well within the timeout of the check.
+pub async fn run(address: &str, reach: Reach, timeout: Duration) -> Outcome {
+    match send_request(address, reach, UDP_SILENCE.min(timeout / 2)).await {
         Ok(()) => {
             Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") }
         }
@@ -21,7 +22,7 @@ pub async fn run(address: &str, reach: Reach) -> Outcome {
     }
 }
 
-async fn send_request(address: &str, reach: Reach) -> Result<(), String> {
+async fn send_request(address: &str, reach: Reach, wait: Duration) -> Result<(), String> {
     let (host, port) = split(address).map_err(|reason| format!("dial udp: {reason}"))?;
     let target = reach.resolve(host, port).await.map_err(|it| format!("dial udp: {it}"))?[0];
     let any = match target {
@@ -33,7 +34,7 @@ async fn send_request(address: &str, reach: Reach) -> Result<(), String> {
     socket.connect(target).await.map_err(failed)?;
     socket.send(&[]).await.map_err(failed)?;
     // The system reports a rejection at the next read; any data is a response.
-    match tokio::time::timeout(UDP_SILENCE, socket.recv(&mut [0; 1])).await {
+    match tokio::time::timeout(wait, socket.recv(&mut [0; 1])).await {
         Ok(Ok(_)) | Err(_) => Ok(()),
         Ok(Err(error)) => Err(failed(error)),
     }

@@ -93,14 +93,14 @@ async fn udp_passes_unless_refused() {
     let address = silent.local_addr().expect("bound").to_string();
     let passing =
         Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") };
-    assert_eq!(udp::run(&address, Reach::Any).await, passing);
+    assert_eq!(udp::run(&address, Reach::Any, Duration::from_secs(10)).await, passing);
     // A connected socket refuses all other senders and keeps its port from other tests.
     silent.connect("127.0.0.1:1").await.expect("connected");
     let refused =
         Outcome { status: Status::Critical, output: format!("udp {address}: connection refused") };
-    assert_eq!(udp::run(&address, Reach::Any).await, refused);
+    assert_eq!(udp::run(&address, Reach::Any, Duration::from_secs(10)).await, refused);
     assert_eq!(
-        udp::run("nohost", Reach::Any).await.output,
+        udp::run("nohost", Reach::Any, Duration::from_secs(10)).await.output,
         "dial udp: address nohost: missing port in address"
     );
 }
