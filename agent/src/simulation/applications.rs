@@ -11,7 +11,7 @@ use model::agentless::{
     SharedRegistration, node_for,
 };
 use model::{CheckDefinition, HealthCheck, Nanos, NodeService, Status};
-use server::request::{Action, Cluster, RequestError, Response};
+use server::request::{Action, Cluster, ErrorKind, RequestError, Response};
 use server_runtime::schedule::Schedule;
 use server_runtime::server::Server;
 use tokio::time::{Instant, sleep, timeout};
@@ -40,6 +40,7 @@ struct Application {
 thread_local! {
     /// Servers that reach no application.
     static BLIND: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+    static HAS_NO_FAULTS: Cell<bool> = const { Cell::new(true) };
     static HAVE_STOPPED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -129,7 +130,11 @@ impl Application {
         let action = Action::Cluster(Cluster::Agentless(Box::new(Request::Change(origin, change))));
         let agent = probes::client_agent(rand::random_range(0..probes::client_agents().count()));
         let response = timeout(INTERVAL, probes::call(&agent, action)).await;
-        let response = response.map_err(|_| RequestError::no_leader())??;
+        let response = response.map_err(|_| RequestError::no_leader())?.inspect_err(|error| {
+            if error.kind == ErrorKind::BadRequest || HAS_NO_FAULTS.get() {
+                violate(format!("{self:?} was refused: {error}"));
+            }
+        })?;
         Ok(matches!(response, Response::Agentless(reply) if matches!(*reply, Reply::Done)))
     }
 
@@ -161,6 +166,7 @@ impl Application {
 pub fn start() {
     world::on_machine(CLIENTS, || all().for_each(|it| drop(tokio::spawn(it.run()))));
     world::run_for(TTL);
+    HAS_NO_FAULTS.set(false);
     require_status(Some(Status::Passing));
 }
 

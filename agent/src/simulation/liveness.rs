@@ -255,6 +255,7 @@ pub fn keep_instances(seed: u64, root: &Path) {
     servers::create(seed, voters, plan);
     servers::all().for_each(servers::start);
     run_for(Duration::from_secs(3));
+    world::switch_on(CLIENTS, std::future::pending());
     probes::start_agents();
     applications::start();
     let mut order: Vec<usize> = servers::all().collect();
