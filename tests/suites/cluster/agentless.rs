@@ -426,3 +426,27 @@ fn a_registration_that_stays_on_a_server_does_not_escape_the_rules() {
     assert!(!checks.to_string().contains("private body"), "{checks}");
     assert_eq!(denied.state.lock().unwrap().1, "");
 }
+
+#[test]
+fn replicas_with_one_id_are_told_apart_behind_http_proxies() {
+    let server = [Agent::server(&Program::ours(), &[SHARING])];
+    let proxies = [(); 2].map(|()| Caller::new(&server, ""));
+    proxies[0].put("/v1/kv/ready", &Value::Null);
+    let send = |proxy: usize, client: &str, path: &str, body: &str| {
+        let headers = [("X-Forwarded-For", client)];
+        http::request(proxies[proxy].api, "PUT", path, &headers, body.as_bytes()).unwrap().status
+    };
+    let body = json!({"Name": "shop", "Check": {"TTL": "1h"}}).to_string();
+    assert_eq!(
+        [send(0, "10.0.0.1", REGISTER, &body), send(1, "10.0.0.2", REGISTER, &body)],
+        [200; 2]
+    );
+    let removal = || send(1, "10.0.0.1", "/v1/agent/service/deregister/shop", "");
+    assert_eq!([removal(), removal()], [200, 404]);
+    assert_eq!(send(0, "10.0.0.2", "/v1/agent/check/pass/service:shop", ""), 200);
+    let left = proxies[0].get("/v1/catalog/service/shop");
+    assert_eq!(Vec::from_iter(rows(&left).iter().map(|it| &it["ServiceAddress"])), ["10.0.0.2"]);
+    // The header cannot make a caller local.
+    let own = json!({"Name": "spy", "Check": {"TCP": "127.0.0.1:22", "Interval": "1s"}});
+    assert_eq!(send(0, "127.0.0.1", REGISTER, &own.to_string()), 400);
+}

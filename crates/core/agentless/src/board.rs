@@ -305,8 +305,8 @@ impl Board {
             entry.last_run = Some((now, runner.clone()));
         }
         entry.is_slow = Duration::from_millis(result.took_ms) >= SLOW_PROBE;
-        let was_critical = entry.status() == Status::Critical;
-        let is_decisive = !was_critical || entry.is_overdue(&self.settings, now);
+        let is_decisive =
+            entry.status() != Status::Critical || entry.is_overdue(&self.settings, now);
         let Some(round) = &mut entry.round else { return };
         match (result.status, round.is_confirmed) {
             (Some(_), _) => round.pending -= 1,
@@ -352,7 +352,11 @@ impl Board {
             round.pending = 1;
             self.runners.push(&first, task.clone());
         } else if round.pending == 0 {
-            let (status, output) = round.verdict(was_critical);
+            let Some((status, output)) = round.verdict() else {
+                entry.failing_since = None;
+                entry.end_round(now);
+                return;
+            };
             (entry.preferred, entry.turn) = (None, entry.turn.wrapping_add(1));
             entry.finish(status, &output, &self.settings, now);
             enqueue(&mut self.changed, &task.key, entry);
@@ -397,7 +401,7 @@ impl Board {
                 if effect == CheckEffect::Deregister
                     && let Some(instance) = view.instance(&check.node, &check.service_id)
                 {
-                    self.departures.add(view, instance);
+                    self.departures.add_failed(view, instance);
                 }
                 let (node, check_id) = (check.node.clone(), check.check_id.clone());
                 changes.push(CheckChange {

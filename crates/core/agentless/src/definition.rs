@@ -19,6 +19,8 @@ use crate::limits::{
     INTERVAL_DEFAULT, INTERVAL_MIN, PROBE_BYTES_MAX, TIMEOUT_DEFAULT, TIMEOUT_MAX,
 };
 
+const NEEDS_TARGET: &str = "it needs a target in HTTP, TCP, UDP, GRPC or H2PING";
+
 /// Field of a definition that the cluster cannot run. The text contains no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {cause}")]
@@ -182,9 +184,8 @@ fn check_request(request: &HttpRequest) -> Result<(), InvalidField> {
 pub(crate) fn validate(check: &HealthCheck, rules: &TargetRules) -> Result<(), RequestError> {
     let checked = plan_within(check, Some(rules)).and_then(|plan| match plan {
         // Its status would never change, probably because of a misspelled field.
-        None if check.definition.interval.0 != 0 && check.definition.ttl.0 == 0 => {
-            invalid("Interval", "it needs a target in HTTP, TCP, UDP, GRPC or H2PING")
-        }
+        None if check.definition.interval.0 != 0 => invalid("Interval", NEEDS_TARGET),
+        None if check.definition.timeout.0 != 0 => invalid("Timeout", NEEDS_TARGET),
         _ => Ok(()),
     });
     checked.map_err(|error| {

@@ -1,5 +1,6 @@
 //! State of one check on the [`crate::Board`].
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,11 +43,12 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Returns the result of the majority with its output. A tie changes nothing.
-    pub(crate) fn verdict(&self, was_critical: bool) -> (Status, String) {
-        match self.failures.count + usize::from(was_critical) > self.successes.count {
-            true => (Status::Critical, self.failures.output.clone()),
-            false => (Status::Passing, self.successes.output.clone()),
+    /// Returns the result of the majority with its output; `None` for a tie.
+    pub(crate) fn verdict(&self) -> Option<(Status, String)> {
+        match self.failures.count.cmp(&self.successes.count) {
+            Ordering::Greater => Some((Status::Critical, self.failures.output.clone())),
+            Ordering::Less => Some((Status::Passing, self.successes.output.clone())),
+            Ordering::Equal => None,
         }
     }
 }
@@ -226,6 +228,14 @@ impl Entry {
         }
     }
 
+    /// Ends the current round, and schedules the next one.
+    pub(crate) fn end_round(&mut self, now: Instant) -> Option<Round> {
+        if let Ok(Plan::Probe { interval, .. }) = self.plan {
+            self.due = (self.due + interval).max(now);
+        }
+        self.round.take()
+    }
+
     /// Ends the current round with its result.
     pub(crate) fn finish(
         &mut self,
@@ -234,10 +244,7 @@ impl Entry {
         settings: &Settings,
         now: Instant,
     ) {
-        let is_confirmed = self.round.take().is_some_and(|round| round.is_confirmed);
-        if let Ok(Plan::Probe { interval, .. }) = self.plan {
-            self.due = (self.due + interval).max(now);
-        }
+        let is_confirmed = self.end_round(now).is_some_and(|round| round.is_confirmed);
         if let Some(counted) = self.thresholds.take(status, self.status()) {
             match self.damper.take(counted, now) {
                 held if held == counted => self.report(held, output, settings, now),

@@ -52,25 +52,34 @@ pub enum Action {
 #[derive(Default)]
 pub struct Departures {
     /// Index up to which instances belong to others, and the hash of the removed address, by the
-    /// hash of an ID and a caller.
+    /// hash of a service, an ID and a caller.
     removed: BTreeMap<u64, (u64, u64)>,
     /// Hashes, oldest first.
     order: VecDeque<u64>,
 }
 
 impl Departures {
-    /// Records an instance that is about to be removed.
+    /// Records an instance that its caller is about to deregister.
     pub fn add(&mut self, view: &View, instance: &Instance) {
+        self.record(view, instance, is_self_registered(&instance.service));
+    }
+
+    /// Records an instance that the cluster is about to remove. It may still be running.
+    pub(crate) fn add_failed(&mut self, view: &View, instance: &Instance) {
+        let service = &instance.service;
+        self.record(view, instance, !is_other_host(caller_of(service), &service.address));
+    }
+
+    /// Unless the caller is the instance itself, it can be a proxy that later instances use too.
+    fn record(&mut self, view: &View, instance: &Instance, is_direct: bool) {
         let service = &instance.service;
         let caller = Some(caller_of(service)).filter(|it| *it != UNKNOWN_CALLER);
-        let caller = caller.unwrap_or(&service.address);
-        // The address of a proxy can also be that of later instances.
-        let index = match !is_other_host(caller, &service.address) {
+        let index = match is_direct || caller.is_none() {
             true => u64::MAX,
             false if view.shared_instances_with(&service.id).nth(1).is_some() => view.index(),
             false => return,
         };
-        let key = hash((service.id.to_lowercase(), caller));
+        let key = Self::key(service, caller.unwrap_or(&service.address));
         if self.removed.insert(key, (index, hash(&service.address))).is_none() {
             self.order.push_back(key);
         }
@@ -79,10 +88,14 @@ impl Departures {
         }
     }
 
+    /// The name is part of the key, so that a token for another service has no influence.
+    fn key(service: &NodeService, caller: &str) -> u64 {
+        hash((service.service.to_lowercase(), service.id.to_lowercase(), caller))
+    }
+
     /// Returns whether a caller had another instance than this one.
     fn has(&self, caller: &str, instance: &Instance) -> bool {
-        let key = hash((instance.service.id.to_lowercase(), caller));
-        self.removed.get(&key).is_some_and(|(index, address)| {
+        self.removed.get(&Self::key(&instance.service, caller)).is_some_and(|(index, address)| {
             instance.service.create_index <= *index && hash(&instance.service.address) != *address
         })
     }
@@ -229,7 +242,7 @@ impl<'a> Resolver<'a> {
     /// Returns whether a heartbeat can be meant for a check. An instance that has registered itself
     /// also sends its own heartbeats, so others come from a replica that must register again.
     fn may_beat(&self, found: &Candidate<'_>) -> bool {
-        let Origin { caller, selected, .. } = self.origin;
+        let Origin { caller, selected } = self.origin;
         !selected.is_empty()
             || !is_other_host(caller, found.address())
             || found.is_of(caller)
@@ -253,35 +266,31 @@ impl<'a> Resolver<'a> {
         all: impl Iterator<Item = Candidate<'a>>,
         permits: impl Fn(&Candidate<'_>) -> Result<(), RequestError>,
     ) -> Result<Option<Candidate<'a>>, RequestError> {
-        let Origin { caller, selected, is_forwarded } = self.origin;
+        let Origin { caller, selected } = self.origin;
         let selectable = all.filter(|it| selected.is_empty() || it.address() == selected);
-        // The next request of a replica can come through another proxy than its registration.
-        let is_own = |it: &Candidate<'_>| {
-            let is_direct = !is_forwarded && !is_other_host(caller, it.address());
-            it.address() == caller || is_direct && it.is_of(caller)
-        };
-        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(is_own);
+        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(|it| it.is_of(caller));
         let is_foreign = |it: &Candidate<'_>| {
             let has_sibling = |it| self.departures.has(caller, it) || self.has_local_replica(it);
             selected.is_empty() && it.instance.is_some_and(|it| has_sibling(it))
         };
         let mut denial = None;
-        for group in [own, others] {
-            let usable = group.into_iter().filter(|it| it.is_of(caller) || !is_foreign(it));
-            let mut permitted =
-                usable.filter(|it| permits(it).map_err(|error| denial = Some(error)).is_ok());
-            match (permitted.next(), permitted.next()) {
-                (Some(only), None) => return Ok(Some(only)),
-                (Some(_), Some(_)) => {
-                    return Err(refusal(format!(
-                        "several instances have the ID {:?}, and the address of this request does not tell them apart: give each its own ID (in Spring Cloud, spring.cloud.consul.discovery.instance-id), or select one with ?address=",
-                        shown(id)
-                    )));
-                }
-                (None, _) => {}
-            }
+        let mut is_permitted =
+            |it: &Candidate<'_>| permits(it).map_err(|error| denial = Some(error)).is_ok();
+        let mut found = Vec::from_iter(own.into_iter().filter(&mut is_permitted).take(2));
+        // The next request of a replica can come through another proxy than its registration.
+        if found.iter().all(|it| is_other_host(caller, it.address())) {
+            found.extend(
+                others.into_iter().filter(|it| !is_foreign(it) && is_permitted(it)).take(2),
+            );
         }
-        denial.map_or(Ok(None), Err)
+        match found.pop() {
+            Some(_) if !found.is_empty() => Err(refusal(format!(
+                "several instances have the ID {:?}, and the address of this request does not tell them apart: give each its own ID (in Spring Cloud, spring.cloud.consul.discovery.instance-id), or select one with ?address=",
+                shown(id)
+            ))),
+            Some(only) => Ok(Some(only)),
+            None => denial.map_or(Ok(None), Err),
+        }
     }
 
     fn register(&self, given: &SharedRegistration) -> Result<Option<Action>, RequestError> {

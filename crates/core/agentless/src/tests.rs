@@ -474,10 +474,36 @@ fn a_removed_replica_with_a_host_name_is_not_mistaken_for_its_successor() {
     world.pass(620);
     register(&mut world, 2, "pod-2");
     assert!(!world.beat(&address(1)).unwrap() && !world.request(&address(1), &removal).unwrap());
-    // One instance can return through another proxy.
+    // After a deregistration, the next instance can use the same proxies.
     assert!(world.request(&address(2), &removal).unwrap());
-    register(&mut world, 3, "pod-2");
+    register(&mut world, 3, "pod-3");
     assert!(world.beat(&address(2)).unwrap());
+}
+
+#[test]
+fn the_removal_of_another_service_with_the_same_id_has_no_effect() {
+    let mut world = World::new(&[]);
+    world.register_as(&address(2), 2, None, |it| it.service.service = "evil".into());
+    assert!(world.request(&address(2), &SharedChange::DeregisterService("web".into())).unwrap());
+    world.register("10.9.0.1", 1, None);
+    assert!(world.beat(&address(2)).unwrap());
+}
+
+#[test]
+fn a_proxy_on_the_host_of_a_replica_is_not_taken_for_it() {
+    let mut world = World::new(&[]);
+    [1, 2].into_iter().for_each(|number| world.register(&address(1), number, None));
+    assert!(world.beat(&address(1)).is_err());
+}
+
+#[test]
+fn a_tie_of_udp_probes_removes_nothing() {
+    let mut world = World::new(&[Mode::Working, Mode::CutOff]);
+    world.register_as("a", 1, Some(Counts::default()), |it| {
+        it.checks[0].probe.as_mut().unwrap().kind = ProbeKind::Udp;
+    });
+    world.pass(130);
+    assert_eq!(world.status(1), Some(Status::Critical));
 }
 
 #[test]

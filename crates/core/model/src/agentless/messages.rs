@@ -41,12 +41,10 @@ pub enum Reply {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Origin {
-    /// IP address of the caller; empty if it is unknown.
+    /// IP address of the caller, or the one that a proxy names; empty if it is unknown.
     pub caller: String,
     /// `?address`: registered address of the instance; empty if it is not given.
     pub selected: String,
-    /// True if a header says that the caller is a proxy.
-    pub is_forwarded: bool,
 }
 
 /// Change of a shared registration.

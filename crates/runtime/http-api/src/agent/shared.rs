@@ -1,8 +1,10 @@
 //! Shared registrations: on a server with `shared_services`, requests to the agent API go to the
 //! leader first, unless they concern the server's own machine.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use http::HeaderMap;
 use local::{Author, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
     NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node,
@@ -37,11 +39,29 @@ impl Named<'_> {
     }
 }
 
+/// Returns the first client in `Forwarded` (RFC 7239) or `X-Forwarded-For`.
+fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    let first = |name| headers.get(name)?.to_str().ok()?.split(',').next();
+    let standard = first("forwarded").and_then(|element| {
+        let mut pairs = element.split(';').filter_map(|pair| pair.trim().split_once('='));
+        Some(pairs.find(|(name, _)| name.eq_ignore_ascii_case("for"))?.1)
+    });
+    let text = standard.or_else(|| first("x-forwarded-for"))?.trim().trim_matches('"');
+    let with_port = text.parse().map(|it: SocketAddr| it.ip());
+    with_port.or_else(|_| text.trim_matches(['[', ']']).parse()).ok()
+}
+
+/// Returns the address of the application. Anybody can send the headers of a proxy, so they grant
+/// nothing: they select among the instances that a token may change, and never name this machine.
+fn caller(call: &Call<'_>) -> Option<IpAddr> {
+    let sharing = call.state.agent.sharing.as_ref();
+    let is_remote = |ip: &IpAddr| sharing.is_some_and(|it| !it.is_own(Some(*ip)));
+    forwarded_for(call.headers).map(|ip| ip.to_canonical()).filter(is_remote).or(call.client)
+}
+
 fn origin(call: &Call<'_>) -> Origin {
-    let caller = call.client.map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
-    let is_forwarded =
-        ["forwarded", "x-forwarded-for"].iter().any(|it| call.headers.contains_key(*it));
-    Origin { caller, selected: call.query.text("address").to_owned(), is_forwarded }
+    let caller = caller(call).map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
+    Origin { caller, selected: call.query.text("address").to_owned() }
 }
 
 /// Returns whether the leader is older than shared registrations. Other errors can quote the request.
@@ -71,7 +91,7 @@ pub async fn change(
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
     match named.local_source(call) {
         None => Box::pin(send(call, change())).await,
-        Some(source) if source == Source::Local || sharing.is_own(call.client) => Ok(false),
+        Some(source) if source == Source::Local || sharing.is_own(caller(call)) => Ok(false),
         Some(_) => Ok(Box::pin(send(call, change())).await.unwrap_or(false)),
     }
 }
@@ -84,7 +104,7 @@ pub async fn register_service(
     replaces_checks: bool,
 ) -> Result<bool, Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
-    let Some(mut shared) = sharing.service(spec, call.client)? else { return Ok(false) };
+    let Some(mut shared) = sharing.service(spec, caller(call))? else { return Ok(false) };
     shared.replaces_checks = replaces_checks;
     let (id, address) = (shared.service.id.clone(), shared.service.address.clone());
     if !Box::pin(send(call, SharedChange::Register(Box::new(shared)))).await? {
@@ -106,7 +126,7 @@ pub async fn register_service(
 /// Shares a check. Returns false if it stays local.
 pub async fn register_check(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Result<bool, Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
-    let Some(check) = sharing.check(spec, call.client)? else { return Ok(false) };
+    let Some(check) = sharing.check(spec, caller(call))? else { return Ok(false) };
     let registration = || SharedChange::RegisterCheck(Box::new(check));
     change(call, Named::Service(&spec.service_id), registration).await
 }
@@ -176,7 +196,7 @@ pub async fn instances(
         },
     };
     let Some(Rows::Health(rows)) = read(call, query).await? else { return Ok(Vec::new()) };
-    let Origin { caller, selected, .. } = origin(call);
+    let Origin { caller, selected } = origin(call);
     let mut rows = Arc::unwrap_or_clone(rows);
     rows.retain(|row| {
         is_shared_node(&row.node.node)
@@ -218,4 +238,32 @@ pub async fn await_change(call: &Call<'_>, row: &CheckServiceNode, wait: std::ti
 pub fn insert<T>(list: &mut std::collections::BTreeMap<String, T>, id: &str, node: &str, row: T) {
     let key = if list.contains_key(id) { format!("{id}@{node}") } else { id.to_owned() };
     list.insert(key, row);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_client_of_a_proxy_is_found() {
+        for (name, value, wanted) in [
+            ("x-forwarded-for", "10.0.0.1, 10.0.0.2", Some("10.0.0.1")),
+            ("x-forwarded-for", "10.0.0.1:4711", Some("10.0.0.1")),
+            ("x-forwarded-for", "fd00::1", Some("fd00::1")),
+            ("forwarded", "proto=http; For=\"[fd00::1]:4711\", for=10.0.0.2", Some("fd00::1")),
+            ("forwarded", "for=\"[fd00::1]\"", Some("fd00::1")),
+            ("forwarded", "for=unknown", None),
+        ] {
+            let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
+            assert_eq!(forwarded_for(&headers), wanted.map(|it| it.parse().unwrap()), "{value}");
+        }
+    }
+
+    #[test]
+    fn only_the_start_of_an_error_shows_an_older_leader() {
+        let is_older = |start: &str| {
+            is_unknown_to_leader(&Failure::bad_request(format!("{start}{UNKNOWN_TO_LEADER}")))
+        };
+        assert!(is_older("rpc error making call: ") && !is_older("Invalid check \""));
+    }
 }
