@@ -131,6 +131,7 @@ pub async fn rejection(
         };
         let fix = match cluster.spec.federation.follows() {
             true => "copy that of the primary datacenter to",
+            false if cluster.spec.migration.is_some() => "store one that Consul knows in",
             false => "store a new UUID in",
         };
         format!(

@@ -275,7 +275,7 @@ pub async fn issue(client: &Client, next: &TokenPair, rotation: &Rotation) -> Re
         let (policy, secret) =
             (policy(client, purpose.policy()).await?, purpose.secret(&next.agent));
         match find(client, &secret).await? {
-            Some(known) if known.require_management().is_ok() => return Err(AclError::Excessive),
+            Some(_) if reads_acls(client, &secret).await? => return Err(AclError::Excessive),
             Some(known) => {
                 let id = policy["ID"].as_str().unwrap_or_default();
                 known.require("agentToken", id, purpose.policy().0)?;
@@ -375,13 +375,14 @@ pub async fn is_management(client: &Client) -> Option<bool> {
 /// # Errors
 /// Returns the servers' error.
 pub async fn suits_dns(client: &Client, secret: &Token) -> Result<bool, AclError> {
-    if find(client, secret).await?.is_none() {
-        return Ok(false);
-    }
-    // A role or another policy can make it a management token too.
+    Ok(find(client, secret).await?.is_some() && !reads_acls(client, secret).await?)
+}
+
+/// Reports whether a token has access to ACLs, which a role or any policy can give it.
+async fn reads_acls(client: &Client, secret: &Token) -> Result<bool, AclError> {
     match read(&client.clone().with_token(secret)?, &["auth-methods"]).await {
-        Ok(_) => Ok(false),
-        Err(Error::Status { status: 403, .. }) => Ok(true),
+        Ok(_) => Ok(true),
+        Err(Error::Status { status: 403, .. }) => Ok(false),
         Err(error) => Err(error.into()),
     }
 }
@@ -394,7 +395,7 @@ pub async fn suits_agents(client: &Client, secret: &Token) -> Option<bool> {
     let id = policy["ID"].as_str().unwrap_or_default();
     Some(
         known.require("agentToken", id, AGENT_POLICY.0).is_ok()
-            && known.require_management().is_err(),
+            && !reads_acls(client, secret).await.ok()?,
     )
 }
 

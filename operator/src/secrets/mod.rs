@@ -346,7 +346,7 @@ impl<'a> Store<'a> {
             .await?;
         let old = in_use.agent.as_deref().map(Token::new).filter(|_| !spec.federation.follows());
         if let Some(old) = old.filter(|old| *old != values.agent) {
-            values.agent = self.changed_agent_token(cluster, old, values.agent.clone()).await?;
+            values.agent = self.changed_agent_token(cluster, old, values).await?;
         }
         values.dns = match spec.acl.dns_token.as_ref().map(|dns| &dns.secret_ref) {
             None => None,
@@ -373,11 +373,13 @@ impl<'a> Store<'a> {
         &self,
         cluster: &ConsulCluster,
         old: Token,
-        new: Token,
+        new: &SecretValues,
     ) -> Result<Token, SecretError> {
         let Ok(client) = connect(&self.client, cluster).await else { return Ok(old) };
-        match acl::suits_agents(&client, &new).await {
-            Some(true) => Ok(new),
+        // The servers may not know the management token yet.
+        let is_separate = new.agent != new.management;
+        match acl::suits_agents(&client, &new.agent).await.map(|suits| suits && is_separate) {
+            Some(true) => Ok(new.agent.clone()),
             Some(false) => {
                 let name = self.names.agent_token();
                 tracing::warn!(
@@ -490,7 +492,10 @@ impl<'a> Store<'a> {
                 return self.note_deleted(&in_use_token).await.map(|()| found);
             }
             Some(false) => {
-                self.write(&name, &Data::from([(TOKEN_KEY.to_owned(), in_use.clone())])).await?;
+                tracing::warn!(
+                    "restored the Secret {name}: it takes a management token, or a new UUID while the cluster reports {TOKEN_REJECTED}"
+                );
+                self.write_token(&name, &in_use_token).await?;
             }
             None => {}
         }

@@ -174,9 +174,15 @@ pub fn management_token(world: &World) {
     world.wait_for_consul("/v1/acl/policies", |all| !all.text().contains("concord-awaits-backup"));
     // Neither Secret takes a token of another kind.
     let application = world.consul("PUT", "/v1/acl/token", "{}").json();
-    for (name, token) in
-        [("consul-bootstrap-acl-token", &application), ("consul-agent-acl-token", &last)]
-    {
+    let role = json!({"Name": "hidden", "Policies": [{"Name": "global-management"}]});
+    world.consul("PUT", "/v1/acl/role", &role.to_string());
+    let hidden = json!({"Roles": [{"Name": "hidden"}], "Policies": [{"Name": "concord-agent"}]});
+    let hidden = world.consul("PUT", "/v1/acl/token", &hidden.to_string()).json();
+    for (name, token) in [
+        ("consul-bootstrap-acl-token", &application),
+        ("consul-agent-acl-token", &last),
+        ("consul-agent-acl-token", &hidden),
+    ] {
         let before = world.call("GET", &secret(name), None).expect("a Secret")["data"].take();
         world.patch(&secret(name), &json!({"stringData": {"token": token["SecretID"]}}));
         wait_for_field(world, &secret(name), "/data", &before);
