@@ -300,6 +300,13 @@ fn streams_cannot_remember_more_keys_than_their_budget_holds() {
     agent.put("/v1/kv/other", "");
 }
 
+fn small_client(server: &Agent) -> Agent {
+    let join = format!("-retry-join={}", server.address());
+    let client = Agent::start(&Program::ours().with_memory(192), &[&join, "-node=small"]);
+    client.wait_for_leader();
+    client
+}
+
 /// Registers instances of `web` whose tags need about 230 KB of memory each.
 fn register_tagged(agent: &Agent, numbers: std::ops::Range<usize>) {
     for number in numbers {
@@ -312,10 +319,8 @@ fn register_tagged(agent: &Agent, numbers: std::ops::Range<usize>) {
 #[test]
 fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
     let server = Agent::server(&Program::ours(), &[]);
-    let join = format!("-retry-join={}", server.address());
-    let client = Agent::start(&Program::ours().with_memory(192), &[&join]);
+    let client = small_client(&server);
     register_tagged(&server, 0..150);
-    client.request_with_retry("GET", "/v1/catalog/nodes", b"");
     let open = || {
         let mut stream = TcpStream::connect(client.address().port(8500)).unwrap();
         write!(stream, "GET /v1/health/service/web?stream HTTP/1.0\r\n\r\n").unwrap();
@@ -335,14 +340,33 @@ fn rows_from_a_server_must_fit_into_the_memory_of_the_agent() {
 }
 
 #[test]
+fn waiting_alias_checks_keep_no_rows() {
+    let server = Agent::server(&Program::ours(), &["-node=far"]);
+    let client = small_client(&server);
+    let checks = vec![json!({"TTL": "1h"}); 16];
+    let service = json!({"Name": "web", "Tags": vec!["t"; 4000], "Checks": checks});
+    server.put("/v1/agent/service/register", &service.to_string());
+    eventually("the checks", TIMEOUT, || {
+        let found = client.request("GET", "/v1/health/checks/web", b"")?;
+        found.text().contains("service:web:16").then_some(()).ok_or_else(String::new)
+    });
+    // Each alias gets 4 MB of checks, and then asks whether its service exists.
+    let aliases = vec![json!({"AliasNode": "far", "AliasService": "none"}); 80];
+    client.put("/v1/agent/service/register", &json!({"Name": "a", "Checks": aliases}).to_string());
+    eventually("the results", TIMEOUT, || {
+        let checks = client.request("GET", "/v1/agent/checks", b"")?.text();
+        let count = checks.matches("could not be found").count();
+        if count == 80 { Ok(()) } else { Err(format!("{count} results")) }
+    });
+}
+
+#[test]
 fn a_reply_that_is_too_long_only_fails_its_own_call() {
     let server = Agent::server(&Program::ours(), &[]);
-    let join = format!("-retry-join={}", server.address());
-    let client = Agent::start(&Program::ours().with_memory(192), &[&join]);
+    let client = small_client(&server);
     for number in 0..70 {
         server.put_with_retry(&format!("/v1/kv/large/{number}"), &"v".repeat(500_000));
     }
-    client.request_with_retry("GET", "/v1/kv/large/0", b"");
     let response = client.request("GET", "/v1/kv/large?recurse", b"").expect("a response");
     assert_eq!(response.status, 400);
     assert!(response.text().contains("memory of this agent"), "{}", response.text());

@@ -309,10 +309,11 @@ impl Follower {
         let (min_index, max_stale_ms) =
             (if is_current { held } else { 0 }, Some(STALE_MAX.as_millis() as u64));
         match self.fetch(ReadOptions { min_index, max_stale_ms, ..stale }).await? {
-            // Only the leader knows whether the state was replaced, or that server is behind.
-            (meta, _) if meta.index < held => self.fetch(ReadOptions::default()).await,
-            response => Ok(response),
+            (meta, _) if meta.index < held => {}
+            response => return Ok(response),
         }
+        // Only the leader knows whether the state was replaced, or that server is behind.
+        self.fetch(ReadOptions::default()).await
     }
 
     async fn fetch(&self, options: ReadOptions) -> Result<(ReadMeta, CachedBody), RequestError> {

@@ -1,6 +1,7 @@
 //! Processing of a DNS request.
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,6 +15,7 @@ use dns::{
     Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport,
     answer,
 };
+use futures::FutureExt as _;
 use model::entry::LocalityPreference;
 use model::{
     CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution,
@@ -162,11 +164,10 @@ impl DnsServer {
             }
             Target::Mesh { service } => {
                 match self.mesh(datacenter, service, self.settings.only_passing).await {
-                    Ok(rows) => Ok(self.choose(
-                        context,
-                        datacenter,
-                        &self.nearest(datacenter, service, rows).await,
-                    )),
+                    Ok(rows) => {
+                        let draft = |rows: &_| self.choose(context, datacenter, rows);
+                        Ok(self.of_nearest(datacenter, service, rows, draft).await)
+                    }
                     Err(failure) => Err(failure),
                 }
             }
@@ -233,14 +234,13 @@ impl DnsServer {
             return if has_ports { Ok(Draft::no_data(context)) } else { Err(Failure::NoSuchName) };
         }
         let Some(port) = port else {
-            return Ok(self.choose(
-                context,
-                datacenter,
-                &self.nearest(datacenter, service, rows).await,
-            ));
+            let draft = |rows: &_| self.choose(context, datacenter, rows);
+            return Ok(self.of_nearest(datacenter, service, rows, draft).await);
         };
-        let rows = Arc::new(answer::with_port(&rows, port));
-        Ok(at_port(context, datacenter, &self.nearest(datacenter, service, rows).await, port))
+        let with_port = Arc::new(answer::with_port(&rows, port));
+        drop(rows);
+        let draft = |rows: &Arc<Vec<_>>| at_port(context, datacenter, rows, port);
+        Ok(self.of_nearest(datacenter, service, with_port, draft).await)
     }
 
     /// Looks up the instances that provide access to a service in the mesh.
@@ -255,26 +255,34 @@ impl DnsServer {
             .await
     }
 
-    /// Returns the nearest healthy instances if a service has `PrioritizeByLocality`, and otherwise
-    /// all.
-    async fn nearest(
+    /// Returns the response with the nearest healthy instances if a service has
+    /// `PrioritizeByLocality`, and otherwise with all.
+    async fn of_nearest(
         &self,
         datacenter: &str,
         service: &str,
         rows: Arc<Vec<CheckServiceNode>>,
-    ) -> Arc<Vec<CheckServiceNode>> {
+        draft: impl Fn(&Arc<Vec<CheckServiceNode>>) -> Draft,
+    ) -> Draft {
         let is_local =
             datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&self.settings.datacenter);
-        let Some(own) = self.locality.as_ref().filter(|_| is_local) else { return rows };
+        let Some(own) = self.locality.as_ref().filter(|_| is_local) else { return draft(&rows) };
         let usable = || rows.iter().filter(|row| dns::is_usable(row, self.settings.only_passing));
         let nearest = usable().map(|row| row.proximity(own)).min();
         let is_nearest = |row: &&CheckServiceNode| Some(row.proximity(own)) == nearest;
-        if usable().all(|row| is_nearest(&row))
-            || self.locality_policy(service).await != Some(LocalityPolicy::Failover)
-        {
-            return rows;
+        if usable().all(|row| is_nearest(&row)) {
+            return draft(&rows);
         }
-        Arc::new(usable().filter(is_nearest).cloned().collect())
+        let of_nearest = || draft(&Arc::new(usable().filter(is_nearest).cloned().collect()));
+        let mut prefers_nearest =
+            pin!(async { self.locality_policy(service).await == Some(LocalityPolicy::Failover) });
+        if let Some(prefers_nearest) = prefers_nearest.as_mut().now_or_never() {
+            return if prefers_nearest { of_nearest() } else { draft(&rows) };
+        }
+        // No budget would count the rows during the wait.
+        let (near, all) = (of_nearest(), draft(&rows));
+        drop(rows);
+        if prefers_nearest.await { near } else { all }
     }
 
     /// Returns the policy in the resolver of a service, or else in `proxy-defaults`. Both entries
@@ -431,15 +439,14 @@ impl DnsServer {
         address: IpAddr,
     ) -> Result<Option<Draft>, Failure> {
         let address = address.to_string();
-        let nodes =
-            match self.query_servers("", Query::NodesByAddress { address: address.clone() }).await?
-            {
-                (_, Rows::Nodes(nodes)) => nodes,
-                (_, other) => return Err(unexpected(&other)),
-            };
-        let nodes: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
-        if let Some(draft) = answer::reverse(context, &nodes, &[]) {
-            return Ok(Some(draft));
+        match self.query_servers("", Query::NodesByAddress { address: address.clone() }).await? {
+            (_, Rows::Nodes(nodes)) => {
+                let nodes: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
+                if let Some(draft) = answer::reverse(context, &nodes, &[]) {
+                    return Ok(Some(draft));
+                }
+            }
+            (_, other) => return Err(unexpected(&other)),
         }
         let instances = match self.query_servers("", Query::ServicesByAddress { address }).await? {
             (_, Rows::ServiceNodes(instances)) => instances,

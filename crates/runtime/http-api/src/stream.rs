@@ -606,6 +606,7 @@ async fn watch_health(
     let (mut index, mut seen, mut resume) = (0, resume, Some(resume));
     // True if the leader has confirmed that the state is older than the last result.
     let mut is_replaced = false;
+    let mut start = 0;
     loop {
         let (meta, rows, turn) = source.next(&frames, query.clone(), index).await?;
         let Rows::Health(rows) = rows else {
@@ -636,7 +637,7 @@ async fn watch_health(
         if last == Some(meta.index) {
             known = rows.iter().map(fingerprint).collect();
         }
-        let batch = Batch::of(&known, &rows, Transit::get().streamed.share_bytes_max());
+        let batch = Batch::of(&known, &rows, &mut start, Transit::get().streamed.share_bytes_max());
         drop(rows);
         if last.is_some_and(|last| last != meta.index) {
             frames.event("reset", None, &json!({"Index": meta.index})).await?;
@@ -677,16 +678,24 @@ struct Batch {
 }
 
 impl Batch {
-    /// Selects changes up to `bytes_max` of memory, and at least one.
-    fn of(known: &KnownInstances, rows: &[CheckServiceNode], bytes_max: usize) -> Self {
+    /// Selects changes up to `bytes_max` of memory, and at least one. The search begins at the row
+    /// `start` and moves it, so that early rows cannot keep later ones from being sent.
+    fn of(
+        known: &KnownInstances,
+        rows: &[CheckServiceNode],
+        start: &mut usize,
+        bytes_max: usize,
+    ) -> Self {
         let mut gone: HashSet<&InstanceName> = known.keys().collect();
         let (mut changed, mut bytes) = (Vec::new(), 0);
-        for row in rows {
+        let skipped = std::mem::take(start);
+        for (number, row) in rows.iter().enumerate().cycle().skip(skipped).take(rows.len()) {
             let (name, hash) = fingerprint(row);
             gone.remove(&name);
             if known.get(&name) != Some(&hash) {
                 bytes += server::cost::weight(row);
                 if bytes > bytes_max as u64 && !changed.is_empty() {
+                    *start = number;
                     return Self { changed, gone: None };
                 }
                 changed.push(((name, hash), row.clone()));

@@ -123,6 +123,9 @@ impl Alias {
             _ => return Err(unexpected()),
         };
         let has_checks = checks.iter().any(|check| check.service_id == self.service);
+        let outcome = self.evaluate(true, checks.iter().map(|check| &**check));
+        // No budget counts them during the next request.
+        drop(checks);
         let exists = self.service.is_empty()
             || has_checks
             || match send_request(request(
@@ -137,7 +140,7 @@ impl Alias {
                 }
                 _ => return Err(unexpected()),
             };
-        Ok((self.evaluate(exists, checks.iter().map(|check| &**check)), at))
+        Ok((if exists { outcome } else { self.evaluate(false, std::iter::empty()) }, at))
     }
 }
 

@@ -222,16 +222,17 @@ pub async fn await_change(call: &Call<'_>, row: &CheckServiceNode, wait: std::ti
     let mut options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let ask =
         async |options| Box::pin(call.send_to("", Action::Read(options, query.clone()))).await;
-    let Ok(Response::Read(meta, Body::Rows(Rows::NodeServices(Some(node))))) =
-        ask(options.clone()).await
-    else {
-        return;
+    options.min_index = match ask(options.clone()).await {
+        Ok(Response::Read(meta, Body::Rows(Rows::NodeServices(Some(node)))))
+            if node.services.get(row.service.id.as_str()) == Some(&row.service) =>
+        {
+            meta.index
+        }
+        _ => return,
     };
-    if node.services.get(row.service.id.as_str()) == Some(&row.service) {
-        (options.min_index, options.wait_ms) = (meta.index, (wait.as_millis() as u64).max(1));
-        // The caller reads the instance again, and reports any error then.
-        drop(ask(options).await);
-    }
+    options.wait_ms = (wait.as_millis() as u64).max(1);
+    // The caller reads the instance again, and reports any error then.
+    drop(ask(options).await);
 }
 
 /// Adds a row to a list by ID. Further rows with an ID get `ID@NODE` as their key.
