@@ -449,4 +449,12 @@ fn replicas_with_one_id_are_told_apart_behind_http_proxies() {
     // The header cannot make a caller local.
     let own = json!({"Name": "spy", "Check": {"TCP": "127.0.0.1:22", "Interval": "1s"}});
     assert_eq!(send(0, "127.0.0.1", REGISTER, &own.to_string()), 400);
+    // Nor does a proxy on the machine of the server.
+    let target = server[0].address().port(8500).to_string();
+    let check = json!({"TCP": target, "Interval": "1s", "Status": "passing"});
+    let body = json!({"Name": "spy", "Address": "127.0.0.1", "Check": check}).to_string();
+    let headers = [("X-Forwarded-For", "10.0.0.3")];
+    http::request(server[0].address().port(8500), "PUT", REGISTER, &headers, body.as_bytes())
+        .unwrap();
+    proxies[0].has_status("spy", "critical");
 }

@@ -352,7 +352,9 @@ impl Board {
             round.pending = 1;
             self.runners.push(&first, task.clone());
         } else if round.pending == 0 {
-            let Some((status, output)) = round.verdict() else {
+            let verdict = round.verdict();
+            entry.is_tied = verdict.is_none();
+            let Some((status, output)) = verdict else {
                 entry.failing_since = None;
                 entry.end_round(now);
                 return;
@@ -401,7 +403,7 @@ impl Board {
                 if effect == CheckEffect::Deregister
                     && let Some(instance) = view.instance(&check.node, &check.service_id)
                 {
-                    self.departures.add_failed(view, instance);
+                    self.departures.add(view, instance);
                 }
                 let (node, check_id) = (check.node.clone(), check.check_id.clone());
                 changes.push(CheckChange {
@@ -452,6 +454,7 @@ impl Board {
                     let seconds = (now - entry.due).as_secs();
                     format!("due for {seconds}s: targets or names that do not respond keep the servers busy")
                 }
+                Ok(_) if entry.is_tied => "half of the servers get a rejection, so the status stays".to_owned(),
                 Ok(_) => String::new(),
             };
             let last = entry.last_run.as_ref();

@@ -91,6 +91,8 @@ pub(crate) struct Entry {
     pub(crate) last_run: Option<(Instant, NodeName)>,
     /// True if the last run took long, or if there was none.
     pub(crate) is_slow: bool,
+    /// True if the last round had no majority.
+    pub(crate) is_tied: bool,
     /// Runner that has reached the target when another one did not.
     pub(crate) preferred: Option<NodeName>,
     /// Failures in a row. Each passes the check to the next runner.
@@ -126,6 +128,7 @@ impl Entry {
             is_queued: false,
             last_run: None,
             is_slow: true,
+            is_tied: false,
             preferred: None,
             turn: 0,
             pass: 0,

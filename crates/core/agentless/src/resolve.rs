@@ -59,27 +59,19 @@ pub struct Departures {
 }
 
 impl Departures {
-    /// Records an instance that its caller is about to deregister.
+    /// Records an instance that is about to be removed.
     pub fn add(&mut self, view: &View, instance: &Instance) {
-        self.record(view, instance, is_self_registered(&instance.service));
-    }
-
-    /// Records an instance that the cluster is about to remove. It may still be running.
-    pub(crate) fn add_failed(&mut self, view: &View, instance: &Instance) {
-        let service = &instance.service;
-        self.record(view, instance, !is_other_host(caller_of(service), &service.address));
-    }
-
-    /// Unless the caller is the instance itself, it can be a proxy that later instances use too.
-    fn record(&mut self, view: &View, instance: &Instance, is_direct: bool) {
         let service = &instance.service;
         let caller = Some(caller_of(service)).filter(|it| *it != UNKNOWN_CALLER);
-        let index = match is_direct || caller.is_none() {
-            true => u64::MAX,
-            false if view.shared_instances_with(&service.id).nth(1).is_some() => view.index(),
-            false => return,
+        let caller = caller.unwrap_or(&service.address);
+        // The address of a proxy can also be that of later instances. With a host name, a proxy
+        // cannot be recognized; a 404 for it does less harm than the removal of another replica.
+        let index = match is_other_host(caller, &service.address) {
+            false => u64::MAX,
+            true if view.shared_instances_with(&service.id).nth(1).is_some() => view.index(),
+            true => return,
         };
-        let key = Self::key(service, caller.unwrap_or(&service.address));
+        let key = Self::key(service, caller);
         if self.removed.insert(key, (index, hash(&service.address))).is_none() {
             self.order.push_back(key);
         }

@@ -474,10 +474,13 @@ fn a_removed_replica_with_a_host_name_is_not_mistaken_for_its_successor() {
     world.pass(620);
     register(&mut world, 2, "pod-2");
     assert!(!world.beat(&address(1)).unwrap() && !world.request(&address(1), &removal).unwrap());
-    // After a deregistration, the next instance can use the same proxies.
     assert!(world.request(&address(2), &removal).unwrap());
     register(&mut world, 3, "pod-3");
-    assert!(world.beat(&address(2)).unwrap());
+    assert!(!world.beat(&address(2)).unwrap() && !world.request(&address(2), &removal).unwrap());
+    // One instance can return through another proxy.
+    assert!(world.request(&address(3), &removal).unwrap());
+    register(&mut world, 4, "pod-3");
+    assert!(world.beat(&address(3)).unwrap());
 }
 
 #[test]
@@ -504,6 +507,7 @@ fn a_tie_of_udp_probes_removes_nothing() {
     });
     world.pass(130);
     assert_eq!(world.status(1), Some(Status::Critical));
+    assert!(world.board.runs(|_| true, world.now).all(|run| run.problem.contains("half")));
 }
 
 #[test]

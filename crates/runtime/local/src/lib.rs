@@ -43,6 +43,6 @@ pub use load::OpenError;
 pub use probe::{Action, GrpcProbe, H2Probe, HttpProbe, InvalidCheck, Probe, Timing};
 pub use registry::{CheckEntry, Registry, ServiceEntry};
 pub use server::acl::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
-pub use sharing::Sharing;
+pub use sharing::{Sender, Sharing};
 pub use spec::{CheckSpec, ConnectSpec, Nanos, ServiceSpec, Source, StandaloneCheckSpec};
 pub use store::StoreError;

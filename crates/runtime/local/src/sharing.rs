@@ -28,11 +28,26 @@ pub struct Sharing {
     pub own_address: IpAddr,
 }
 
+/// Application that has sent a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    /// Its address, which is the same at each server; `None` for a Unix socket.
+    pub address: Option<IpAddr>,
+    /// True if it is on the machine of this server.
+    pub is_own: bool,
+}
+
 impl Sharing {
-    /// Returns whether a caller is on this machine. One without an address uses a Unix socket.
+    /// Returns the sender from the other end of a connection, and the client that a proxy names.
+    /// Anybody can claim to be a proxy, so that never makes a sender local.
     #[must_use]
-    pub fn is_own(&self, caller: Option<IpAddr>) -> bool {
-        caller.is_none_or(|ip| self.targets.is_local(ip) || ip.to_canonical() == self.own_address)
+    pub fn sender(&self, peer: Option<IpAddr>, forwarded: Option<IpAddr>) -> Sender {
+        let [peer, forwarded] = [peer, forwarded].map(|it| it.map(|ip| ip.to_canonical()));
+        let is_own = |ip: &IpAddr| self.targets.is_local(*ip) || *ip == self.own_address;
+        Sender {
+            address: forwarded.filter(|ip| !self.targets.is_local(*ip)).or(peer),
+            is_own: peer.iter().chain(&forwarded).all(is_own),
+        }
     }
 
     /// Returns the shared form of a service; `None` if it stays local.
@@ -42,11 +57,10 @@ impl Sharing {
     pub fn service(
         &self,
         spec: &ServiceSpec,
-        caller: Option<IpAddr>,
+        Sender { address, is_own }: Sender,
     ) -> Result<Option<SharedRegistration>, LocalError> {
-        let is_own = self.is_own(caller);
-        let address = match caller {
-            Some(ip) if spec.address.is_empty() && !is_own => ip.to_canonical().to_string(),
+        let address = match address {
+            Some(ip) if spec.address.is_empty() && !is_own => ip.to_string(),
             _ => spec.address.clone(),
         };
         if spec.sidecar().is_some() {
@@ -65,12 +79,11 @@ impl Sharing {
     pub fn check(
         &self,
         spec: &StandaloneCheckSpec,
-        caller: Option<IpAddr>,
+        sender: Sender,
     ) -> Result<Option<ProbedCheck>, LocalError> {
         let built = build_standalone_check(&NodeName::default(), spec, None)?;
         let check = HealthCheck { service_id: spec.service_id.clone(), ..built.check };
-        let is_own = self.is_own(caller);
-        let is_of_server = is_own && spec.service_id.is_empty();
+        let is_of_server = sender.is_own && spec.service_id.is_empty();
         // The check of a shared instance cannot stay here, so the leader must refuse its target.
         Ok(self.check_of(check, &built.spec, false).filter(|_| !is_of_server))
     }

@@ -10,7 +10,7 @@ use crate::reply::Failure;
 pub async fn author(call: &Call<'_>) -> Result<Author, Failure> {
     let author = Author::remote(call.caller().await?);
     // A registration that stays on the server must not escape the rules for shared checks.
-    let is_foreign = call.state.agent.sharing.as_ref().is_some_and(|it| !it.is_own(call.client));
+    let is_foreign = !super::shared::sender(call).is_own;
     Ok(if is_foreign { author.restricted() } else { author })
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::HeaderMap;
-use local::{Author, ServiceSpec, Source, StandaloneCheckSpec};
+use local::{Author, Sender, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
     NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node,
 };
@@ -46,21 +46,23 @@ fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
         let mut pairs = element.split(';').filter_map(|pair| pair.trim().split_once('='));
         Some(pairs.find(|(name, _)| name.eq_ignore_ascii_case("for"))?.1)
     });
-    let text = standard.or_else(|| first("x-forwarded-for"))?.trim().trim_matches('"');
-    let with_port = text.parse().map(|it: SocketAddr| it.ip());
-    with_port.or_else(|_| text.trim_matches(['[', ']']).parse()).ok()
+    [standard, first("x-forwarded-for")].into_iter().flatten().find_map(|text| {
+        let text = text.trim().trim_matches('"');
+        let with_port = text.parse().map(|it: SocketAddr| it.ip());
+        with_port.or_else(|_| text.trim_matches(['[', ']']).parse()).ok()
+    })
 }
 
-/// Returns the address of the application. Anybody can send the headers of a proxy, so they grant
-/// nothing: they select among the instances that a token may change, and never name this machine.
-fn caller(call: &Call<'_>) -> Option<IpAddr> {
-    let sharing = call.state.agent.sharing.as_ref();
-    let is_remote = |ip: &IpAddr| sharing.is_some_and(|it| !it.is_own(Some(*ip)));
-    forwarded_for(call.headers).map(|ip| ip.to_canonical()).filter(is_remote).or(call.client)
+/// Returns the application that has sent a request. Without sharing, all count as local.
+pub fn sender(call: &Call<'_>) -> Sender {
+    match &call.state.agent.sharing {
+        Some(sharing) => sharing.sender(call.client, forwarded_for(call.headers)),
+        None => Sender { address: call.client, is_own: true },
+    }
 }
 
 fn origin(call: &Call<'_>) -> Origin {
-    let caller = caller(call).map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
+    let caller = sender(call).address.map(|ip| ip.to_string()).unwrap_or_default();
     Origin { caller, selected: call.query.text("address").to_owned() }
 }
 
@@ -88,10 +90,12 @@ pub async fn change(
     named: Named<'_>,
     change: impl FnOnce() -> SharedChange,
 ) -> Result<bool, Failure> {
-    let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
+    if call.state.agent.sharing.is_none() {
+        return Ok(false);
+    }
     match named.local_source(call) {
         None => Box::pin(send(call, change())).await,
-        Some(source) if source == Source::Local || sharing.is_own(caller(call)) => Ok(false),
+        Some(source) if source == Source::Local || sender(call).is_own => Ok(false),
         Some(_) => Ok(Box::pin(send(call, change())).await.unwrap_or(false)),
     }
 }
@@ -104,7 +108,7 @@ pub async fn register_service(
     replaces_checks: bool,
 ) -> Result<bool, Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
-    let Some(mut shared) = sharing.service(spec, caller(call))? else { return Ok(false) };
+    let Some(mut shared) = sharing.service(spec, sender(call))? else { return Ok(false) };
     shared.replaces_checks = replaces_checks;
     let (id, address) = (shared.service.id.clone(), shared.service.address.clone());
     if !Box::pin(send(call, SharedChange::Register(Box::new(shared)))).await? {
@@ -126,7 +130,7 @@ pub async fn register_service(
 /// Shares a check. Returns false if it stays local.
 pub async fn register_check(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Result<bool, Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(false) };
-    let Some(check) = sharing.check(spec, caller(call))? else { return Ok(false) };
+    let Some(check) = sharing.check(spec, sender(call))? else { return Ok(false) };
     let registration = || SharedChange::RegisterCheck(Box::new(check));
     change(call, Named::Service(&spec.service_id), registration).await
 }
