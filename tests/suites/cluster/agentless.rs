@@ -458,3 +458,31 @@ fn replicas_with_one_id_are_told_apart_behind_http_proxies() {
         .unwrap();
     proxies[0].has_status("spy", "critical");
 }
+
+#[test]
+fn waiting_for_a_shared_instance_keeps_none_of_its_checks() {
+    let server = Agent::server(&Program::ours(), &[SHARING]);
+    let register = |notes: usize, port: u16| {
+        let checks = vec![json!({"TTL": "1h", "Notes": notes.to_string()}); 16];
+        let tags = vec!["t"; 4000];
+        let body = json!({"Name": "w", "Address": "10.0.0.1", "Port": port, "Tags": tags, "Checks": checks});
+        server.put_with_retry(REGISTER, &body.to_string());
+    };
+    register(0, 80);
+    let current = server.request_with_retry("GET", "/v1/agent/service/w", b"");
+    let hash = current.header("X-Consul-ContentHash").unwrap();
+    let wait_and_replace = |round| {
+        let mut stream = std::net::TcpStream::connect(server.address().port(8500)).unwrap();
+        write!(stream, "GET /v1/agent/service/w?hash={hash} HTTP/1.0\r\n\r\n").unwrap();
+        register(round, 80);
+        stream
+    };
+    let mut waiting = Vec::from_iter((1..5).map(wait_and_replace));
+    let before = tests::usage::peak_memory_mb(server.pid());
+    // Each version of the checks has 3.5 MB.
+    waiting.extend((5..35).map(wait_and_replace));
+    let growth = tests::usage::peak_memory_mb(server.pid()) - before;
+    assert!(growth < 60, "{growth} MB");
+    register(0, 81);
+    assert!(std::io::read_to_string(&waiting[0]).unwrap().contains(r#""Port":81"#));
+}

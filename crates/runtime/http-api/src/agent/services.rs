@@ -66,37 +66,49 @@ pub async fn service(call: &Call<'_>) -> HttpResult {
             .min(WAIT_MAX),
     };
     let deadline = Instant::now() + wait;
-    let local = &call.state.agent.local;
-    let mut changes = local.watch();
+    let mut changes = call.state.agent.local.watch();
     loop {
         changes.borrow_and_update();
-        // The permissions may have changed during the wait.
-        let caller = call.caller().await?;
-        let own = local
-            .with_registry(|it| it.services().get(id.as_str()).map(|it| Arc::clone(&it.service)));
-        let shared = match own {
-            Some(_) => None,
-            None => shared::instances(call, Wanted::Id(&id)).await?.into_iter().next(),
-        };
-        let Some(service) = own.as_ref().or(shared.as_ref().map(|row| &row.service)) else {
-            return Err(Failure::new(StatusCode::NOT_FOUND, format!("unknown service ID: {id}")));
-        };
-        caller.require(Resource::Service, &*service.service, Level::Read)?;
-        let (view, hash) = with_hash(AgentService::new(service, &call.state.datacenter));
-        let reply = Reply::json_of(&view)?;
-        let timed_out = Instant::now() >= deadline;
-        if wanted.is_empty() || wanted != hash || timed_out {
-            let value = HeaderValue::try_from(hash)
-                .map_err(|error| Failure::internal(error.to_string()))?;
-            return Ok(reply.with_header(CONTENT_HASH, value));
-        }
+        let known = Some(wanted).filter(|it| !it.is_empty() && Instant::now() < deadline);
         // After a change or the timeout, the service is read again.
-        drop(reply);
-        match &shared {
-            Some(row) => shared::await_change(call, row, deadline - Instant::now()).await,
-            None => drop(tokio::time::timeout_at(deadline, changes.changed()).await),
+        match read_service(call, &id, known).await? {
+            Found::Changed(reply) => return Ok(reply),
+            Found::Shared(version) => {
+                shared::await_change(call, &version, deadline - Instant::now()).await;
+            }
+            Found::Local => drop(tokio::time::timeout_at(deadline, changes.changed()).await),
         }
     }
+}
+
+/// Service as far as a waiting request may keep it. Its rows would outlive their replacement.
+enum Found {
+    /// It differs from the one that the caller knows.
+    Changed(Reply),
+    Local,
+    Shared(shared::Version),
+}
+
+/// Reads a service, and compares it with the hash that the caller knows.
+async fn read_service(call: &Call<'_>, id: &str, known: Option<&str>) -> Result<Found, Failure> {
+    // The permissions may have changed during a wait.
+    let caller = call.caller().await?;
+    let local = &call.state.agent.local;
+    let own = local.with_registry(|it| it.services().get(id).map(|it| Arc::clone(&it.service)));
+    let shared = match own {
+        Some(_) => None,
+        None => shared::instances(call, Wanted::Id(id)).await?.into_iter().next(),
+    };
+    let Some(service) = own.as_ref().or(shared.as_ref().map(|row| &row.service)) else {
+        return Err(Failure::new(StatusCode::NOT_FOUND, format!("unknown service ID: {id}")));
+    };
+    caller.require(Resource::Service, &*service.service, Level::Read)?;
+    let (view, hash) = with_hash(AgentService::new(service, &call.state.datacenter));
+    if known == Some(&hash) {
+        return Ok(shared.as_ref().map_or(Found::Local, |row| Found::Shared(row.into())));
+    }
+    let hash = HeaderValue::try_from(hash).map_err(|error| Failure::internal(error.to_string()))?;
+    Ok(Found::Changed(Reply::json_of(&view)?.with_header(CONTENT_HASH, hash)))
 }
 
 /// `PUT /v1/agent/service/register`

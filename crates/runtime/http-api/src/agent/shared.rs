@@ -220,15 +220,31 @@ pub async fn checks(call: &Call<'_>) -> Result<Vec<Arc<HealthCheck>>, Failure> {
     Ok(rows)
 }
 
-/// Waits until an instance of a service may have changed after the read that found `row`.
-pub async fn await_change(call: &Call<'_>, row: &CheckServiceNode, wait: std::time::Duration) {
-    let query = Query::NodeServices { node: row.node.node.clone() };
+/// Version of a shared instance.
+pub struct Version {
+    node: NodeName,
+    id: ServiceId,
+    index: u64,
+}
+
+impl From<&CheckServiceNode> for Version {
+    fn from(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> Self {
+        Self { node: node.node.clone(), id: service.id.clone(), index: service.modify_index }
+    }
+}
+
+/// Waits until an instance may have another version.
+pub async fn await_change(call: &Call<'_>, known: &Version, wait: std::time::Duration) {
+    let query = Query::NodeServices { node: known.node.clone() };
     let mut options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let ask =
         async |options| Box::pin(call.send_to("", Action::Read(options, query.clone()))).await;
     options.min_index = match ask(options.clone()).await {
         Ok(Response::Read(meta, Body::Rows(Rows::NodeServices(Some(node)))))
-            if node.services.get(row.service.id.as_str()) == Some(&row.service) =>
+            if node
+                .services
+                .get(known.id.as_str())
+                .is_some_and(|it| it.modify_index == known.index) =>
         {
             meta.index
         }
