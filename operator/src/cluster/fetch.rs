@@ -99,6 +99,18 @@ impl Observed {
         })
     }
 
+    /// Returns the servers that have data, but that the leader does not know and that know no leader.
+    /// They belong to another Raft cluster, or were removed from this one.
+    pub fn outsiders(&self) -> impl Iterator<Item = &ServerPod> {
+        self.pods.iter().filter(|pod| {
+            self.leader().is_some()
+                && !pod.terminating
+                && pod.id.is_some()
+                && pod.own_view == Some(OwnView::Leaderless)
+                && self.peer_of(&pod.name).is_none()
+        })
+    }
+
     /// Returns the number of voting servers.
     pub fn voters(&self) -> usize {
         self.raft

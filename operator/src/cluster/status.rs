@@ -389,11 +389,16 @@ impl StatusInputs<'_> {
         let desired =
             u64::try_from((self.cluster.spec.server.replicas - 1) / 2).unwrap_or_default();
         match self.observed.failure_tolerance {
-            Some(left) if left < desired => (
-                true,
-                "LessTolerance",
-                format!("failure tolerance: {left} (with all servers healthy: {desired})"),
-            ),
+            Some(left) if left < desired => {
+                let advice = self.observed.outsiders().map(|pod| {
+                    format!("; {} has data but is no member: if that lasts, delete its claim and its pod", pod.name)
+                });
+                let advice = String::from_iter(advice);
+                let text = format!(
+                    "failure tolerance: {left} (with all servers healthy: {desired}){advice}"
+                );
+                (true, "LessTolerance", text)
+            }
             Some(_) if self.outcome.absent_clients > 0 => {
                 let (count, causes) =
                     (self.outcome.absent_clients, self.outcome.missing.join("; "));

@@ -590,7 +590,16 @@ impl<'a> Store<'a> {
             })
         };
         match (found, agents) {
-            (Some(found), _) if follows || is_known(&found) => Ok(found),
+            (Some(found), _) if follows => Ok(found),
+            (Some(mut found), _) if is_known(&found) => {
+                // After a reverted change of the mode, the agents need the whole time again.
+                let mut pairs = found.next.iter().zip(agents);
+                if pairs.any(|(next, agents)| !agents.trusted.contains(&next.certificate)) {
+                    found.changed = now;
+                    self.write(&secret, &found.data()).await?;
+                }
+                Ok(found)
+            }
             (found, Some(agents)) => {
                 let next = found
                     .map_or_else(|| new_authority(name, life, now), |found| Ok(found.current))?;

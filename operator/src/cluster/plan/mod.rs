@@ -122,6 +122,9 @@ pub fn plan(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState, now
 }
 
 fn with_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
+    if let Some(step) = quorum::replace_left_out(inputs) {
+        return (Some(step), None);
+    }
     let step = scale::stale_peer(inputs)
         .or_else(|| scale::finish_removal(inputs))
         .or_else(|| scale::lost_volume(inputs))

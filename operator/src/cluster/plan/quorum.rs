@@ -112,6 +112,22 @@ fn recover(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     (Some(step), None)
 }
 
+/// Empties a server that had data but no vote, once the recovery has a leader. It keeps the identity
+/// of the old Raft cluster, so it could never join.
+pub fn replace_left_out(inputs: &PlanInputs<'_>) -> Option<Step> {
+    let peers = &inputs.plan_state.recovery.as_ref()?.peers;
+    let is_peer =
+        |pod: &ServerPod| peers.iter().any(|it| it.split('@').next() == pod.id.as_deref());
+    // Without this setting, only the user deletes volumes.
+    inputs.desired.replace_after?;
+    let pod = inputs.observed.outsiders().find(|pod| !is_peer(pod))?.name.clone();
+    let action = match inputs.claim_of(&pod) {
+        Some(claim) => Action::DeleteVolume { claim: claim.name.clone(), pod: Some(pod.clone()) },
+        None => Action::Restart { pods: vec![pod.clone()] },
+    };
+    Some(Step::new(RECOVER, "DeleteVolume", &pod, action))
+}
+
 /// Returns the remaining servers, for the agents' settings.
 pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
     // A server applies each ID once, and users can repeat the ID of a request.

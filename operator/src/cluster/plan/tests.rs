@@ -279,6 +279,42 @@ fn a_lost_majority_is_recovered_only_when_confirmed() {
 }
 
 #[test]
+fn a_recovery_empties_a_server_that_had_data_but_no_vote() {
+    let asked =
+        PlanSpec { request: request(Act::RecoverQuorum { confirm: "c".to_owned() }), ..desired(3) };
+    let views = [OwnView::Leaderless, OwnView::Leaderless, OwnView::Empty];
+    let mut lost = leaderless(&views.map(|view| (view, "new")));
+    lost.pods[1].id = Some("joining".to_owned());
+    let begun = plan(&asked, &lost, &plan_state(3), NOW).plan_state;
+    let mut back = Observed { claims: lost.claims.clone(), ..observed(&[(true, "new")], Some(0)) };
+    back.pods.extend(lost.pods.drain(1..));
+    let emptied = plan(&asked, &back, &begun, NOW);
+    let (claim, pod) = ("data-s-1".to_owned(), Some("s-1".to_owned()));
+    assert_eq!((emptied.action, emptied.finished), (Action::DeleteVolume { claim, pod }, None));
+    // Without a recovery, such data can be valuable.
+    assert_eq!(act(&desired(3), &back, 3), Action::None);
+    assert_eq!(
+        plan(&PlanSpec { replace_after: None, ..asked.clone() }, &back, &begun, NOW).action,
+        Action::None
+    );
+    back.pods[1].terminating = true;
+    assert!(plan(&asked, &back, &emptied.plan_state, NOW).finished.expect("it ends").succeeded);
+}
+
+#[test]
+fn one_server_gets_the_new_template_if_the_old_one_hides_the_leader() {
+    let mut hidden = observed(&[(true, "old"); 3], None);
+    for pod in &mut hidden.pods {
+        (pod.own_view, pod.ready_since) = (Some(OwnView::Led), Some(NOW - 1000));
+    }
+    let after = |outage| PlanSpec { outage, ..desired(3) };
+    assert_eq!(act(&after(update::HIDDEN_SECONDS - 1), &hidden, 3), Action::None);
+    assert_eq!(act(&after(update::HIDDEN_SECONDS), &hidden, 3), restart(2));
+    hidden.pods[2].revision = Some("new".to_owned());
+    assert_eq!(act(&after(1000), &hidden, 3), Action::None);
+}
+
+#[test]
 fn stopped_servers_are_not_treated_as_lost() {
     let mut hibernated = observed(&[(false, "new"); 3], None);
     hibernated.pods[1].id = None;

@@ -13,6 +13,9 @@ pub const AWAIT_REQUEST: &str = "AwaitRequest";
 /// Time in seconds that a server gets to start, and a cluster to elect a leader.
 pub const OUTAGE_SECONDS: i64 = 15;
 
+/// Time in seconds after which servers that know a leader are taken to hide it from the operator.
+pub const HIDDEN_SECONDS: i64 = 120;
+
 /// Returns the next server to replace.
 pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
     let outdated = outdated(inputs);
@@ -72,6 +75,9 @@ pub fn without_leader(inputs: &PlanInputs<'_>) -> Option<Step> {
     if pods.iter().all(|pod| !pod.ready && pod.own_view != Some(OwnView::Led) || pod.terminating) {
         return outdated.first().map(|pod| restart(pod));
     }
+    if let Some(pod) = hiding(inputs, &outdated) {
+        return Some(restart(pod));
+    }
     // An election, or the last restart, may still end the outage.
     let is_recent = |pod: &ServerPod| inputs.now - pod.created < OUTAGE_SECONDS;
     let is_stopping = |pod: &ServerPod| pod.terminating && pod.ready;
@@ -98,6 +104,23 @@ pub fn without_leader(inputs: &PlanInputs<'_>) -> Option<Step> {
         Some(pod) if !is_patient => Some(restart(pod)),
         _ => outdated.first().map(|_| Step::wait(UPDATE, "AwaitLeader", "", "a leader")),
     }
+}
+
+/// Returns the first server for a new template if all work, but none has answered the operator for
+/// long. The old template may block the requests. No second one follows without a leader's report.
+fn hiding<'a>(inputs: &PlanInputs<'_>, outdated: &[&'a ServerPod]) -> Option<&'a ServerPod> {
+    let (desired, pods) = (inputs.desired, &inputs.observed.pods);
+    let works = |pod: &ServerPod| {
+        pod.own_view == Some(OwnView::Led)
+            && pod.ready_since.is_some_and(|since| inputs.now - since >= HIDDEN_SECONDS)
+    };
+    let is_due = desired.outage >= HIDDEN_SECONDS
+        && desired.window_open
+        && !desired.supervised
+        && !(desired.ephemeral && pods.len() < 3)
+        && outdated.len() == pods.len()
+        && inputs.all_pods(works);
+    outdated.iter().max_by_key(|pod| pod.created).copied().filter(|_| is_due)
 }
 
 /// Returns the pods that do not have the current template, once the StatefulSet controller has
