@@ -452,10 +452,13 @@ fn replicas_with_one_id_are_told_apart_behind_http_proxies() {
     // Nor does a proxy on the machine of the server.
     let target = server[0].address().port(8500).to_string();
     let check = json!({"TCP": target, "Interval": "1s", "Status": "passing"});
-    let body = json!({"Name": "spy", "Address": "127.0.0.1", "Check": check}).to_string();
-    let headers = [("X-Forwarded-For", "10.0.0.3")];
-    http::request(server[0].address().port(8500), "PUT", REGISTER, &headers, body.as_bytes())
-        .unwrap();
+    for (id, client) in ["10.0.0.3", "127.0.0.1, 10.0.0.3", "127.0.0.1", "x"].iter().enumerate() {
+        let body =
+            json!({"Name": "spy", "ID": id.to_string(), "Address": "127.0.0.1", "Check": check});
+        let (api, headers) = (server[0].address().port(8500), [("X-Forwarded-For", *client)]);
+        http::request(api, "PUT", REGISTER, &headers, body.to_string().as_bytes()).unwrap();
+    }
+    proxies[0].wait_for("/v1/health/checks/spy", |all| rows(all).len() == 4);
     proxies[0].has_status("spy", "critical");
 }
 

@@ -38,15 +38,17 @@ pub struct Sender {
 }
 
 impl Sharing {
-    /// Returns the sender from the other end of a connection, and the client that a proxy names.
-    /// Anybody can claim to be a proxy, so that never makes a sender local.
+    /// Returns the sender from the other end of a connection, and from the clients that proxies name,
+    /// if the request has such a header. A client can add to that list, so it is never local then.
     #[must_use]
-    pub fn sender(&self, peer: Option<IpAddr>, forwarded: Option<IpAddr>) -> Sender {
-        let [peer, forwarded] = [peer, forwarded].map(|it| it.map(|ip| ip.to_canonical()));
-        let is_own = |ip: &IpAddr| self.targets.is_local(*ip) || *ip == self.own_address;
+    pub fn sender(&self, peer: Option<IpAddr>, forwarded: Option<&[IpAddr]>) -> Sender {
+        let peer = peer.map(|ip| ip.to_canonical());
+        let is_own =
+            |ip: IpAddr| ip.is_loopback() && self.targets.is_local(ip) || ip == self.own_address;
+        let mut named = forwarded.into_iter().flatten().map(IpAddr::to_canonical);
         Sender {
-            address: forwarded.filter(|ip| !self.targets.is_local(*ip)).or(peer),
-            is_own: peer.iter().chain(&forwarded).all(is_own),
+            address: named.find(|ip| !self.targets.is_local(*ip)).or(peer),
+            is_own: forwarded.is_none() && peer.is_none_or(is_own),
         }
     }
 

@@ -39,24 +39,29 @@ impl Named<'_> {
     }
 }
 
-/// Returns the first client in `Forwarded` (RFC 7239) or `X-Forwarded-For`.
-fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
-    let first = |name| headers.get(name)?.to_str().ok()?.split(',').next();
-    let standard = first("forwarded").and_then(|element| {
+/// Returns the valid addresses in `Forwarded` (RFC 7239) and `X-Forwarded-For`, the original client
+/// first; `None` without these headers.
+fn forwarded_for(headers: &HeaderMap) -> Option<Vec<IpAddr>> {
+    let names = ["forwarded", "x-forwarded-for"];
+    let [standard, common] = names.map(|name| {
+        headers.get_all(name).iter().flat_map(|it| it.to_str().unwrap_or_default().split(','))
+    });
+    let standard = standard.filter_map(|element| {
         let mut pairs = element.split(';').filter_map(|pair| pair.trim().split_once('='));
         Some(pairs.find(|(name, _)| name.eq_ignore_ascii_case("for"))?.1)
     });
-    [standard, first("x-forwarded-for")].into_iter().flatten().find_map(|text| {
+    let addresses = standard.chain(common).filter_map(|text| {
         let text = text.trim().trim_matches('"');
         let with_port = text.parse().map(|it: SocketAddr| it.ip());
         with_port.or_else(|_| text.trim_matches(['[', ']']).parse()).ok()
-    })
+    });
+    names.iter().any(|name| headers.contains_key(*name)).then(|| addresses.collect())
 }
 
 /// Returns the application that has sent a request. Without sharing, all count as local.
 pub fn sender(call: &Call<'_>) -> Sender {
     match &call.state.agent.sharing {
-        Some(sharing) => sharing.sender(call.client, forwarded_for(call.headers)),
+        Some(sharing) => sharing.sender(call.client, forwarded_for(call.headers).as_deref()),
         None => Sender { address: call.client, is_own: true },
     }
 }
@@ -276,7 +281,8 @@ mod tests {
             ("forwarded", "for=unknown", None),
         ] {
             let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
-            assert_eq!(forwarded_for(&headers), wanted.map(|it| it.parse().unwrap()), "{value}");
+            let first = forwarded_for(&headers).unwrap().first().copied();
+            assert_eq!(first, wanted.map(|it| it.parse().unwrap()), "{value}");
         }
     }
 
