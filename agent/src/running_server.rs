@@ -45,6 +45,7 @@ fn guard_of(config: &Config) -> Guard {
         is_primary: config.primary_datacenter == config.datacenter,
         datacenter: config.datacenter.clone(),
     })
+    .with_cache_bytes(budget::Transit::get().permissions_bytes_max)
 }
 
 /// Connections of a server to other servers and to peered clusters.

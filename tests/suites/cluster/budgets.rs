@@ -361,6 +361,38 @@ fn waiting_alias_checks_keep_no_rows() {
 }
 
 #[test]
+fn the_permissions_of_many_tokens_do_not_add_up() {
+    let server = server(&[]);
+    let join = format!("-retry-join={}", server.address());
+    let client = Agent::start(&Program::ours().with_memory(192), &[HARDENED, &join, "-node=c"]);
+    put(&client, "ready", b"1");
+    let rules =
+        (0..3000).map(|it| format!(r#"key "some/longer/name/{it}" {{ policy = "read" }} "#));
+    let policy = json!({"Name": "large", "Rules": String::from_iter(rules)});
+    server.put(&format!("/v1/acl/policy?token={ROOT}"), &policy.to_string());
+    // Each round changes the ACL tables, and leaves a request that waits.
+    let round = |number: usize| {
+        let own = json!([{"ServiceName": format!("s{number}")}]);
+        let token = json!({"Policies": [{"Name": "large"}], "ServiceIdentities": own});
+        let token = server.put(&format!("/v1/acl/token?token={ROOT}"), &token.to_string());
+        let token = serde_json::from_str::<serde_json::Value>(&token).unwrap()["SecretID"].take();
+        let token = token.as_str().unwrap();
+        [&server, &client].map(|agent| {
+            agent.request_with_retry("GET", &format!("/v1/agent/services?token={token}"), b"");
+            let mut stream = TcpStream::connect(agent.address().port(8500)).unwrap();
+            write!(stream, "GET /v1/event/list?index=1&token={token} HTTP/1.0\r\n\r\n").unwrap();
+            stream
+        })
+    };
+    let peaks = || [&server, &client].map(|agent| peak_memory_mb(agent.pid()));
+    let _first = Vec::from_iter((0..15).map(round));
+    let before = peaks();
+    let _second = Vec::from_iter((15..75).map(round));
+    let after = peaks();
+    assert!(after[0] < before[0] + 15 && after[1] < before[1] + 15, "{before:?} {after:?}");
+}
+
+#[test]
 fn a_reply_that_is_too_long_only_fails_its_own_call() {
     let server = Agent::server(&Program::ours(), &[]);
     let client = small_client(&server);

@@ -294,8 +294,14 @@ pub const SELECTOR_STEPS_MAX: u64 = 10_000_000;
 /// Maximum length of a name that is computed for a login, in bytes.
 pub const BOUND_NAME_BYTES_MAX: usize = 4096;
 
-/// Maximum total length of the policies whose permissions a server caches, in bytes.
-pub const CALLER_RULES_BYTES_MAX: usize = 32 << 20;
+/// Memory for the permissions that a server caches, in bytes, unless it derives that from its own.
+pub const CALLER_BYTES_DEFAULT: usize = 256 << 20;
+
+/// Memory of compiled ACL rules without their text, in bytes.
+pub const COMPILED_BYTES_MIN: usize = 2048;
+
+/// Memory of compiled ACL rules for each byte of their text.
+pub const COMPILED_BYTES_PER_BYTE: usize = 8;
 
 /// Divisor of the quota that gives the size from which tombstones are removed early.
 pub const TOMBSTONES_PART: u64 = 4;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use ::acl::Default as Policy;
 use bounded_cache::BoundedCache;
+use budget::Transit;
 use config::DownPolicy;
 use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
-use server::acl::{AclQuery, AclResponse, Caller, denied, not_found};
+use server::acl::{AclQuery, AclResponse, Caller, CompiledRules, denied, not_found};
 use server::request::{
     Action, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response, Rows,
 };
@@ -53,6 +54,15 @@ struct CachedPermissions {
     permissions: Result<ParsedPermissions, RequestError>,
 }
 
+impl CachedPermissions {
+    /// Returns its weight in the cache, in which one token of any size has room.
+    fn weight(&self) -> usize {
+        let caller = self.permissions.as_ref().ok().and_then(|it| it.caller.as_ref().ok());
+        let max = Transit::get().permissions_bytes_max;
+        caller.map_or(0, Caller::bytes).clamp(max / TOKENS_MAX, max / 4 * 3)
+    }
+}
+
 /// Permissions whose rules are parsed once, and not for each request.
 #[derive(Clone)]
 struct ParsedPermissions {
@@ -61,13 +71,18 @@ struct ParsedPermissions {
 }
 
 impl ParsedPermissions {
-    fn new(permissions: &CallerPermissions, default: Policy) -> Self {
+    fn new(permissions: &CallerPermissions, resolver: &Inner) -> Self {
         if permissions.everything {
             return Self { caller: Ok(Caller::everything()), expires: None };
         }
         let unreadable = |error: ::acl::RulesError| RequestError::failed(error.to_string());
-        let caller = Caller::with_rules(&permissions.rules, &permissions.accessor, default)
-            .map_err(unreadable);
+        let caller = Caller::with_shared_rules(
+            &resolver.compiled,
+            &permissions.rules,
+            &permissions.accessor,
+            resolver.settings.default,
+        )
+        .map_err(unreadable);
         Self { caller, expires: permissions.expires }
     }
 
@@ -86,6 +101,7 @@ struct Inner {
     tokens: Arc<Tokens>,
     backend: Backend,
     cache: BoundedCache<Token, CachedPermissions>,
+    compiled: CompiledRules,
 }
 
 impl AclResolver {
@@ -102,7 +118,11 @@ impl AclResolver {
             node,
             tokens,
             backend,
-            cache: BoundedCache::new(TOKENS_MAX),
+            cache: BoundedCache::weighted(
+                Transit::get().permissions_bytes_max,
+                CachedPermissions::weight,
+            ),
+            compiled: CompiledRules::default(),
         }))
     }
 
@@ -158,7 +178,7 @@ impl AclResolver {
         if inner.tokens.is_recovery(token) {
             let rules = vec![::acl::agent_recovery_rules(&inner.node)];
             let permissions = CallerPermissions { rules, ..CallerPermissions::default() };
-            return ParsedPermissions::new(&permissions, inner.settings.default).into_caller();
+            return ParsedPermissions::new(&permissions, inner).into_caller();
         }
         if let Some(caller) = inner.backend.caller(token) {
             return Ok(caller);
@@ -240,7 +260,7 @@ impl AclResolver {
             Ok(Response::Read(
                 _,
                 Body::Rows(Rows::Acl(AclResponse::CallerPermissions(permissions))),
-            )) => Ok(ParsedPermissions::new(&permissions, self.0.settings.default)),
+            )) => Ok(ParsedPermissions::new(&permissions, &self.0)),
             Ok(_) => {
                 return Err(RequestError::failed(
                     "unexpected response from the server to a token resolution",

@@ -65,6 +65,8 @@ pub async fn list(call: &Call<'_>) -> HttpResult {
             let rows: Vec<_> = found.iter().map(Arc::as_ref).map(event_json).collect();
             return Ok(Reply::json_of(&rows)?.with_index(index));
         }
+        // No budget counts them during the wait.
+        drop((caller, found));
         is_late = !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(())));
     }
 }

@@ -54,8 +54,11 @@ impl Server {
                 if limit > 0 && Arc::strong_count(&in_progress) - 1 > limit {
                     return Err(busy());
                 }
-                let leaf = vault.sign(ca, csr, &request.permitted_names(ca, &signing)?).await;
-                request.issued(leaf.map_err(vault_failure)?, signing.index)
+                let names = request.permitted_names(ca, &signing)?;
+                let (ca, index) = (Arc::clone(ca), signing.index);
+                // It would keep all rows that are replaced while Vault responds.
+                drop(view);
+                request.issued(vault.sign(&ca, csr, &names).await.map_err(vault_failure)?, index)
             }
         };
         let wrong = |error| RequestError::failed(format!("failed to encode the response: {error}"));
@@ -66,8 +69,7 @@ impl Server {
     /// authorized.
     pub(super) async fn sign_intermediate(&self, request: &str) -> Result<Response, RequestError> {
         self.authority.require()?;
-        let view = self.raft.reader().view();
-        let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
+        let ca = &self.raft.reader().load().mesh_ca().cloned().ok_or(CaError::NoRoot)?;
         let certificate = match self.authority.vault_of(ca)? {
             None => connect_ca::sign_intermediate(ca, request, rand::random(), SystemTime::now())?,
             Some(vault) => {

@@ -116,7 +116,8 @@ impl Server {
             if settings.runs_external_checks && matches!(prepared, Prepared::Propose(..)) {
                 agentless::definition::check_external(view, write, &settings.targets)?;
             }
-            Ok::<_, RequestError>((caller, prepared))
+            // Only the results of a transaction need it after the wait.
+            Ok::<_, RequestError>((matches!(write, Write::Txn(_)).then_some(caller), prepared))
         };
         // An unknown token is refused without waiting for a turn.
         let is_slow = is_expensive(&self.raft.reader().load(), write);
@@ -155,7 +156,10 @@ impl Server {
             Ok(outcome) => {
                 let mut finished = endpoint::finish_write(outcome);
                 if let Ok(Response::Txn(reply)) = &mut finished {
-                    rows::retain_visible_results(&caller, reply);
+                    match &caller {
+                        Some(caller) => rows::retain_visible_results(caller, reply),
+                        None => reply.results.clear(),
+                    }
                     if state::repeats_too_much(&reply.results) {
                         finished = Err(RequestError::failed(
                             "the transaction was applied, but its results repeat too much data; read each key or tree once",

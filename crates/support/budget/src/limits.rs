@@ -71,6 +71,12 @@ pub const CACHE_PART: usize = 8;
 /// Highest value of that size, in bytes.
 pub const CACHE_BYTES_MAX: usize = 64 << 20;
 
+/// Divisor of the memory that gives the size of the cache for the permissions of tokens.
+pub const PERMISSIONS_PART: usize = 16;
+
+/// Highest value of that size, in bytes.
+pub const PERMISSIONS_BYTES_MAX: usize = 256 << 20;
+
 /// Divisor of the memory that gives the limit for computing the configuration of a proxy.
 pub const PROXY_PART: usize = 4;
 

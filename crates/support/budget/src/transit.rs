@@ -8,8 +8,9 @@ use std::sync::OnceLock;
 use crate::limits::{
     ALIASES_PART, CACHE_BYTES_MAX, CACHE_PART, CALL_BYTES_MIN, CALL_PART, DECODED_FREE_BYTES,
     FREE_STEPS, FURTHER_QUERIES_PART, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MESSAGE_FREE_BYTES,
-    PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART, QUEUED_STEPS, REPLIES_PART,
-    REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART, RUNNING_PART, WAITING_PART,
+    PERMISSIONS_BYTES_MAX, PERMISSIONS_PART, PROXY_BYTES_MAX, PROXY_INPUTS_PART, PROXY_PART,
+    QUEUED_STEPS, REPLIES_PART, REQUEST_OVERHEAD_BYTES, REQUESTS_PART, RESPONSES_PART,
+    RUNNING_PART, WAITING_PART,
 };
 use crate::pool::{Exhausted, Pool, Share};
 use crate::responses::Responses;
@@ -49,6 +50,8 @@ pub struct Transit {
     pub decoded_reply_bytes_max: usize,
     /// Memory for cached responses, in bytes.
     pub cache_bytes_max: usize,
+    /// Memory for the cached permissions of tokens, in bytes.
+    pub permissions_bytes_max: usize,
     /// Encoded responses that are not sent yet.
     pub responses: Responses,
     /// Maximum size of an RPC request of a client or a message of a peer, in bytes.
@@ -140,6 +143,7 @@ impl Transit {
             reply_bytes_max: memory / RESPONSES_PART,
             decoded_reply_bytes_max: memory / REPLIES_PART,
             cache_bytes_max: (memory / CACHE_PART).min(CACHE_BYTES_MAX),
+            permissions_bytes_max: (memory / PERMISSIONS_PART).min(PERMISSIONS_BYTES_MAX),
             responses: Responses::new(memory / RESPONSES_PART),
             call_bytes_max: (memory / CALL_PART).max(CALL_BYTES_MIN),
             proxy_bytes_max: (memory / PROXY_PART).min(PROXY_BYTES_MAX),

@@ -15,9 +15,10 @@ use model::{
 };
 use state::{Source, Table, View};
 
+use super::compiled::{Compiled, CompiledRules};
 use super::remote_tokens::RemoteTokenCache;
 use super::{not_bootstrapped, not_found, templates};
-use crate::limits::{CALLER_RULES_BYTES_MAX, CALLERS_MAX};
+use crate::limits::{CALLER_BYTES_DEFAULT, CALLERS_MAX};
 use crate::request::{ErrorKind, RequestError};
 
 /// Tables that determine the permissions of a token.
@@ -56,10 +57,9 @@ impl AclSettings {
 #[derive(Debug)]
 struct Scope {
     number: u64,
-    authorizer: Authorizer,
+    rules: Arc<Compiled>,
     /// Policy names in the order of the authorizer's policies.
     policies: Vec<String>,
-    texts: Vec<String>,
     key_list_policy: bool,
 }
 
@@ -91,18 +91,27 @@ impl Caller {
         accessor: &str,
         default: acl::Default,
     ) -> Result<Self, acl::RulesError> {
-        let rules = texts
-            .iter()
-            .map(|text| Rules::parse_stored(text, Syntax::Current))
-            .collect::<Result<Vec<_>, _>>()?;
-        let scope = Scope {
-            // Agents do not share cached results between callers.
-            number: u64::MAX,
-            authorizer: Authorizer::new(&rules, default),
-            policies: Vec::new(),
-            texts: texts.to_vec(),
-            key_list_policy: false,
-        };
+        Self::with_shared_rules(&CompiledRules::default(), texts, accessor, default)
+    }
+
+    /// Like [`Self::with_rules`], with one copy of equal rules. `default` must be the same in all
+    /// calls with `shared`.
+    ///
+    /// # Errors
+    /// Returns an error if a policy cannot be parsed.
+    pub fn with_shared_rules(
+        shared: &CompiledRules,
+        texts: &[String],
+        accessor: &str,
+        default: acl::Default,
+    ) -> Result<Self, acl::RulesError> {
+        let rules = shared.get_or_compile(texts, || {
+            let parsed = texts.iter().map(|text| Rules::parse_stored(text, Syntax::Current));
+            let authorizer = Authorizer::new(&parsed.collect::<Result<Vec<_>, _>>()?, default);
+            Ok::<_, acl::RulesError>(Compiled { authorizer, texts: texts.to_vec() })
+        })?;
+        // Agents do not share cached results between callers.
+        let scope = Scope { number: u64::MAX, rules, policies: Vec::new(), key_list_policy: false };
         let token = AclToken { accessor_id: accessor.to_owned(), ..AclToken::default() };
         let token = (!accessor.is_empty()).then(|| Arc::new(token));
         Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token })))
@@ -124,13 +133,15 @@ impl Caller {
     /// Returns whether the caller has a permission.
     #[must_use]
     pub fn allows(&self, resource: Resource, name: impl AsRef<[u8]>, level: Level) -> bool {
-        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows(resource, name, level))
+        self.0
+            .as_ref()
+            .is_none_or(|known| known.scope.rules.authorizer.allows(resource, name, level))
     }
 
     /// Returns whether the default policy allows what no rule is about.
     #[must_use]
     pub fn allows_by_default(&self) -> bool {
-        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_by_default())
+        self.0.as_ref().is_none_or(|known| known.scope.rules.authorizer.allows_by_default())
     }
 
     /// Returns whether the caller has a level for all names with a prefix.
@@ -138,7 +149,7 @@ impl Caller {
     pub fn allows_prefix(&self, resource: Resource, prefix: &[u8], level: Level) -> bool {
         self.0
             .as_ref()
-            .is_none_or(|known| known.scope.authorizer.allows_prefix(resource, prefix, level))
+            .is_none_or(|known| known.scope.rules.authorizer.allows_prefix(resource, prefix, level))
     }
 
     /// Returns whether the caller has a level for any name that starts with one of these prefixes.
@@ -149,20 +160,23 @@ impl Caller {
         prefixes: impl IntoIterator<Item = &'a [u8]>,
         level: Level,
     ) -> bool {
-        (self.0.as_ref())
-            .is_none_or(|known| known.scope.authorizer.allows_some_below(resource, prefixes, level))
+        (self.0.as_ref()).is_none_or(|known| {
+            known.scope.rules.authorizer.allows_some_below(resource, prefixes, level)
+        })
     }
 
     /// Returns whether the caller has a level for all names.
     #[must_use]
     pub fn allows_all(&self, resource: Resource, level: Level) -> bool {
-        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_all(resource, level))
+        self.0.as_ref().is_none_or(|known| known.scope.rules.authorizer.allows_all(resource, level))
     }
 
     /// Returns whether the caller has a level for at least one name.
     #[must_use]
     pub fn allows_some(&self, resource: Resource, level: Level) -> bool {
-        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_some(resource, level))
+        self.0
+            .as_ref()
+            .is_none_or(|known| known.scope.rules.authorizer.allows_some(resource, level))
     }
 
     /// Returns whether the caller has a token, or can change something without one. Other callers
@@ -240,7 +254,13 @@ impl Caller {
     /// Returns the caller's policies as text, for agents that authorize requests themselves.
     #[must_use]
     pub fn rules(&self) -> &[String] {
-        self.0.as_ref().map_or(&[], |known| &known.scope.texts)
+        self.0.as_ref().map_or(&[], |known| &known.scope.rules.texts)
+    }
+
+    /// Returns the estimated memory of its rules, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |known| known.scope.rules.bytes())
     }
 
     /// Returns the rule that decides, and its policy.
@@ -254,7 +274,7 @@ impl Caller {
         match &self.0 {
             None => (acl::Decision { allowed: true, rule: None, policy: None }, None),
             Some(known) => {
-                let decision = known.scope.authorizer.explain(resource, name, level);
+                let decision = known.scope.rules.authorizer.explain(resource, name, level);
                 let policy =
                     decision.policy.and_then(|at| known.scope.policies.get(at)).map(String::as_str);
                 (decision, policy)
@@ -272,7 +292,7 @@ struct Cache {
     remote_updates: u64,
     by_secret: HashMap<Token, ResolvedToken>,
     by_policies: HashMap<String, Arc<Scope>>,
-    /// Total length of the keys of `by_policies`.
+    /// Memory of `by_policies`.
     rules_bytes: usize,
 }
 
@@ -280,6 +300,8 @@ struct Cache {
 pub struct Guard {
     settings: AclSettings,
     cache: RwLock<Cache>,
+    cache_bytes_max: usize,
+    compiled: CompiledRules,
     last_number: AtomicU64,
     remote_tokens: RemoteTokenCache,
 }
@@ -291,9 +313,17 @@ impl Guard {
         Self {
             settings,
             cache: RwLock::default(),
+            cache_bytes_max: CALLER_BYTES_DEFAULT,
+            compiled: CompiledRules::default(),
             last_number: AtomicU64::new(0),
             remote_tokens: RemoteTokenCache::default(),
         }
+    }
+
+    /// Sets the memory for cached permissions, in bytes.
+    #[must_use]
+    pub fn with_cache_bytes(self, cache_bytes_max: usize) -> Self {
+        Self { cache_bytes_max, ..self }
     }
 
     /// Returns the settings.
@@ -387,7 +417,8 @@ impl Guard {
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
         if cache.index < index
             || cache.by_secret.len() >= CALLERS_MAX
-            || cache.rules_bytes > CALLER_RULES_BYTES_MAX
+            || cache.rules_bytes > self.cache_bytes_max
+                && !cache.by_policies.contains_key(&policies.key)
         {
             cache.rules_bytes = 0;
             cache.index = cache.index.max(index);
@@ -397,8 +428,9 @@ impl Guard {
         let scope = match cache.by_policies.get(&policies.key) {
             Some(scope) => Arc::clone(scope),
             None => {
-                cache.rules_bytes += policies.key.len();
-                Arc::new(self.scope(&policies)?)
+                let scope = self.scope(&policies)?;
+                cache.rules_bytes += scope.rules.bytes();
+                Arc::new(scope)
             }
         };
         cache.by_policies.insert(policies.key, Arc::clone(&scope));
@@ -410,12 +442,14 @@ impl Guard {
     }
 
     fn scope(&self, policies: &Policies) -> Result<Scope, RequestError> {
-        let rules = policies.rules()?;
+        let rules = self.compiled.get_or_compile([&policies.key], || {
+            let authorizer = Authorizer::new(&policies.rules()?, self.settings.default);
+            Ok::<_, RequestError>(Compiled { authorizer, texts: policies.current_texts() })
+        })?;
         Ok(Scope {
             number: self.last_number.fetch_add(1, Ordering::Relaxed) + 1,
-            authorizer: Authorizer::new(&rules, self.settings.default),
+            rules,
             policies: policies.texts.iter().map(|(name, ..)| name.clone()).collect(),
-            texts: policies.current_texts(),
             key_list_policy: self.settings.key_list_policy,
         })
     }
@@ -517,6 +551,19 @@ impl Policies {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn callers_with_equal_rules_share_them() {
+        let shared = CompiledRules::default();
+        let of = |texts: &[&str]| {
+            let texts = Vec::from_iter(texts.iter().map(|&it| it.to_owned()));
+            Caller::with_shared_rules(&shared, &texts, "", acl::Default::Deny).unwrap()
+        };
+        let rule = r#"acl = "read""#;
+        let [first, second, other] = [of(&[rule]), of(&[rule]), of(&[rule, ""])];
+        assert!(std::ptr::eq(first.rules(), second.rules()));
+        assert!(!std::ptr::eq(first.rules(), other.rules()));
+    }
 
     #[test]
     fn a_result_from_before_a_remote_update_does_not_enter_the_cache() {

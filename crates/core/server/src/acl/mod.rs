@@ -5,6 +5,7 @@
 //! effect on a server immediately.
 
 pub(crate) mod check;
+mod compiled;
 pub mod dry_run;
 mod fields;
 mod guard;
@@ -22,6 +23,7 @@ mod templates;
 pub(crate) mod visibility;
 pub mod write;
 
+pub use compiled::CompiledRules;
 pub use guard::{AclSettings, Caller, Guard};
 pub use login::{Identity, Method};
 pub use write::{Context, Prepared, Subject};
