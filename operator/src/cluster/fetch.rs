@@ -99,15 +99,14 @@ impl Observed {
         })
     }
 
-    /// Returns the servers that have data, but that the leader does not know and that know no leader.
-    /// They belong to another Raft cluster, or were removed from this one.
+    /// Returns the servers that have data, but neither a vote nor a leader, although there is one.
+    /// If that lasts, they belong to another Raft cluster.
     pub fn outsiders(&self) -> impl Iterator<Item = &ServerPod> {
         self.pods.iter().filter(|pod| {
             self.leader().is_some()
                 && !pod.terminating
-                && pod.id.is_some()
                 && pod.own_view == Some(OwnView::Leaderless)
-                && self.peer_of(&pod.name).is_none()
+                && self.peer_of(&pod.name).is_none_or(|peer| !peer.voter)
         })
     }
 

@@ -391,7 +391,7 @@ impl StatusInputs<'_> {
         match self.observed.failure_tolerance {
             Some(left) if left < desired => {
                 let advice = self.observed.outsiders().map(|pod| {
-                    format!("; {} has data but is no member: if that lasts, delete its claim and its pod", pod.name)
+                    format!("; {} does not follow the leader: if its log names different Raft clusters, delete its claim and its pod", pod.name)
                 });
                 let advice = String::from_iter(advice);
                 let text = format!(

@@ -8,6 +8,21 @@ use serde_json::Value;
 
 use super::build::config::{client_settings, load, server_settings};
 
+/// Paths that the probes of all agents need.
+const PROBED_PATHS: [&str; 2] = ["/v1/agent/version", "/v1/agent/ready"];
+
+/// Paths without which the operator cannot replace servers safely, and so could not undo a change.
+const MANAGED_PATHS: [&str; 8] = [
+    "/v1/agent/leave",
+    "/v1/agent/self",
+    "/v1/operator/autopilot/health",
+    "/v1/operator/raft/configuration",
+    "/v1/operator/raft/peer",
+    "/v1/operator/raft/transfer-leader",
+    "/v1/status/leader",
+    "/v1/status/peers",
+];
+
 /// Returns the errors of a spec; each names its field. Empty if the spec is valid.
 pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
     let spec = &cluster.spec;
@@ -48,13 +63,30 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
             problems.push(format!("spec.networkPolicy would block the agents of spec.{field}: list them in spec.networkPolicy.agents"));
         }
     }
+    let names = Names::of(cluster);
+    let (server, client) = (server_settings(&names, spec), client_settings(&names, spec));
+    problems.extend(blocked_path("server", &server, PROBED_PATHS.iter().chain(&MANAGED_PATHS)));
+    problems.extend(blocked_path("client", &client, PROBED_PATHS.iter()));
     if problems.is_empty() && spec.version.is_none() && spec.image.digest.is_none() {
         // Another version of the agent may support other settings and validates them itself.
-        let names = Names::of(cluster);
-        problems.extend(refused_by_agent("server", &server_settings(&names, spec)));
-        problems.extend(refused_by_agent("client", &client_settings(&names, spec)));
+        problems.extend(refused_by_agent("server", &server));
+        problems.extend(refused_by_agent("client", &client));
     }
     problems
+}
+
+/// Returns the error for the first needed path that the settings block.
+fn blocked_path<'a>(
+    field: &str,
+    settings: &Value,
+    mut needed: impl Iterator<Item = &'a &'a str>,
+) -> Option<String> {
+    let blocked = load(field, settings).ok()?.config.http.block_endpoints;
+    let path = needed
+        .find(|path| blocked.iter().any(|prefix| path.starts_with(&prefix.to_lowercase())))?;
+    Some(format!(
+        "spec.{field}.extraConfig.http_config.block_endpoints blocks {path}, which the operator needs: restrict it with ACLs instead"
+    ))
 }
 
 /// Returns errors with which the agent would refuse to start, before any pod is created.

@@ -206,3 +206,16 @@ fn a_network_policy_must_admit_the_agents_to_join() {
     let problems = validate(&cluster("{join: [10.0.0.1], networkPolicy: {enabled: true}}"));
     assert!(problems.concat().contains("spec.networkPolicy.agents"), "{problems:?}");
 }
+
+#[test]
+fn the_paths_of_the_operator_cannot_be_blocked() {
+    let problems = |field: &str, path: &str| {
+        let config = format!("{{http_config: {{block_endpoints: [{path}]}}}}");
+        validate(&cluster(&format!("{{{field}: {{extraConfig: {config}}}}}"))).concat()
+    };
+    for path in ["/v1/operator/autopilot", "/v1/status", "/v1/agent", "/"] {
+        assert!(problems("server", path).contains("block_endpoints blocks"), "{path}");
+    }
+    assert!(problems("client", "/v1/agent").contains("/v1/agent/version"));
+    assert_eq!(problems("server", "/v1/event") + &problems("client", "/v1/operator"), "");
+}

@@ -113,6 +113,9 @@ pub struct RaftRecovery {
     pub id: String,
     /// Servers, as `id@ip:port`.
     pub peers: Vec<String>,
+    /// IDs of the servers that had data but no vote. They can only join with an empty volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }
 
 /// Result of a one-time operation.

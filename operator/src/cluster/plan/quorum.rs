@@ -115,12 +115,16 @@ fn recover(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
 /// Empties a server that had data but no vote, once the recovery has a leader. It keeps the identity
 /// of the old Raft cluster, so it could never join.
 pub fn replace_left_out(inputs: &PlanInputs<'_>) -> Option<Step> {
-    let peers = &inputs.plan_state.recovery.as_ref()?.peers;
-    let is_peer =
-        |pod: &ServerPod| peers.iter().any(|it| it.split('@').next() == pod.id.as_deref());
+    let left_out = &inputs.plan_state.recovery.as_ref()?.left_out;
     // Without this setting, only the user deletes volumes.
     inputs.desired.replace_after?;
-    let pod = inputs.observed.outsiders().find(|pod| !is_peer(pod))?.name.clone();
+    // The leader lists it as soon as gossip does. It only follows one if the old majority is back.
+    let is_left_out = |pod: &&ServerPod| {
+        pod.id.as_ref().is_some_and(|id| left_out.contains(id))
+            && pod.own_view != Some(OwnView::Led)
+            && !pod.terminating
+    };
+    let pod = inputs.observed.pods.iter().find(is_left_out)?.name.clone();
     let action = match inputs.claim_of(&pod) {
         Some(claim) => Action::DeleteVolume { claim: claim.name.clone(), pod: Some(pod.clone()) },
         None => Action::Restart { pods: vec![pod.clone()] },
@@ -143,7 +147,11 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> RaftRecovery {
         .into_iter()
         .filter_map(peer)
         .collect();
-    RaftRecovery { id, peers }
+    let with_data =
+        inputs.observed.pods.iter().filter(|pod| pod.own_view == Some(OwnView::Leaderless));
+    let ids = with_data.filter_map(|pod| pod.id.clone());
+    let left_out = ids.filter(|id| !inputs.plan_state.voters.contains(id)).collect();
+    RaftRecovery { id, peers, left_out }
 }
 
 /// Restarts all servers of a cluster that was never bootstrapped if they have outdated settings: they

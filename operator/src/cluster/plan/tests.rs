@@ -288,6 +288,9 @@ fn a_recovery_empties_a_server_that_had_data_but_no_vote() {
     let begun = plan(&asked, &lost, &plan_state(3), NOW).plan_state;
     let mut back = Observed { claims: lost.claims.clone(), ..observed(&[(true, "new")], Some(0)) };
     back.pods.extend(lost.pods.drain(1..));
+    let listed =
+        RaftServer { id: "joining".into(), node: "s-1".to_owned(), ..RaftServer::default() };
+    back.raft.as_mut().unwrap().servers.push(listed);
     let emptied = plan(&asked, &back, &begun, NOW);
     let (claim, pod) = ("data-s-1".to_owned(), Some("s-1".to_owned()));
     assert_eq!((emptied.action, emptied.finished), (Action::DeleteVolume { claim, pod }, None));
@@ -297,7 +300,8 @@ fn a_recovery_empties_a_server_that_had_data_but_no_vote() {
         plan(&PlanSpec { replace_after: None, ..asked.clone() }, &back, &begun, NOW).action,
         Action::None
     );
-    back.pods[1].terminating = true;
+    // A former voter whose volume returns can have the newest writes.
+    back.pods[1].id = Some("id-1".to_owned());
     assert!(plan(&asked, &back, &emptied.plan_state, NOW).finished.expect("it ends").succeeded);
 }
 
