@@ -341,8 +341,8 @@ impl Board {
             (round.is_confirmed, round.first) =
                 (true, (!needs_vote).then(|| (runner.clone(), now)));
         }
-        if success.is_some() { &mut round.successes } else { &mut round.failures }
-            .add(&result.output);
+        let votes = if success.is_some() { &mut round.successes } else { &mut round.failures };
+        votes.add(&result.output);
         // The target may have recovered while a busy runner held up the confirmation.
         let is_old = |(_, at): &mut (_, Instant)| now > *at + timeout + OLD_FAILURE;
         if round.pending == 0

@@ -172,6 +172,7 @@ impl Connection {
         };
         match HandshakeResponse::decode(response) {
             Ok(HandshakeResponse::Accepted) => {
+                // A client agent has no state.
                 let factor = if hello.is_from_server { 1 } else { 2 };
                 let bytes_max = Transit::get().decoded_reply_bytes_max.saturating_mul(factor);
                 Ok(Self::run(wire, Replies::OfServer(bytes_max)))
