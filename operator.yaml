@@ -1945,6 +1945,11 @@ spec:
                     default: ''
                     description: Name.
                     type: string
+                  leftOut:
+                    description: IDs of the servers that had data but no vote. They can only join with an empty volume.
+                    items:
+                      type: string
+                    type: array
                   peers:
                     default: []
                     description: Servers, as `id@ip:port`.
