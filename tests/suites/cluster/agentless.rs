@@ -489,3 +489,28 @@ fn waiting_for_a_shared_instance_keeps_none_of_its_checks() {
     register(0, 81);
     assert!(std::io::read_to_string(&waiting[0]).unwrap().contains(r#""Port":81"#));
 }
+
+#[test]
+fn a_local_instance_neither_hides_nor_duplicates_a_shared_one() {
+    let server = [Agent::server(&Program::ours(), &[SHARING])];
+    let [owner, other] = [(); 2].map(|()| Caller::new(&server, ""));
+    owner.put(REGISTER, &json!({"Name": "shop", "Check": {"TTL": "1h"}}));
+    let passing = json!({"TTL": "1h", "Status": "passing"});
+    for address in ["127.0.0.1", "10.0.0.9"] {
+        other.put(
+            REGISTER,
+            &json!({"Name": "spy", "ID": "shop", "Address": address, "Check": passing}),
+        );
+        for caller in [&owner, &other] {
+            let health = caller.send("GET", "/v1/agent/health/service/id/shop", &Value::Null);
+            assert_eq!(health.status, 503, "{address}");
+        }
+        assert_eq!(owner.get("/v1/agent/service/shop")["Service"], "shop");
+        assert_eq!(owner.get("/v1/agent/services")["shop"]["Service"], "shop");
+    }
+    owner.put(REGISTER, &json!({"Name": "cart", "Port": 80}));
+    owner.put(REGISTER, &json!({"Name": "cart", "Port": 81, "Connect": {"SidecarService": {}}}));
+    owner.wait_for("/v1/catalog/service/cart", |all| {
+        rows(all).len() == 1 && all[0]["ServicePort"] == 81
+    });
+}

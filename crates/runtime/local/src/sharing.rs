@@ -37,6 +37,15 @@ pub struct Sender {
     pub is_own: bool,
 }
 
+impl Sender {
+    fn address_of(self, spec: &ServiceSpec) -> String {
+        match self.address {
+            Some(ip) if spec.address.is_empty() && !self.is_own => ip.to_string(),
+            _ => spec.address.clone(),
+        }
+    }
+}
+
 impl Sharing {
     /// Returns the sender from the other end of a connection, and from the clients that proxies name,
     /// if the request has such a header. A client can add to that list, so it is never local then.
@@ -59,12 +68,9 @@ impl Sharing {
     pub fn service(
         &self,
         spec: &ServiceSpec,
-        Sender { address, is_own }: Sender,
+        sender: Sender,
     ) -> Result<Option<SharedRegistration>, LocalError> {
-        let address = match address {
-            Some(ip) if spec.address.is_empty() && !is_own => ip.to_string(),
-            _ => spec.address.clone(),
-        };
+        let (address, is_own) = (sender.address_of(spec), sender.is_own);
         if spec.sidecar().is_some() {
             return Ok(None);
         }
@@ -72,6 +78,22 @@ impl Sharing {
         let built = build_service_checks(&NodeName::default(), &service, spec)?;
         let checks = built.into_iter().map(|it| self.check_of(it.check, &it.spec, is_own));
         Ok(self.registration(service, checks))
+    }
+
+    /// Returns the ID and the address that an earlier, shared form of a service would have.
+    ///
+    /// # Errors
+    /// If the definition is invalid.
+    pub fn shared_key(
+        &self,
+        spec: &ServiceSpec,
+        sender: Sender,
+    ) -> Result<Option<(ServiceId, String)>, LocalError> {
+        let address = sender.address_of(spec);
+        if address.is_empty() || is_local_host(&address, self.targets) {
+            return Ok(None);
+        }
+        Ok(Some((build_service(spec)?.id, address)))
     }
 
     /// Returns the shared form of a check; `None` if it stays local.

@@ -59,10 +59,14 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     let filter = filter_of(call, &filter::CHECK, "")?;
     let shared = shared::checks(call).await?;
     let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
-        registry.checks().values().map(|entry| Arc::clone(&entry.check)).collect()
+        registry.checks().values().map(|it| (it.source, Arc::clone(&it.check))).collect()
     });
+    let local = |is_first: bool| {
+        let chosen = local.iter().filter(move |it| shared::has_precedence(call, it.0) == is_first);
+        chosen.map(|(_, check)| check)
+    };
     let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
-    for check in local.iter().chain(&shared) {
+    for check in local(true).chain(&shared).chain(local(false)) {
         if !can_read(&caller, &check.node, &check.service_name) {
             is_filtered = true;
         } else if RowFilter::passes(filter.as_ref(), check)? {

@@ -39,11 +39,15 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
     )?;
     let shared = shared::instances(call, Wanted::All).await?;
     let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
-        registry.services().values().map(|entry| Arc::clone(&entry.service)).collect()
+        registry.services().values().map(|it| (it.source, Arc::clone(&it.service))).collect()
     });
-    let local = local.iter().map(|service| (&call.state.node_name, service));
+    let local = |is_first: bool| {
+        let chosen = local.iter().filter(move |it| shared::has_precedence(call, it.0) == is_first);
+        chosen.map(|(_, service)| (&call.state.node_name, service))
+    };
+    let shared = shared.iter().map(|row| (&row.node.node, &row.service));
     let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
-    for (node, service) in local.chain(shared.iter().map(|row| (&row.node.node, &row.service))) {
+    for (node, service) in local(true).chain(shared).chain(local(false)) {
         let view = AgentService::new(service, &call.state.datacenter);
         if !caller.allows(Resource::Service, &*service.service, Level::Read) {
             is_filtered = true;
@@ -93,13 +97,10 @@ enum Found {
 async fn read_service(call: &Call<'_>, id: &str, known: Option<&str>) -> Result<Found, Failure> {
     // The permissions may have changed during a wait.
     let caller = call.caller().await?;
+    let shared = shared::instances_before_local(call, id).await?.into_iter().next();
     let local = &call.state.agent.local;
     let own = local.with_registry(|it| it.services().get(id).map(|it| Arc::clone(&it.service)));
-    let shared = match own {
-        Some(_) => None,
-        None => shared::instances(call, Wanted::Id(id)).await?.into_iter().next(),
-    };
-    let Some(service) = own.as_ref().or(shared.as_ref().map(|row| &row.service)) else {
+    let Some(service) = shared.as_ref().map(|row| &row.service).or(own.as_ref()) else {
         return Err(Failure::new(StatusCode::NOT_FOUND, format!("unknown service ID: {id}")));
     };
     caller.require(Resource::Service, &*service.service, Level::Read)?;
@@ -125,6 +126,7 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
         return done();
     }
     call.state.agent.local.register_service(&spec, &author, replace).await?;
+    shared::remove_replaced(call, &spec).await?;
     registered(call).await
 }
 
@@ -187,11 +189,11 @@ pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
         return Err(Failure::internal("Bad request: Missing serviceID"));
     }
     let caller = call.caller().await?;
-    let mut found = local_instances(call, |service| *service.id == *id);
+    let mut found = shared::instances_before_local(call, &id).await?;
     if found.is_empty() {
-        found = shared::instances(call, Wanted::Id(&id)).await?;
+        found = local_instances(call, |service| *service.id == *id);
     }
-    let Some(row) = found.first() else {
+    let Some(first) = found.first() else {
         let reason = format!("ServiceId {id} not found");
         let body = if is_text(call) {
             Reply::json_of(&reason)?
@@ -201,8 +203,14 @@ pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
         };
         return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
     };
-    caller.require(Resource::Service, &*row.service.service, Level::Read)?;
-    let health = health_of(row, &caller, &call.state.datacenter);
+    caller.require(Resource::Service, &*first.service.service, Level::Read)?;
+    let health_of = |row| health_of(row, &caller, &call.state.datacenter);
+    let mut health = health_of(first);
+    // Another service with this ID must not hide a failure.
+    if found.iter().any(|row| row.service.service != first.service.service) {
+        let all = found.iter().map(health_of);
+        health = all.max_by_key(|it| severity(it.aggregated_status)).unwrap_or(health);
+    }
     answer_health(call, health.aggregated_status, Reply::json_of(&health)?)
 }
 

@@ -78,7 +78,11 @@ fn is_unknown_to_leader(failure: &Failure) -> bool {
 
 /// Sends a change to the leader. Returns false if it concerns nothing that is shared.
 async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
-    let request = Box::new(Request::Change(origin(call), change));
+    send_from(call, origin(call), change).await
+}
+
+async fn send_from(call: &Call<'_>, origin: Origin, change: SharedChange) -> Result<bool, Failure> {
+    let request = Box::new(Request::Change(origin, change));
     match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await {
         Ok(Response::Agentless(reply)) => Ok(matches!(*reply, Reply::Done)),
         Ok(other) => Err(unexpected(&other)),
@@ -87,9 +91,13 @@ async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
     }
 }
 
+/// Returns whether a local object goes before shared ones with its ID. One from the API only does so
+/// for the server's own machine, so that a remote caller cannot put it in front of a shared instance.
+pub fn has_precedence(call: &Call<'_>, source: Source) -> bool {
+    source == Source::Local || sender(call).is_own
+}
+
 /// Changes the shared object with an ID. Returns false if the request is for the local registry.
-/// A local object only takes precedence for the server's own machine, so that a remote caller cannot
-/// catch the heartbeats of a shared instance.
 pub async fn change(
     call: &Call<'_>,
     named: Named<'_>,
@@ -100,8 +108,31 @@ pub async fn change(
     }
     match named.local_source(call) {
         None => Box::pin(send(call, change())).await,
-        Some(source) if source == Source::Local || sender(call).is_own => Ok(false),
+        Some(source) if has_precedence(call, source) => Ok(false),
         Some(_) => Ok(Box::pin(send(call, change())).await.unwrap_or(false)),
+    }
+}
+
+/// Returns the shared instances with an ID, unless a local one goes before them.
+pub async fn instances_before_local(
+    call: &Call<'_>,
+    id: &str,
+) -> Result<Vec<CheckServiceNode>, Failure> {
+    match Named::Service(&id.into()).local_source(call) {
+        Some(source) if has_precedence(call, source) => Ok(Vec::new()),
+        _ => instances(call, Wanted::Id(id)).await,
+    }
+}
+
+/// Removes the shared instance that a local registration replaces, for example to add a sidecar.
+pub async fn remove_replaced(call: &Call<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
+    let Some(sharing) = &call.state.agent.sharing else { return Ok(()) };
+    let Some((id, selected)) = sharing.shared_key(spec, sender(call))? else { return Ok(()) };
+    let origin = Origin { selected, ..origin(call) };
+    match Box::pin(send_from(call, origin, SharedChange::DeregisterService(id))).await {
+        Err(failure) if failure.is_server_error() => Err(failure),
+        // If the caller may not remove it, it belongs to another service.
+        _ => Ok(()),
     }
 }
 
