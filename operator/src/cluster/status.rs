@@ -7,6 +7,7 @@ use operator_api::status::Endpoints;
 use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus};
 
 use super::build::{Defaults, image, version};
+use super::consul::OwnView;
 use super::fetch::Observed;
 use super::plan::{Plan, PlanState, has_survivors, is_lost, time_text};
 use crate::secrets::acl::READ_POLICY;
@@ -444,8 +445,15 @@ impl StatusInputs<'_> {
             );
         }
         if !has_survivors(self.observed, &self.plan_state.voters) {
-            let message = "all servers have lost their data. If it is permanently lost, create a ConsulRestore";
-            return (true, "DataLost", message.to_owned());
+            let mut pods = self.observed.pods.iter();
+            let lost = match pods.find(|pod| pod.own_view == Some(OwnView::Leaderless)) {
+                Some(pod) => {
+                    format!("all voters have lost their data, but keep the volume of {}", pod.name)
+                }
+                None => "all servers have lost their data".to_owned(),
+            };
+            let message = format!("{lost}. If it is permanently lost, create a ConsulRestore");
+            return (true, "DataLost", message);
         }
         let Names { cluster: name, namespace } = Names::of(self.cluster);
         // A request with the ID of the last one is ignored.

@@ -113,7 +113,12 @@ impl PlanState {
         // A recovery that has lost another server starts again with the remaining ones.
         let lost = observed.pods.iter().filter(|pod| observed.lacks_data(pod)).count();
         let size = observed.pods.len().max(usize::try_from(self.size).unwrap_or_default());
-        self.recovery.take_if(|it| observed.raft.is_none() && it.peers.len() + lost > size);
+        let with_data = || observed.pods.iter().filter(|pod| !observed.lacks_data(pod));
+        self.recovery.take_if(|it| {
+            let ids = with_data().filter_map(|pod| pod.id.as_ref());
+            let left_out = ids.filter(|id| it.left_out.contains(id)).count();
+            observed.raft.is_none() && it.peers.len() + left_out + lost > size
+        });
         self
     }
 

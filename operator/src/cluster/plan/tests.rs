@@ -286,6 +286,10 @@ fn a_recovery_empties_a_server_that_had_data_but_no_vote() {
     let mut lost = leaderless(&views.map(|view| (view, "new")));
     lost.pods[1].id = Some("joining".to_owned());
     let begun = plan(&asked, &lost, &plan_state(3), NOW).plan_state;
+    let mut worse = lost.clone();
+    worse.pods[0].own_view = Some(OwnView::Empty);
+    assert!(begun.clone().revised(&lost).recovery.is_some());
+    assert!(begun.clone().revised(&worse).recovery.is_none());
     let mut back = Observed { claims: lost.claims.clone(), ..observed(&[(true, "new")], Some(0)) };
     back.pods.extend(lost.pods.drain(1..));
     let listed =
