@@ -393,6 +393,33 @@ fn the_permissions_of_many_tokens_do_not_add_up() {
 }
 
 #[test]
+fn large_policies_do_not_multiply() {
+    let server = server(&[]);
+    let create = |kind: &str, body: serde_json::Value| {
+        let created = server.put(&format!("/v1/acl/{kind}?token={ROOT}"), &body.to_string());
+        serde_json::from_str::<serde_json::Value>(&created).unwrap()
+    };
+    let rules = format!("# {}", "x".repeat(500_000));
+    let policy =
+        |it| create("policy", json!({"Name": format!("p{it}"), "Rules": rules}))["ID"].take();
+    let links = Vec::from_iter((0..9).map(|it| json!({"ID": policy(it)})));
+    let token = create("token", json!({"Policies": links}))["SecretID"].take();
+    let path = format!("/v1/catalog/nodes?token={}", token.as_str().unwrap());
+    let denied = server.request("GET", &path, b"").unwrap();
+    assert!(denied.status == 403 && denied.text().contains("policies"), "{}", denied.text());
+
+    for number in 0..60 {
+        let own = json!([{"ServiceName": format!("s{number}")}]);
+        create("token", json!({"Policies": links[..1], "ServiceIdentities": own}));
+    }
+    let before = peak_memory_mb(server.pid());
+    let path = format!("/v1/acl/policy/{}?dry-run&token={ROOT}", links[0]["ID"].as_str().unwrap());
+    let changed = json!({"Name": "p0", "Rules": format!("acl = \"read\" {rules}")});
+    assert_eq!(server.put(&path, &changed.to_string()).matches("AccessorID").count(), 60);
+    assert!(peak_memory_mb(server.pid()) < before + 30);
+}
+
+#[test]
 fn a_reply_that_is_too_long_only_fails_its_own_call() {
     let server = Agent::server(&Program::ours(), &[]);
     let client = small_client(&server);

@@ -297,6 +297,20 @@ pub const BOUND_NAME_BYTES_MAX: usize = 4096;
 /// Memory for the permissions that a server caches, in bytes, unless it derives that from its own.
 pub const CALLER_BYTES_DEFAULT: usize = 256 << 20;
 
+/// Text of all policies, roles and identities of a token.
+pub const TOKEN_RULES: Limit =
+    Limit { max: 4 << 20, unit: "bytes", fix: "link fewer policies, or use prefix rules" };
+
+/// Work of a dry run: one step for each byte of rules that is compiled, and eight for each name.
+pub const DRY_RUN_WORK: Limit = Limit {
+    max: 256 << 20,
+    unit: "steps",
+    fix: "try the change on a copy of the policy with a few tokens",
+};
+
+/// Size of the result of a dry run.
+pub const DRY_RUN_RESULT: Limit = Limit { max: 16 << 20, unit: "bytes in memory", ..DRY_RUN_WORK };
+
 /// Memory of compiled ACL rules without their text, in bytes.
 pub const COMPILED_BYTES_MIN: usize = 2048;
 

@@ -125,8 +125,16 @@ impl Server {
         }
         match self.prepare_acl_write(token, write, context).await? {
             Ready::Propose(Some((command, _)), _) => {
-                let view = self.raft.reader().load();
-                acl::dry_run::effect(&view, self.guard.settings(), &command).map(Ready::Respond)
+                let work = async {
+                    acl::dry_run::effect(
+                        &self.raft.reader().view(),
+                        self.guard.settings(),
+                        &command,
+                    )
+                };
+                Box::pin(budget::run_expensive(self.trust(token), token, work))
+                    .await
+                    .map(Ready::Respond)
             }
             Ready::Propose(None, _) => Ok(Ready::Respond(Json::Array(Vec::new()))),
             response @ Ready::Respond(_) => Ok(response),

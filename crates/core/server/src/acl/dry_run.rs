@@ -4,62 +4,83 @@
 //! change are compared for all existing services, nodes, keys and queries, and for all names in the
 //! rules.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Authorizer, Level, Resource, Rules};
 use model::{AccessChange, AccessChanges, AffectedToken};
 use model::{AclToken, Json, Key};
-use state::{AclCommand, Command, View};
+use state::{AclCommand, Command, View, weight};
 
 use super::guard::{AclSettings, Policies};
-use crate::limits::{DRY_RUN_KEYS_MAX, DRY_RUN_ROWS_MAX};
+use crate::limits::{
+    DRY_RUN_KEYS_MAX, DRY_RUN_RESULT, DRY_RUN_ROWS_MAX, DRY_RUN_WORK, TOKEN_RULES,
+};
 use crate::request::RequestError;
 
 type Names = BTreeMap<Resource, BTreeSet<String>>;
 
-/// Tokens on which a change has the same effect.
-struct Group {
-    tokens: Vec<AffectedToken>,
+/// Steps for comparing the access to one name.
+const NAME_STEPS: usize = 8;
+/// Bytes of rules that can be copied in one step.
+const COPIED_BYTES_PER_STEP: usize = 64;
+
+/// Rules of a token before and after a change.
+struct Comparison {
     before: Vec<Rules>,
     after: Vec<Rules>,
 }
 
-/// Returns the affected tokens, grouped by effect, with the changes of their permissions.
+/// Returns the affected tokens, grouped by effect, with the changes of their permissions. Only the
+/// rules of one token are in memory at a time.
+///
+/// # Errors
+/// Returns an error if the work or the result exceeds its limit.
 pub fn effect(
     view: &View,
     settings: &AclSettings,
     command: &AclCommand,
 ) -> Result<Json, RequestError> {
     let changed = view.after(&Command::Acl(command.clone()).encode());
-    let mut groups: BTreeMap<(String, String), Group> = BTreeMap::new();
+    let (mut groups, mut positions) = (Vec::<AccessChanges>::new(), BTreeMap::new());
+    let (names, mut steps, mut bytes) = (LazyCell::new(|| names(view)), 0, 0);
     let accessors: BTreeSet<&String> =
         view.acl_tokens().chain(changed.acl_tokens()).map(|token| &token.accessor_id).collect();
     for accessor in accessors {
+        DRY_RUN_WORK.check("the dry run", steps)?;
         let (old, new) = (view.acl_token(accessor), changed.acl_token(accessor));
         let of =
             |view: &View, token: Option<&AclToken>| Policies::of(view, token, &settings.datacenter);
         let (before, after) =
-            (of(view, old.map(|token| &**token)), of(&changed, new.map(|token| &**token)));
+            match (of(view, old.map(|it| &**it)), of(&changed, new.map(|it| &**it))) {
+                // The token is denied in both cases.
+                (Err(_), Err(_)) => {
+                    steps += TOKEN_RULES.max as usize / COPIED_BYTES_PER_STEP;
+                    continue;
+                }
+                (before, after) => (before?, after?),
+            };
+        let length = before.key.len() + after.key.len();
+        steps += length / COPIED_BYTES_PER_STEP;
         if before.key == after.key {
             continue;
         }
-        let group = match groups.entry((before.key.clone(), after.key.clone())) {
-            std::collections::btree_map::Entry::Occupied(group) => group.into_mut(),
-            std::collections::btree_map::Entry::Vacant(entry) => entry.insert(Group {
-                tokens: Vec::new(),
-                before: before.rules()?,
-                after: after.rules()?,
-            }),
-        };
+        let digests = [&before, &after].map(|it| model::digest::sha256(&it.key).as_ref().to_vec());
+        let position = *positions.entry(digests).or_insert(groups.len());
+        if position == groups.len() {
+            steps += length + NAME_STEPS * names.values().map(BTreeSet::len).sum::<usize>();
+            let comparison = Comparison { before: before.rules()?, after: after.rules()? };
+            let (changes, more) = comparison.changes(&names, settings);
+            bytes += weight(&changes);
+            groups.push(AccessChanges { tokens: Vec::new(), changes, more });
+        }
         let description = new.or(old).map(|token| token.description.clone());
-        group.tokens.push(AffectedToken { accessor_id: accessor.to_string(), description });
+        let token = AffectedToken { accessor_id: accessor.clone(), description };
+        bytes += weight(&token);
+        DRY_RUN_RESULT.check("the result of the dry run", bytes)?;
+        groups[position].tokens.push(token);
     }
-    let names = if groups.is_empty() { Names::new() } else { names(view) };
-    let rendered = groups.into_values().map(|group| {
-        let (rows, more) = group.changes(&names, settings);
-        model::to_value(&AccessChanges { tokens: group.tokens, changes: rows, more })
-    });
-    Ok(rendered.collect())
+    Ok(groups.iter().map(model::to_value).collect())
 }
 
 /// Returns the names of all existing objects by type of resource.
@@ -81,7 +102,7 @@ fn names(view: &View) -> Names {
     ])
 }
 
-impl Group {
+impl Comparison {
     /// Returns the changes, and the number of further ones.
     fn changes(&self, names: &Names, settings: &AclSettings) -> (Vec<AccessChange>, usize) {
         let before = Authorizer::new(&self.before, settings.default);

@@ -18,7 +18,7 @@ use state::{Source, Table, View};
 use super::compiled::{Compiled, CompiledRules};
 use super::remote_tokens::RemoteTokenCache;
 use super::{not_bootstrapped, not_found, templates};
-use crate::limits::{CALLER_BYTES_DEFAULT, CALLERS_MAX};
+use crate::limits::{CALLER_BYTES_DEFAULT, CALLERS_MAX, TOKEN_RULES};
 use crate::request::{ErrorKind, RequestError};
 
 /// Tables that determine the permissions of a token.
@@ -413,7 +413,7 @@ impl Guard {
             let is_bootstrapped = !self.settings.is_primary || view.acl_bootstrap_index() != 0;
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });
         }
-        let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter);
+        let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter)?;
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
         if cache.index < index
             || cache.by_secret.len() >= CALLERS_MAX
@@ -464,9 +464,15 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    pub(super) fn of(view: &View, token: Option<&AclToken>, datacenter: &str) -> Self {
+    /// Returns the policies of a token. It is denied if they exceed [`TOKEN_RULES`], because none
+    /// may be left out.
+    pub(super) fn of(
+        view: &View,
+        token: Option<&AclToken>,
+        datacenter: &str,
+    ) -> Result<Self, RequestError> {
         let mut found = Self { key: String::new(), texts: Vec::new() };
-        let Some(token) = token else { return found };
+        let Some(token) = token else { return Ok(found) };
         let mut links: Vec<&AclLink> = token.policies.iter().collect();
         let mut services: Vec<&ServiceIdentity> = token.service_identities.iter().collect();
         let mut nodes: Vec<&NodeIdentity> = token.node_identities.iter().collect();
@@ -490,7 +496,7 @@ impl Policies {
         };
         for policy in links.iter().filter_map(|link| view.acl_policy(&link.id)) {
             if holds(&policy.datacenters) {
-                found.add(&policy.name, Syntax::Current, policy.rules.clone());
+                found.add(&policy.name, Syntax::Current, policy.rules.clone())?;
             }
         }
         for service in services.iter().filter(|service| holds(&service.datacenters)) {
@@ -499,7 +505,7 @@ impl Policies {
                 &format!("service identity {name}"),
                 Syntax::Current,
                 acl::service_identity_rules(name),
-            );
+            )?;
         }
         for node in nodes.iter().filter(|node| node.datacenter == datacenter) {
             let name = &node.node_name;
@@ -507,17 +513,17 @@ impl Policies {
                 &format!("node identity {name}"),
                 Syntax::Current,
                 acl::node_identity_rules(name),
-            );
+            )?;
         }
         for template in templates.iter().filter(|template| holds(&template.datacenters)) {
             if let Some(rules) = templates::rules(template) {
-                found.add(&templates::title(template), Syntax::Current, rules);
+                found.add(&templates::title(template), Syntax::Current, rules)?;
             }
         }
         if !token.rules.is_empty() {
-            found.add("rules of the token", Syntax::Legacy, token.rules.clone());
+            found.add("rules of the token", Syntax::Legacy, token.rules.clone())?;
         }
-        found
+        Ok(found)
     }
 
     /// Returns the parsed rules.
@@ -532,9 +538,15 @@ impl Policies {
         self.texts.iter().map(read).collect()
     }
 
-    fn add(&mut self, name: &str, syntax: Syntax, text: String) {
+    fn add(&mut self, name: &str, syntax: Syntax, text: String) -> Result<(), RequestError> {
+        TOKEN_RULES
+            .check("the text of this token's policies", self.key.len() + text.len())
+            .map_err(|excess| {
+                RequestError::new(ErrorKind::Denied, format!("Permission denied: {excess}"))
+            })?;
         self.key.push_str(&format!("{name}\0{syntax:?}\0{}\0{text}\0", text.len()));
         self.texts.push((name.to_owned(), syntax, text));
+        Ok(())
     }
 
     /// Returns the rules in the current syntax, for clients that do not support the legacy one.
