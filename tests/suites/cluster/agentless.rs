@@ -508,9 +508,22 @@ fn a_local_instance_neither_hides_nor_duplicates_a_shared_one() {
         assert_eq!(owner.get("/v1/agent/service/shop")["Service"], "shop");
         assert_eq!(owner.get("/v1/agent/services")["shop"]["Service"], "shop");
     }
-    owner.put(REGISTER, &json!({"Name": "cart", "Port": 80}));
-    owner.put(REGISTER, &json!({"Name": "cart", "Port": 81, "Connect": {"SidecarService": {}}}));
-    owner.wait_for("/v1/catalog/service/cart", |all| {
-        rows(all).len() == 1 && all[0]["ServicePort"] == 81
+    let with_sidecar = json!({
+        "Name": "cart", "Address": owner.ip, "Check": {"TTL": "1h"}, "Connect": {"SidecarService": {}},
     });
+    owner.put(REGISTER, &json!({"Name": "cart"}));
+    owner.refused(REGISTER, &with_sidecar, (400, "deregister it first"));
+    owner.put("/v1/agent/service/deregister/cart", &Value::Null);
+    owner.put(REGISTER, &with_sidecar);
+    // Now the local instance fails, and the shared one must not hide that.
+    other.put(REGISTER, &json!({"Name": "cart", "Check": passing}));
+    let health =
+        |caller: &Caller| caller.send("GET", "/v1/agent/health/service/id/cart", &Value::Null);
+    assert_eq!([health(&owner).status, health(&other).status], [503, 200]);
+    assert_eq!(owner.get("/v1/agent/checks")["service:cart"]["Status"], "critical");
+    let removal = format!("/v1/agent/service/deregister/cart?address={}", other.ip);
+    other.put(&removal, &Value::Null);
+    other.refused(&removal, &Value::Null, (404, "selected address"));
+    owner.put("/v1/agent/service/maintenance/cart?enable=true", &Value::Null);
+    owner.refused(REGISTER, &json!({"Name": "cart"}), (400, "maintenance mode"));
 }

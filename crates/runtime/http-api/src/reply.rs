@@ -248,6 +248,12 @@ impl Failure {
         self.status.is_server_error()
     }
 
+    /// Returns whether a permission is missing.
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+    }
+
     /// Creates an error with status 405 and the allowed methods, such as `OPTIONS,GET`.
     #[must_use]
     pub fn method_not_allowed(method: &http::Method, allowed: HeaderValue) -> Self {

@@ -8,13 +8,13 @@ use acl::{Level, Resource};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
 use local::ServiceSpec;
-use model::agentless::{ProbedCheck, SharedChange};
+use model::agentless::{ProbedCheck, SharedChange, is_shared_node};
 use model::{AgentService, CheckServiceNode, HealthCheck, NodeService, ServiceId, Token};
 use server::acl::Caller;
 use tokio::time::Instant;
 
 use super::checks::RowFilter;
-use super::shared::{self, Named, Wanted};
+use super::shared::{self, Claim, Named, Wanted};
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
 use super::{authorize, done, enable_of, registered, tail_text};
 use crate::extract::Call;
@@ -39,10 +39,14 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
     )?;
     let shared = shared::instances(call, Wanted::All).await?;
     let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
-        registry.services().values().map(|it| (it.source, Arc::clone(&it.service))).collect()
+        let all = registry.services().values();
+        all.map(|it| {
+            (Claim::of(call, registry, it.source, &it.service.id), Arc::clone(&it.service))
+        })
+        .collect()
     });
     let local = |is_first: bool| {
-        let chosen = local.iter().filter(move |it| shared::has_precedence(call, it.0) == is_first);
+        let chosen = local.iter().filter(move |it| it.0.is_first() == is_first);
         chosen.map(|(_, service)| (&call.state.node_name, service))
     };
     let shared = shared.iter().map(|row| (&row.node.node, &row.service));
@@ -97,16 +101,25 @@ enum Found {
 async fn read_service(call: &Call<'_>, id: &str, known: Option<&str>) -> Result<Found, Failure> {
     // The permissions may have changed during a wait.
     let caller = call.caller().await?;
-    let shared = shared::instances_before_local(call, id).await?.into_iter().next();
     let local = &call.state.agent.local;
     let own = local.with_registry(|it| it.services().get(id).map(|it| Arc::clone(&it.service)));
-    let Some(service) = shared.as_ref().map(|row| &row.service).or(own.as_ref()) else {
+    let own = own.map(|service| CheckServiceNode {
+        node: local.node(),
+        service,
+        checks: Vec::new().into(),
+    });
+    let rows = shared::with_id(call, id, own).await?;
+    let Some(row @ CheckServiceNode { service, node, .. }) = rows.first() else {
         return Err(Failure::new(StatusCode::NOT_FOUND, format!("unknown service ID: {id}")));
     };
     caller.require(Resource::Service, &*service.service, Level::Read)?;
     let (view, hash) = with_hash(AgentService::new(service, &call.state.datacenter));
     if known == Some(&hash) {
-        return Ok(shared.as_ref().map_or(Found::Local, |row| Found::Shared(row.into())));
+        return Ok(if is_shared_node(&node.node) {
+            Found::Shared(row.into())
+        } else {
+            Found::Local
+        });
     }
     let hash = HeaderValue::try_from(hash).map_err(|error| Failure::internal(error.to_string()))?;
     Ok(Found::Changed(Reply::json_of(&view)?.with_header(CONTENT_HASH, hash)))
@@ -125,8 +138,8 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     if shared::register_service(call, &spec, &author, replace).await? {
         return done();
     }
+    shared::refuse_duplicate(call, &spec).await?;
     call.state.agent.local.register_service(&spec, &author, replace).await?;
-    shared::remove_replaced(call, &spec).await?;
     registered(call).await
 }
 
@@ -189,9 +202,10 @@ pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
         return Err(Failure::internal("Bad request: Missing serviceID"));
     }
     let caller = call.caller().await?;
-    let mut found = shared::instances_before_local(call, &id).await?;
-    if found.is_empty() {
-        found = local_instances(call, |service| *service.id == *id);
+    let own = local_instances(call, |service| *service.id == *id).pop();
+    let mut found = shared::with_id(call, &id, own).await?;
+    if found.len() > 1 {
+        found.retain(|row| caller.allows(Resource::Service, &*row.service.service, Level::Read));
     }
     let Some(first) = found.first() else {
         let reason = format!("ServiceId {id} not found");

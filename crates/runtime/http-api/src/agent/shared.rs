@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use http::HeaderMap;
-use local::{Author, Sender, ServiceSpec, Source, StandaloneCheckSpec};
+use http::{HeaderMap, StatusCode};
+use local::{Author, Registry, Sender, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
     NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node,
 };
@@ -30,12 +30,55 @@ pub enum Named<'a> {
 }
 
 impl Named<'_> {
-    /// Returns the origin of the local object with this ID, if there is one.
-    fn local_source(self, call: &Call<'_>) -> Option<Source> {
-        call.state.agent.local.with_registry(|registry| match self {
-            Self::Service(id) => registry.services().get(id).map(|it| it.source),
-            Self::Check(id) => registry.checks().get(id).map(|it| it.source),
+    /// Returns the claim of the local object with this ID, if there is one.
+    fn local_claim(self, call: &Call<'_>) -> Option<Claim> {
+        call.state.agent.local.with_registry(|registry| {
+            let (source, service) = match self {
+                Self::Service(id) => (registry.services().get(id)?.source, id),
+                Self::Check(id) => {
+                    registry.checks().get(id).map(|it| (it.source, &it.check.service_id))?
+                }
+            };
+            Some(Claim::of(call, registry, source, service))
         })
+    }
+}
+
+/// Claim of a local object to a request that names its ID, which shared instances can have too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// It comes from a file, or the request from this machine. Shared instances do not count.
+    Sole,
+    /// It has the address of the caller, or the selected one. Anybody can register that, so shared
+    /// instances still count.
+    ByAddress,
+    /// It only counts if no shared instance does.
+    Last,
+    /// Another address is selected.
+    Excluded,
+}
+
+impl Claim {
+    /// Returns the claim of a local service, or of one of its checks.
+    pub fn of(call: &Call<'_>, registry: &Registry, source: Source, service: &ServiceId) -> Self {
+        if source == Source::Local || sender(call).is_own {
+            return Self::Sole;
+        }
+        let address = registry.services().get(service).map_or("", |it| &it.service.address);
+        match origin(call) {
+            Origin { selected, .. } if !selected.is_empty() && selected != address => {
+                Self::Excluded
+            }
+            Origin { caller, selected } if caller == address || !selected.is_empty() => {
+                Self::ByAddress
+            }
+            Origin { .. } => Self::Last,
+        }
+    }
+
+    /// Returns whether the object gets the plain key in a list.
+    pub fn is_first(self) -> bool {
+        matches!(self, Self::Sole | Self::ByAddress)
     }
 }
 
@@ -78,11 +121,7 @@ fn is_unknown_to_leader(failure: &Failure) -> bool {
 
 /// Sends a change to the leader. Returns false if it concerns nothing that is shared.
 async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
-    send_from(call, origin(call), change).await
-}
-
-async fn send_from(call: &Call<'_>, origin: Origin, change: SharedChange) -> Result<bool, Failure> {
-    let request = Box::new(Request::Change(origin, change));
+    let request = Box::new(Request::Change(origin(call), change));
     match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await {
         Ok(Response::Agentless(reply)) => Ok(matches!(*reply, Reply::Done)),
         Ok(other) => Err(unexpected(&other)),
@@ -91,49 +130,64 @@ async fn send_from(call: &Call<'_>, origin: Origin, change: SharedChange) -> Res
     }
 }
 
-/// Returns whether a local object goes before shared ones with its ID. One from the API only does so
-/// for the server's own machine, so that a remote caller cannot put it in front of a shared instance.
-pub fn has_precedence(call: &Call<'_>, source: Source) -> bool {
-    source == Source::Local || sender(call).is_own
-}
-
 /// Changes the shared object with an ID. Returns false if the request is for the local registry.
 pub async fn change(
     call: &Call<'_>,
     named: Named<'_>,
     change: impl FnOnce() -> SharedChange,
 ) -> Result<bool, Failure> {
-    if call.state.agent.sharing.is_none() {
+    let claim = named.local_claim(call);
+    if call.state.agent.sharing.is_none() || claim == Some(Claim::Sole) {
         return Ok(false);
     }
-    match named.local_source(call) {
-        None => Box::pin(send(call, change())).await,
-        Some(source) if has_precedence(call, source) => Ok(false),
-        Some(_) => Ok(Box::pin(send(call, change())).await.unwrap_or(false)),
+    match (Box::pin(send(call, change())).await, claim) {
+        (Err(_), Some(Claim::ByAddress)) => Ok(false),
+        // The shared instance belongs to another service.
+        (Err(failure), Some(Claim::Last)) if failure.is_denial() => Ok(false),
+        (Ok(false), Some(Claim::Excluded)) => Err(Failure::new(
+            StatusCode::NOT_FOUND,
+            "no instance with this ID has the selected address",
+        )),
+        (result, _) => result,
     }
 }
 
-/// Returns the shared instances with an ID, unless a local one goes before them.
-pub async fn instances_before_local(
+/// Returns the shared instances with an ID and the local one, the most likely one first.
+pub async fn with_id(
     call: &Call<'_>,
     id: &str,
+    local: Option<CheckServiceNode>,
 ) -> Result<Vec<CheckServiceNode>, Failure> {
-    match Named::Service(&id.into()).local_source(call) {
-        Some(source) if has_precedence(call, source) => Ok(Vec::new()),
-        _ => instances(call, Wanted::Id(id)).await,
+    let claim = Named::Service(&id.into()).local_claim(call);
+    if claim == Some(Claim::Sole) {
+        return Ok(Vec::from_iter(local));
     }
+    let mut rows = match instances(call, Wanted::Id(id)).await {
+        Err(_) if claim == Some(Claim::ByAddress) => Vec::new(),
+        rows => rows?,
+    };
+    if let Some(local) = local.filter(|_| claim != Some(Claim::Excluded)) {
+        // No shared instance is a proxy.
+        let is_first = !local.service.kind.is_empty()
+            || claim == Some(Claim::ByAddress)
+                && rows.iter().all(|row| row.service.address != local.service.address);
+        rows.insert(if is_first { 0 } else { rows.len() }, local);
+    }
+    Ok(rows)
 }
 
-/// Removes the shared instance that a local registration replaces, for example to add a sidecar.
-pub async fn remove_replaced(call: &Call<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
+/// Refuses a local registration of an instance that is shared. It would be listed twice, and a
+/// replacement would lose its maintenance mode and its other checks.
+pub async fn refuse_duplicate(call: &Call<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(()) };
-    let Some((id, selected)) = sharing.shared_key(spec, sender(call))? else { return Ok(()) };
-    let origin = Origin { selected, ..origin(call) };
-    match Box::pin(send_from(call, origin, SharedChange::DeregisterService(id))).await {
-        Err(failure) if failure.is_server_error() => Err(failure),
-        // If the caller may not remove it, it belongs to another service.
-        _ => Ok(()),
+    let Some((id, address)) = sharing.shared_key(spec, sender(call))? else { return Ok(()) };
+    let rows = instances(call, Wanted::Id(&id)).await?;
+    if rows.iter().any(|row| row.service.address == address) {
+        return Err(Failure::bad_request(
+            "this instance is shared, but the new definition must stay with one server: deregister it first",
+        ));
     }
+    Ok(())
 }
 
 /// Shares a service. Returns false if it stays local.
@@ -147,15 +201,22 @@ pub async fn register_service(
     let Some(mut shared) = sharing.service(spec, sender(call))? else { return Ok(false) };
     shared.replaces_checks = replaces_checks;
     let (id, address) = (shared.service.id.clone(), shared.service.address.clone());
+    let local = &call.state.agent.local;
+    let (has_copy, is_in_maintenance) = local.with_registry(|registry| {
+        let has_copy = registry.services().get(&id).is_some_and(|it| {
+            it.source == Source::Remote && [&spec.address, &address].contains(&&it.service.address)
+        });
+        let maintenance = local.shared_maintenance(&id, "").check_id;
+        (has_copy, registry.checks().contains_key(&maintenance))
+    });
+    if has_copy && is_in_maintenance {
+        return Err(Failure::bad_request(
+            "this instance is in maintenance mode on this server, and would become shared: end that first",
+        ));
+    }
     if !Box::pin(send(call, SharedChange::Register(Box::new(shared)))).await? {
         return Ok(false);
     }
-    let local = &call.state.agent.local;
-    let has_copy = local.with_registry(|registry| {
-        registry.services().get(&id).is_some_and(|it| {
-            it.source == Source::Remote && ["", &address].contains(&it.service.address.as_str())
-        })
-    });
     if has_copy {
         // If the caller may not remove it, it belongs to another service.
         drop(local.deregister_service(&id, author).await);
