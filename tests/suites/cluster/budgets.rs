@@ -407,6 +407,10 @@ fn large_policies_do_not_multiply() {
     let path = format!("/v1/catalog/nodes?token={}", token.as_str().unwrap());
     let denied = server.request("GET", &path, b"").unwrap();
     assert!(denied.status == 403 && denied.text().contains("policies"), "{}", denied.text());
+    let more = Vec::from_iter((9..18).map(|it| json!({"ID": policy(it)})).chain(links.clone()));
+    let token = create("token", json!({"Policies": more}))["AccessorID"].take();
+    let path = format!("/v1/acl/token/{}?expanded=true&token={ROOT}", token.as_str().unwrap());
+    assert_eq!(server.request("GET", &path, b"").unwrap().status, 400);
 
     for number in 0..60 {
         let own = json!([{"ServiceName": format!("s{number}")}]);
@@ -417,6 +421,20 @@ fn large_policies_do_not_multiply() {
     let changed = json!({"Name": "p0", "Rules": format!("acl = \"read\" {rules}")});
     assert_eq!(server.put(&path, &changed.to_string()).matches("AccessorID").count(), 60);
     assert!(peak_memory_mb(server.pid()) < before + 30);
+}
+
+#[test]
+fn a_rate_limit_does_not_trigger_the_down_policy() {
+    let server = server(&[]);
+    let join = format!("-retry-join={}", server.address());
+    let settings =
+        r#"-hcl=acl { down_policy = "allow" } limits { rpc_rate = 5 rpc_max_burst = 5 }"#;
+    let client = Agent::start(&Program::ours(), &[HARDENED, settings, &join, "-node=c"]);
+    put(&client, "ready", b"1");
+    for number in 0..50 {
+        let path = format!("/v1/agent/self?token=wrong-{number}");
+        assert_ne!(client.request("GET", &path, b"").unwrap().status, 200);
+    }
 }
 
 #[test]

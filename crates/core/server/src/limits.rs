@@ -301,6 +301,13 @@ pub const CALLER_BYTES_DEFAULT: usize = 256 << 20;
 pub const TOKEN_RULES: Limit =
     Limit { max: 4 << 20, unit: "bytes", fix: "link fewer policies, or use prefix rules" };
 
+/// Text of a token's policies from which they are only compiled if there is room, in bytes.
+pub const LARGE_RULES_BYTES: usize = 64 << 10;
+
+/// Size of a token with its roles and policies in a response.
+pub const EXPANDED_TOKEN: Limit =
+    Limit { max: 8 << 20, unit: "bytes in memory", fix: "read its roles and policies one by one" };
+
 /// Work of a dry run: one step for each byte of rules that is compiled, and eight for each name.
 pub const DRY_RUN_WORK: Limit = Limit {
     max: 256 << 20,

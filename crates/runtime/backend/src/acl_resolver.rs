@@ -75,14 +75,12 @@ impl ParsedPermissions {
         if permissions.everything {
             return Self { caller: Ok(Caller::everything()), expires: None };
         }
-        let unreadable = |error: ::acl::RulesError| RequestError::failed(error.to_string());
         let caller = Caller::with_shared_rules(
             &resolver.compiled,
             &permissions.rules,
             &permissions.accessor,
             resolver.settings.default,
-        )
-        .map_err(unreadable);
+        );
         Self { caller, expires: permissions.expires }
     }
 
@@ -122,7 +120,7 @@ impl AclResolver {
                 Transit::get().permissions_bytes_max,
                 CachedPermissions::weight,
             ),
-            compiled: CompiledRules::default(),
+            compiled: CompiledRules::for_cache(Transit::get().permissions_bytes_max),
         }))
     }
 
@@ -200,6 +198,14 @@ impl AclResolver {
             cached => match self.fetch(token).await {
                 Ok(permissions) => permissions.into_caller(),
                 Err(error) if error.kind == ErrorKind::Denied => Err(error),
+                // A caller can cause this while the servers work.
+                Err(error)
+                    if error.kind == ErrorKind::Busy
+                        && (cached.is_none()
+                            || inner.settings.down_policy == DownPolicy::Allow) =>
+                {
+                    Err(error)
+                }
                 Err(error) => self.apply_down_policy(cached, &error),
             },
         }
@@ -260,7 +266,12 @@ impl AclResolver {
             Ok(Response::Read(
                 _,
                 Body::Rows(Rows::Acl(AclResponse::CallerPermissions(permissions))),
-            )) => Ok(ParsedPermissions::new(&permissions, &self.0)),
+            )) => match ParsedPermissions::new(&permissions, &self.0) {
+                ParsedPermissions { caller: Err(error), .. } if error.kind == ErrorKind::Busy => {
+                    return Err(error);
+                }
+                parsed => Ok(parsed),
+            },
             Ok(_) => {
                 return Err(RequestError::failed(
                     "unexpected response from the server to a token resolution",

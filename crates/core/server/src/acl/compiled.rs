@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use acl::Authorizer;
 
-use crate::limits::{COMPILED_BYTES_MIN, COMPILED_BYTES_PER_BYTE};
+use crate::limits::{COMPILED_BYTES_MIN, COMPILED_BYTES_PER_BYTE, LARGE_RULES_BYTES, TOKEN_RULES};
+use crate::request::{ErrorKind, RequestError};
 
 /// Rules of a set of policies.
 #[derive(Debug)]
@@ -25,25 +26,42 @@ impl Compiled {
 }
 
 /// Compiled rules that are in use, by the digests of their sources.
-#[derive(Debug, Default)]
-pub struct CompiledRules(Mutex<HashMap<Vec<u8>, Weak<Compiled>>>);
+#[derive(Debug)]
+pub struct CompiledRules {
+    all: Mutex<HashMap<Vec<u8>, Weak<Compiled>>>,
+    bytes_max: usize,
+}
 
 impl CompiledRules {
+    /// Creates an empty set for a cache of this size, in bytes. Requests in progress can keep
+    /// evicted rules, so it compiles no further large ones while it has several times as much.
+    #[must_use]
+    pub fn for_cache(cache_bytes: usize) -> Self {
+        let largest = TOKEN_RULES.max as usize * COMPILED_BYTES_PER_BYTE;
+        Self { all: Mutex::default(), bytes_max: cache_bytes.saturating_add(2 * largest) }
+    }
+
     /// Returns the rules for the parts of a source. Only one call compiles at a time.
-    pub(super) fn get_or_compile<'a, E>(
+    pub(super) fn get_or_compile<'a>(
         &self,
         source: impl IntoIterator<Item = &'a String>,
-        compile: impl FnOnce() -> Result<Compiled, E>,
-    ) -> Result<Arc<Compiled>, E> {
-        let mut digest = model::digest::sha256_context();
+        compile: impl FnOnce() -> Result<Compiled, RequestError>,
+    ) -> Result<Arc<Compiled>, RequestError> {
+        let (mut digest, mut length) = (model::digest::sha256_context(), 0);
         for part in source {
             digest.update(&part.len().to_le_bytes());
             digest.update(part.as_bytes());
+            length += part.len();
         }
         let key = digest.finish().as_ref().to_vec();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(compiled) = all.get(&key).and_then(Weak::upgrade) {
             return Ok(compiled);
+        }
+        let in_use = || all.values().filter_map(Weak::upgrade).map(|it| it.bytes()).sum::<usize>();
+        if length > LARGE_RULES_BYTES && in_use() > self.bytes_max {
+            let text = "too many requests with large ACL policies are in progress: try again";
+            return Err(RequestError::new(ErrorKind::Busy, text));
         }
         let compiled = Arc::new(compile()?);
         if all.len() == all.capacity() {

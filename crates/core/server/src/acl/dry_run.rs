@@ -16,7 +16,7 @@ use super::guard::{AclSettings, Policies};
 use crate::limits::{
     DRY_RUN_KEYS_MAX, DRY_RUN_RESULT, DRY_RUN_ROWS_MAX, DRY_RUN_WORK, TOKEN_RULES,
 };
-use crate::request::RequestError;
+use crate::request::{ErrorKind, RequestError};
 
 type Names = BTreeMap<Resource, BTreeSet<String>>;
 
@@ -51,15 +51,23 @@ pub fn effect(
         let (old, new) = (view.acl_token(accessor), changed.acl_token(accessor));
         let of =
             |view: &View, token: Option<&AclToken>| Policies::of(view, token, &settings.datacenter);
-        let (before, after) =
-            match (of(view, old.map(|it| &**it)), of(&changed, new.map(|it| &**it))) {
-                // The token is denied in both cases.
-                (Err(_), Err(_)) => {
-                    steps += TOKEN_RULES.max as usize / COPIED_BYTES_PER_STEP;
-                    continue;
-                }
-                (before, after) => (before?, after?),
-            };
+        let (before, after) = match (
+            of(view, old.map(|it| &**it)),
+            of(&changed, new.map(|it| &**it)),
+        ) {
+            // The token is denied in both cases.
+            (Err(_), Err(_)) => {
+                steps += TOKEN_RULES.max as usize / COPIED_BYTES_PER_STEP;
+                continue;
+            }
+            (Ok(before), Ok(after)) => (before, after),
+            (Err(_), _) | (_, Err(_)) => {
+                let text = format!(
+                    "cannot compare the token {accessor}: its policies are too large before or after the change"
+                );
+                return Err(RequestError::new(ErrorKind::BadRequest, text));
+            }
+        };
         let length = before.key.len() + after.key.len();
         steps += length / COPIED_BYTES_PER_STEP;
         if before.key == after.key {

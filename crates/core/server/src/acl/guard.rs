@@ -90,25 +90,26 @@ impl Caller {
         texts: &[String],
         accessor: &str,
         default: acl::Default,
-    ) -> Result<Self, acl::RulesError> {
-        Self::with_shared_rules(&CompiledRules::default(), texts, accessor, default)
+    ) -> Result<Self, RequestError> {
+        Self::with_shared_rules(&CompiledRules::for_cache(0), texts, accessor, default)
     }
 
     /// Like [`Self::with_rules`], with one copy of equal rules. `default` must be the same in all
     /// calls with `shared`.
     ///
     /// # Errors
-    /// Returns an error if a policy cannot be parsed.
+    /// Returns an error if a policy cannot be parsed, or if `shared` has no room.
     pub fn with_shared_rules(
         shared: &CompiledRules,
         texts: &[String],
         accessor: &str,
         default: acl::Default,
-    ) -> Result<Self, acl::RulesError> {
+    ) -> Result<Self, RequestError> {
         let rules = shared.get_or_compile(texts, || {
             let parsed = texts.iter().map(|text| Rules::parse_stored(text, Syntax::Current));
-            let authorizer = Authorizer::new(&parsed.collect::<Result<Vec<_>, _>>()?, default);
-            Ok::<_, acl::RulesError>(Compiled { authorizer, texts: texts.to_vec() })
+            let parsed = parsed.collect::<Result<Vec<_>, _>>();
+            let parsed = parsed.map_err(|error| RequestError::failed(error.to_string()))?;
+            Ok(Compiled { authorizer: Authorizer::new(&parsed, default), texts: texts.to_vec() })
         })?;
         // Agents do not share cached results between callers.
         let scope = Scope { number: u64::MAX, rules, policies: Vec::new(), key_list_policy: false };
@@ -314,7 +315,7 @@ impl Guard {
             settings,
             cache: RwLock::default(),
             cache_bytes_max: CALLER_BYTES_DEFAULT,
-            compiled: CompiledRules::default(),
+            compiled: CompiledRules::for_cache(CALLER_BYTES_DEFAULT),
             last_number: AtomicU64::new(0),
             remote_tokens: RemoteTokenCache::default(),
         }
@@ -323,7 +324,7 @@ impl Guard {
     /// Sets the memory for cached permissions, in bytes.
     #[must_use]
     pub fn with_cache_bytes(self, cache_bytes_max: usize) -> Self {
-        Self { cache_bytes_max, ..self }
+        Self { cache_bytes_max, compiled: CompiledRules::for_cache(cache_bytes_max), ..self }
     }
 
     /// Returns the settings.
@@ -444,7 +445,7 @@ impl Guard {
     fn scope(&self, policies: &Policies) -> Result<Scope, RequestError> {
         let rules = self.compiled.get_or_compile([&policies.key], || {
             let authorizer = Authorizer::new(&policies.rules()?, self.settings.default);
-            Ok::<_, RequestError>(Compiled { authorizer, texts: policies.current_texts() })
+            Ok(Compiled { authorizer, texts: policies.current_texts() })
         })?;
         Ok(Scope {
             number: self.last_number.fetch_add(1, Ordering::Relaxed) + 1,
@@ -566,7 +567,7 @@ mod tests {
 
     #[test]
     fn callers_with_equal_rules_share_them() {
-        let shared = CompiledRules::default();
+        let shared = CompiledRules::for_cache(0);
         let of = |texts: &[&str]| {
             let texts = Vec::from_iter(texts.iter().map(|&it| it.to_owned()));
             Caller::with_shared_rules(&shared, &texts, "", acl::Default::Deny).unwrap()
@@ -575,6 +576,20 @@ mod tests {
         let [first, second, other] = [of(&[rule]), of(&[rule]), of(&[rule, ""])];
         assert!(std::ptr::eq(first.rules(), second.rules()));
         assert!(!std::ptr::eq(first.rules(), other.rules()));
+    }
+
+    #[test]
+    fn large_rules_in_use_have_a_limit() {
+        let shared = CompiledRules::for_cache(0);
+        let of = |name: usize, length: usize| {
+            let texts = [format!("# {name}{}", "x".repeat(length))];
+            Caller::with_shared_rules(&shared, &texts, "", acl::Default::Deny)
+        };
+        let held = Vec::from_iter((0..30).map_while(|name| of(name, 500_000).ok()));
+        assert_eq!(of(99, 500_000).unwrap_err().kind, ErrorKind::Busy);
+        assert!(of(0, 500_000).is_ok() && of(99, 10).is_ok());
+        drop(held);
+        assert!(of(99, 500_000).is_ok());
     }
 
     #[test]

@@ -10,12 +10,12 @@ use model::{
 };
 use model::{AclExplanation, LegacyAclToken, ListedPolicy};
 use serde::Serialize;
-use state::{Source, Table, View};
+use state::{Source, Table, View, weight};
 
 use super::fields::check_id;
 use super::guard::Caller;
 use super::{HIDDEN, denied, links, not_found, templates};
-use crate::limits::DECODED_LIST_BYTES_MAX;
+use crate::limits::{DECODED_LIST_BYTES_MAX, EXPANDED_TOKEN};
 use crate::output::{Document, Output};
 use crate::request::RequestError;
 pub use crate::request::acl::{AclQuery, AclResponse, CallerPermissions};
@@ -247,10 +247,17 @@ fn visible_token(view: &View, caller: &Caller, token: &AclToken) -> AclToken {
 /// Returns a token with its policies and roles, without duplicates.
 fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
     let roles = token.roles.iter().filter_map(|link| view.acl_role(&link.id));
+    let mut bytes = weight(token);
+    let mut count = |added: u64| {
+        bytes += added;
+        EXPANDED_TOKEN.check("the expanded token", bytes)
+    };
+    roles.clone().try_for_each(|role| count(weight(&**role)))?;
     let roles: Vec<AclRole> = roles.map(|role| links::named_role(view, role)).collect();
     let links = token.policies.iter().chain(roles.iter().flat_map(|role| &role.policies));
     let ids: BTreeSet<&str> = links.map(|link| link.id.as_str()).collect();
     let policies: Vec<_> = ids.into_iter().filter_map(|id| view.acl_policy(id)).collect();
+    policies.iter().try_for_each(|policy| count(weight(&***policy)))?;
     #[derive(serde::Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Expanded<'a> {
