@@ -438,6 +438,25 @@ fn a_rate_limit_does_not_trigger_the_down_policy() {
 }
 
 #[test]
+fn a_rate_limit_does_not_keep_a_deleted_token_valid() {
+    let server = server(&[]);
+    let join = format!("-retry-join={}", server.address());
+    let settings = r#"-hcl=acl { token_ttl = "1ms" } limits { rpc_rate = 5 rpc_max_burst = 5 }"#;
+    let client = Agent::start(&Program::ours(), &[HARDENED, settings, &join, "-node=c"]);
+    put(&client, "ready", b"1");
+    let token = json!({"Policies": [{"Name": "global-management"}]}).to_string();
+    let token = server.put(&format!("/v1/acl/token?token={ROOT}"), &token);
+    let token: model::AclToken = serde_json::from_str(&token).unwrap();
+    let path = format!("/v1/agent/self?token={}", token.secret_id.secret());
+    let status = |path: &str| client.request("GET", path, b"").unwrap().status;
+    eventually("the token", TIMEOUT, || (status(&path) == 200).then_some(()).ok_or(String::new()));
+    let removal = format!("/v1/acl/token/{}?token={ROOT}", token.accessor_id);
+    server.request_with_retry("DELETE", &removal, b"");
+    (0..30).for_each(|_| drop(client.request("GET", "/v1/catalog/nodes", b"")));
+    assert_ne!(status(&path), 200);
+}
+
+#[test]
 fn a_reply_that_is_too_long_only_fails_its_own_call() {
     let server = Agent::server(&Program::ours(), &[]);
     let client = small_client(&server);

@@ -167,7 +167,7 @@ impl AclResolver {
     ///
     /// # Errors
     /// Returns `ACL not found` if the token does not exist, and `Permission denied` if no server is
-    /// reachable and the down policy denies access.
+    /// reachable and the down policy denies access, and the error of a limit that keeps it from asking.
     pub async fn caller(&self, token: &Token) -> Result<Caller, RequestError> {
         let inner = &self.0;
         if !inner.settings.enabled {
@@ -197,13 +197,8 @@ impl AclResolver {
             }
             cached => match self.fetch(token).await {
                 Ok(permissions) => permissions.into_caller(),
-                Err(error) if error.kind == ErrorKind::Denied => Err(error),
-                // A caller can cause this while the servers work.
-                Err(error)
-                    if error.kind == ErrorKind::Busy
-                        && (cached.is_none()
-                            || inner.settings.down_policy == DownPolicy::Allow) =>
-                {
+                // Any caller can exhaust a limit while the servers work.
+                Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::Busy) => {
                     Err(error)
                 }
                 Err(error) => self.apply_down_policy(cached, &error),

@@ -7,7 +7,8 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use config::{Limits, RequestLimits};
 use model::agentless::{Request as Agentless, SharedChange};
-use server::request::{Action, Cluster, ErrorKind, Request, RequestError};
+use server::acl::AclQuery;
+use server::request::{Action, Cluster, ErrorKind, Query, Request, RequestError};
 
 /// Default burst size, as a multiple of the rate per second.
 const BURST_FACTOR: f64 = 10.0;
@@ -100,6 +101,8 @@ impl Rates {
     pub fn before_answering(&self, request: &Request) -> Result<(), RequestError> {
         let buckets = self.0.load();
         let (kind, bucket) = match &request.action {
+            // Servers of other datacenters need this for each token.
+            Action::Read(_, Query::Acl(AclQuery::StoredToken)) => return Ok(()),
             Action::Read(..) => ("read", &buckets.reads),
             Action::Write(_) => ("write", &buckets.writes),
             Action::Cluster(Cluster::Agentless(request)) => match &**request {

@@ -76,12 +76,12 @@ impl Server {
     }
 
     /// Resolves an unknown token in the primary datacenter and caches the result, if tokens are not
-    /// replicated.
-    pub(super) async fn resolve_in_primary(&self, token: &Token) {
-        let Some(primary) = self.replicator().primary.as_ref() else { return };
+    /// replicated. Fails if that is busy: any caller can cause that, so it must not extend a token.
+    pub(super) async fn resolve_in_primary(&self, token: &Token) -> Result<(), RequestError> {
+        let Some(primary) = self.replicator().primary.as_ref() else { return Ok(()) };
         let secret = or_anonymous(token);
         if !self.is_remote_token(token) || self.guard.has_remote_token(&secret, now()) {
-            return;
+            return Ok(());
         }
         let action = Action::Read(
             ReadOptions { form: Form::Rows, ..ReadOptions::default() },
@@ -100,12 +100,14 @@ impl Server {
             Ok(Err(error)) if error.kind == ErrorKind::Denied => {
                 self.guard.insert_remote_token(&secret, None, until);
             }
+            Ok(Err(error)) if error.kind == ErrorKind::Busy => return Err(error),
             // Cached permissions stay valid while the primary datacenter is unreachable.
             _ if self.replicator().denies_when_down => {
                 self.guard.insert_remote_token(&secret, None, until);
             }
             _ => self.guard.extend_remote_token(&secret, until),
         }
+        Ok(())
     }
 
     /// Gives the data of this datacenter an identity, before another one replicates it for the

@@ -133,7 +133,7 @@ impl Server {
             if let Some(response) = Box::pin(self.at_primary(request)).await {
                 return response;
             }
-            Box::pin(self.resolve_in_primary(&request.token)).await;
+            Box::pin(self.resolve_in_primary(&request.token)).await?;
         }
         if let Some(response) = self.handle_on_any_server(request).await {
             return response;
@@ -200,7 +200,7 @@ impl Server {
             return Err(RequestError::no_leader());
         }
         if self.replicator.primary.is_some() {
-            Box::pin(self.resolve_in_primary(&request.token)).await;
+            Box::pin(self.resolve_in_primary(&request.token)).await?;
         }
         match self.try_as_leader(&request).await {
             Attempt::Done(response) => response,
