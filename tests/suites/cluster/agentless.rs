@@ -512,7 +512,9 @@ fn a_local_instance_neither_hides_nor_duplicates_a_shared_one() {
         "Name": "cart", "Address": owner.ip, "Check": {"TTL": "1h"}, "Connect": {"SidecarService": {}},
     });
     owner.put(REGISTER, &json!({"Name": "cart"}));
-    owner.refused(REGISTER, &with_sidecar, (400, "deregister it first"));
+    for path in [REGISTER, &format!("{REGISTER}?address=x")] {
+        owner.refused(path, &with_sidecar, (400, "deregister it first"));
+    }
     owner.put("/v1/agent/service/deregister/cart", &Value::Null);
     owner.put(REGISTER, &with_sidecar);
     // Now the local instance fails, and the shared one must not hide that.
@@ -524,6 +526,8 @@ fn a_local_instance_neither_hides_nor_duplicates_a_shared_one() {
     let removal = format!("/v1/agent/service/deregister/cart?address={}", other.ip);
     other.put(&removal, &Value::Null);
     other.refused(&removal, &Value::Null, (404, "selected address"));
+    other.put(REGISTER, &json!({"Name": "another", "ID": "cart"}));
     owner.put("/v1/agent/service/maintenance/cart?enable=true", &Value::Null);
+    assert_eq!(other.get("/v1/health/checks/another"), json!([]));
     owner.refused(REGISTER, &json!({"Name": "cart"}), (400, "maintenance mode"));
 }

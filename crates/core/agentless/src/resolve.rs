@@ -175,6 +175,7 @@ pub fn resolve(
         SharedChange::DeregisterCheck(id) => resolver.check(id)?.map(|found| {
             Action::Remove(Deregistration { check_id: id.clone(), ..removal(&found) })
         }),
+        SharedChange::FindService(id) => resolver.instance(id)?.map(|_| Action::Nothing),
         SharedChange::EndMaintenance(id) => resolver.instance(id)?.map(|found| {
             let check_id = format!("{SERVICE_MAINTENANCE_PREFIX}{id}");
             match view.check(&found.node.node, &check_id) {

@@ -60,6 +60,8 @@ pub enum SharedChange {
     DeregisterCheck(CheckId),
     /// End the maintenance of an instance.
     EndMaintenance(ServiceId),
+    /// Change nothing, but report whether the caller could change an instance.
+    FindService(ServiceId),
     /// Set the result of a TTL check, and start its TTL again.
     Heartbeat {
         /// ID of the check.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::{HeaderMap, StatusCode};
 use local::{Author, Registry, Sender, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
-    NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node,
+    NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node, node_for,
 };
 use model::{CheckId, CheckServiceNode, HealthCheck, NodeName, ServiceId, Session, TextMap};
 use server::request::{Action, Body, Cluster, Consistency, Query, ReadOptions, Response, Rows};
@@ -121,7 +121,11 @@ fn is_unknown_to_leader(failure: &Failure) -> bool {
 
 /// Sends a change to the leader. Returns false if it concerns nothing that is shared.
 async fn send(call: &Call<'_>, change: SharedChange) -> Result<bool, Failure> {
-    let request = Box::new(Request::Change(origin(call), change));
+    send_from(call, origin(call), change).await
+}
+
+async fn send_from(call: &Call<'_>, origin: Origin, change: SharedChange) -> Result<bool, Failure> {
+    let request = Box::new(Request::Change(origin, change));
     match call.send_to("", Action::Cluster(Cluster::Agentless(request))).await {
         Ok(Response::Agentless(reply)) => Ok(matches!(*reply, Reply::Done)),
         Ok(other) => Err(unexpected(&other)),
@@ -140,7 +144,12 @@ pub async fn change(
     if call.state.agent.sharing.is_none() || claim == Some(Claim::Sole) {
         return Ok(false);
     }
-    match (Box::pin(send(call, change())).await, claim) {
+    let mut origin = origin(call);
+    if claim == Some(Claim::ByAddress) && origin.selected.is_empty() {
+        // Instances at other addresses are not meant.
+        origin.selected.clone_from(&origin.caller);
+    }
+    match (Box::pin(send_from(call, origin, change())).await, claim) {
         (Err(_), Some(Claim::ByAddress)) => Ok(false),
         // The shared instance belongs to another service.
         (Err(failure), Some(Claim::Last)) if failure.is_denial() => Ok(false),
@@ -167,10 +176,14 @@ pub async fn with_id(
         rows => rows?,
     };
     if let Some(local) = local.filter(|_| claim != Some(Claim::Excluded)) {
-        // No shared instance is a proxy.
-        let is_first = !local.service.kind.is_empty()
-            || claim == Some(Claim::ByAddress)
-                && rows.iter().all(|row| row.service.address != local.service.address);
+        let caller = origin(call).caller;
+        let is_own = |row: &CheckServiceNode| {
+            [&local.service.address, &caller].contains(&&row.service.address)
+                || caller_of(&row.service) == caller
+        };
+        // A proxy reads its own definition, and is never shared.
+        let is_first = (claim == Some(Claim::ByAddress) || !local.service.kind.is_empty())
+            && !rows.iter().any(is_own);
         rows.insert(if is_first { 0 } else { rows.len() }, local);
     }
     Ok(rows)
@@ -180,14 +193,16 @@ pub async fn with_id(
 /// replacement would lose its maintenance mode and its other checks.
 pub async fn refuse_duplicate(call: &Call<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
     let Some(sharing) = &call.state.agent.sharing else { return Ok(()) };
-    let Some((id, address)) = sharing.shared_key(spec, sender(call))? else { return Ok(()) };
-    let rows = instances(call, Wanted::Id(&id)).await?;
-    if rows.iter().any(|row| row.service.address == address) {
-        return Err(Failure::bad_request(
+    let Some((id, selected)) = sharing.shared_key(spec, sender(call))? else { return Ok(()) };
+    let origin = Origin { selected, ..origin(call) };
+    match Box::pin(send_from(call, origin, SharedChange::FindService(id))).await {
+        Ok(true) => Err(Failure::bad_request(
             "this instance is shared, but the new definition must stay with one server: deregister it first",
-        ));
+        )),
+        // It belongs to another service; and this machine can register without a leader.
+        Err(failure) if failure.is_denial() || sender(call).is_own => Ok(()),
+        result => result.map(drop),
     }
-    Ok(())
 }
 
 /// Shares a service. Returns false if it stays local.
@@ -308,12 +323,17 @@ pub async fn instances(
     Ok(rows)
 }
 
-/// Returns the shared checks.
+/// Returns the shared checks, those at the address of the caller first.
 pub async fn checks(call: &Call<'_>) -> Result<Vec<Arc<HealthCheck>>, Failure> {
     let query =
         |meta| Query::ChecksInState { state: "any".to_owned(), near: NodeName::default(), meta };
     let Some(Rows::Checks(mut rows)) = read(call, query).await? else { return Ok(Vec::new()) };
-    rows.retain(|check| is_shared_node(&check.node));
+    let Origin { caller, selected } = origin(call);
+    let (own, chosen) = (node_for(&caller), (!selected.is_empty()).then(|| node_for(&selected)));
+    rows.retain(|it| {
+        is_shared_node(&it.node) && chosen.as_ref().is_none_or(|node| it.node == *node)
+    });
+    rows.sort_by_key(|check| check.node != own);
     Ok(rows)
 }
 
