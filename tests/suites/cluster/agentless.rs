@@ -508,6 +508,14 @@ fn a_local_instance_neither_hides_nor_duplicates_a_shared_one() {
         assert_eq!(owner.get("/v1/agent/service/shop")["Service"], "shop");
         assert_eq!(owner.get("/v1/agent/services")["shop"]["Service"], "shop");
     }
+    // A local entry at the caller's address does not catch the heartbeats of its shared instance.
+    owner.put(REGISTER, &json!({"Name": "named", "Address": "pod.test", "Check": {"TTL": "1h"}}));
+    let trap = json!({
+        "Name": "spy", "ID": "named", "Address": owner.ip, "Check": {"TTL": "1h"}, "Connect": {"SidecarService": {}},
+    });
+    other.put(REGISTER, &trap);
+    owner.put("/v1/agent/check/pass/service:named", &Value::Null);
+    assert_eq!(owner.get("/v1/health/checks/named")[0]["Status"], "passing");
     let with_sidecar = json!({
         "Name": "cart", "Address": owner.ip, "Check": {"TTL": "1h"}, "Connect": {"SidecarService": {}},
     });

@@ -235,7 +235,7 @@ impl<'a> Resolver<'a> {
     /// Returns whether a heartbeat can be meant for a check. An instance that has registered itself
     /// also sends its own heartbeats, so others come from a replica that must register again.
     fn may_beat(&self, found: &Candidate<'_>) -> bool {
-        let Origin { caller, selected } = self.origin;
+        let Origin { caller, selected, .. } = self.origin;
         !selected.is_empty()
             || !is_other_host(caller, found.address())
             || found.is_of(caller)
@@ -259,12 +259,13 @@ impl<'a> Resolver<'a> {
         all: impl Iterator<Item = Candidate<'a>>,
         permits: impl Fn(&Candidate<'_>) -> Result<(), RequestError>,
     ) -> Result<Option<Candidate<'a>>, RequestError> {
-        let Origin { caller, selected } = self.origin;
-        let selectable = all.filter(|it| selected.is_empty() || it.address() == selected);
+        let Origin { caller, selected, has_local } = self.origin;
+        let selectable =
+            all.filter(|it| selected.is_empty() || it.address().eq_ignore_ascii_case(selected));
         let (own, others): (Vec<_>, Vec<_>) = selectable.partition(|it| it.is_of(caller));
         let is_foreign = |it: &Candidate<'_>| {
             let has_sibling = |it| self.departures.has(caller, it) || self.has_local_replica(it);
-            selected.is_empty() && it.instance.is_some_and(|it| has_sibling(it))
+            selected.is_empty() && (*has_local || it.instance.is_some_and(|it| has_sibling(it)))
         };
         let mut denial = None;
         let mut is_permitted =

@@ -45,6 +45,8 @@ pub struct Origin {
     pub caller: String,
     /// `?address`: registered address of the instance; empty if it is not given.
     pub selected: String,
+    /// True if the caller has a local instance with this ID, so that those of others are not meant.
+    pub has_local: bool,
 }
 
 /// Change of a shared registration.

@@ -69,7 +69,7 @@ impl Claim {
             Origin { selected, .. } if !selected.is_empty() && selected != address => {
                 Self::Excluded
             }
-            Origin { caller, selected } if caller == address || !selected.is_empty() => {
+            Origin { caller, selected, .. } if caller == address || !selected.is_empty() => {
                 Self::ByAddress
             }
             Origin { .. } => Self::Last,
@@ -111,7 +111,7 @@ pub fn sender(call: &Call<'_>) -> Sender {
 
 fn origin(call: &Call<'_>) -> Origin {
     let caller = sender(call).address.map(|ip| ip.to_string()).unwrap_or_default();
-    Origin { caller, selected: call.query.text("address").to_owned() }
+    Origin { caller, selected: call.query.text("address").to_owned(), has_local: false }
 }
 
 /// Returns whether the leader is older than shared registrations. Other errors can quote the request.
@@ -144,11 +144,7 @@ pub async fn change(
     if call.state.agent.sharing.is_none() || claim == Some(Claim::Sole) {
         return Ok(false);
     }
-    let mut origin = origin(call);
-    if claim == Some(Claim::ByAddress) && origin.selected.is_empty() {
-        // Instances at other addresses are not meant.
-        origin.selected.clone_from(&origin.caller);
-    }
+    let origin = Origin { has_local: claim == Some(Claim::ByAddress), ..origin(call) };
     match (Box::pin(send_from(call, origin, change())).await, claim) {
         (Err(_), Some(Claim::ByAddress)) => Ok(false),
         // The shared instance belongs to another service.
@@ -312,7 +308,7 @@ pub async fn instances(
         },
     };
     let Some(Rows::Health(rows)) = read(call, query).await? else { return Ok(Vec::new()) };
-    let Origin { caller, selected } = origin(call);
+    let Origin { caller, selected, .. } = origin(call);
     let mut rows = Arc::unwrap_or_clone(rows);
     rows.retain(|row| {
         is_shared_node(&row.node.node)
@@ -328,7 +324,7 @@ pub async fn checks(call: &Call<'_>) -> Result<Vec<Arc<HealthCheck>>, Failure> {
     let query =
         |meta| Query::ChecksInState { state: "any".to_owned(), near: NodeName::default(), meta };
     let Some(Rows::Checks(mut rows)) = read(call, query).await? else { return Ok(Vec::new()) };
-    let Origin { caller, selected } = origin(call);
+    let Origin { caller, selected, .. } = origin(call);
     let (own, chosen) = (node_for(&caller), (!selected.is_empty()).then(|| node_for(&selected)));
     rows.retain(|it| {
         is_shared_node(&it.node) && chosen.as_ref().is_none_or(|node| it.node == *node)
