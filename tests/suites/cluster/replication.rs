@@ -17,13 +17,17 @@ const BODY: &str = r#"{"Name": "late"}"#;
 
 /// Starts a server with ACLs in a datacenter whose primary is `dc1`, and joins it to the primary.
 fn start(datacenter: &str, primary: Option<&Agent>, copies_tokens: bool) -> Agent {
+    start_with(datacenter, primary, copies_tokens, "")
+}
+
+fn start_with(datacenter: &str, primary: Option<&Agent>, copies_tokens: bool, more: &str) -> Agent {
     // The secondary datacenters have no management token of their own, because tokens are
     // replicated from the primary.
     let own =
         if primary.is_none() { format!("initial_management = \"{ROOT}\"") } else { String::new() };
     let settings = format!(
         r#"-hcl=primary_datacenter = "dc1" connect {{ enabled = true }} acl {{ enabled = true default_policy = "deny" token_ttl = "1s"
-           enable_token_replication = {copies_tokens} tokens {{ {own} replication = "{ROOT}" agent = "{ROOT}" }} }}"#
+           enable_token_replication = {copies_tokens} tokens {{ {own} replication = "{ROOT}" agent = "{ROOT}" }} }} {more}"#
     );
     let (datacenter, join) = (
         format!("-datacenter={datacenter}"),
@@ -331,4 +335,23 @@ fn replicated_keys_respect_the_quota_and_deletions_continue() {
     source.request_with_retry("DELETE", "/v1/kv/app/e?recurse", b"");
     source.request_with_retry("DELETE", "/v1/kv/app/b", b"");
     until_keys(r#"["app/c","app/d"]"#);
+}
+
+#[test]
+fn revocations_pass_an_exhausted_rate_limit() {
+    let limits = r#"limits { request_limits { mode = "enforcing" read_rate = 0.001 } }"#;
+    let primary = start_with("dc1", None, true, limits);
+    until(&primary, "", ("GET", "/v1/catalog/nodes"), 429, "");
+    until(&primary, ROOT, ("PUT", "/v1/kv/ready"), 200, "true");
+    let others = [start("dc2", Some(&primary), true), start("dc3", Some(&primary), false)];
+    let token = json!({"SecretID": GLOBAL, "Policies": [{"Name": "global-management"}]});
+    let token = created(&primary, "/v1/acl/token", &token);
+    for other in &others {
+        until(other, GLOBAL, ("PUT", "/v1/kv/a"), 200, "true");
+    }
+    let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().expect("an ID"));
+    assert_eq!(send_request(&primary, ROOT, ("DELETE", &path), "").0, 200);
+    for other in &others {
+        until(other, GLOBAL, ("PUT", "/v1/kv/a"), 403, "ACL not found");
+    }
 }

@@ -191,6 +191,13 @@ impl Caller {
             || Resource::ALL.into_iter().any(can_write)
     }
 
+    /// Returns whether the caller has the permissions of a token that replicates ACLs or settings.
+    #[must_use]
+    pub fn may_replicate(&self) -> bool {
+        self.allows(Resource::Acl, "", Level::Write)
+            || self.allows(Resource::Operator, "", Level::Write)
+    }
+
     /// Returns whether listing keys requires the `list` level for the prefix.
     pub(super) fn needs_key_list(&self) -> bool {
         self.0.as_ref().is_some_and(|known| known.scope.key_list_policy)
