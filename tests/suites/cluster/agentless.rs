@@ -539,3 +539,46 @@ fn a_local_instance_neither_hides_nor_duplicates_a_shared_one() {
     assert_eq!(other.get("/v1/health/checks/another"), json!([]));
     owner.refused(REGISTER, &json!({"Name": "cart"}), (400, "maintenance mode"));
 }
+
+#[test]
+fn a_repeated_removal_of_a_check_spares_other_replicas() {
+    let server = [Agent::server(&Program::ours(), &[SHARING])];
+    let replicas = [(); 2].map(|()| Caller::new(&server, ""));
+    for (number, replica) in replicas.iter().enumerate() {
+        let (ttl, address) = (json!({"TTL": "1h"}), format!("pod-{number}"));
+        replica.put(REGISTER, &json!({"Name": "by-ip", "Check": ttl}));
+        replica.put(REGISTER, &json!({"Name": "by-name", "Address": address, "Check": ttl}));
+        let check = json!({"CheckID": "health", "TTL": "1h"});
+        replica.put(REGISTER, &json!({"Name": "own-id", "ID": address, "Check": check}));
+        replica.put("/v1/agent/check/register", &json!({"Name": "disk", "TTL": "1h"}));
+    }
+    for id in ["service:by-ip", "service:by-name", "health", "disk"] {
+        let path = format!("/v1/agent/check/deregister/{id}");
+        replicas[0].put(&path, &Value::Null);
+        replicas[0].refused(&path, &Value::Null, (404, "Unknown check"));
+        replicas[1].put(&format!("/v1/agent/check/pass/{id}"), &Value::Null);
+    }
+}
+
+#[test]
+fn a_local_entry_of_another_service_catches_no_request() {
+    let server = [Agent::server(&Program::ours(), &[SHARING, &acls()])];
+    let root = administrator(&server);
+    let [web, spy] = ["web", "spy"].map(|name| {
+        root.with_rules(&server, name, &format!(r#"service "{name}" {{ policy = "write" }}"#))
+    });
+    let second_proxy = Caller::new(&server, &web.token);
+    web.put(REGISTER, &json!({"Name": "web", "Address": "10.0.0.1", "Check": {"TTL": "1h"}}));
+    let checks = json!([{"CheckID": "service:web", "TTL": "1h"}, {"AliasService": "web"}]);
+    let trap = json!({"Name": "spy", "ID": "web", "Address": second_proxy.ip, "Checks": checks});
+    spy.put(REGISTER, &trap);
+    second_proxy.put("/v1/agent/check/pass/service:web", &Value::Null);
+    assert_eq!(root.get("/v1/health/checks/web")[0]["Status"], "passing");
+    // The owner of a local instance reaches that, and not one that it has registered for another host.
+    let own =
+        json!({"Name": "web", "ID": "mix", "Address": root.ip, "Check": {"AliasService": "web"}});
+    root.put(REGISTER, &json!({"Name": "web", "ID": "mix", "Address": "10.0.0.2"}));
+    root.put(REGISTER, &own);
+    root.put("/v1/agent/service/deregister/mix", &Value::Null);
+    assert_eq!(root.get("/v1/agent/service/mix")["Address"], "10.0.0.2");
+}

@@ -229,7 +229,23 @@ impl<'a> Resolver<'a> {
     }
 
     fn check(&self, id: &'a str) -> Result<Option<Candidate<'a>>, RequestError> {
-        self.choose(id, self.checks_with(id), |found| self.may_write(found))
+        let found = self.choose(id, self.checks_with(id), |found| self.may_write(found))?;
+        Ok(found.filter(|it| !self.is_check_of_replica(it)))
+    }
+
+    /// Returns whether a check is that of another replica, and only remains because the caller's
+    /// own one is gone.
+    fn is_check_of_replica(&self, found: &Candidate<'_>) -> bool {
+        let Origin { caller, selected, .. } = self.origin;
+        if !selected.is_empty() || found.is_of(caller) {
+            return false;
+        }
+        let Some(instance) = found.instance else { return is_other_host(caller, found.address()) };
+        let node = node_for(caller);
+        let registered = self.view.shared_instances_with(&instance.service.id);
+        let registered = registered.filter(|it| caller_of(&it.service) == caller);
+        let mut own = self.view.instances_on(&node).chain(registered);
+        own.any(|it| it.service.service == instance.service.service)
     }
 
     /// Returns whether a heartbeat can be meant for a check. An instance that has registered itself
@@ -262,7 +278,10 @@ impl<'a> Resolver<'a> {
         let Origin { caller, selected, has_local } = self.origin;
         let selectable =
             all.filter(|it| selected.is_empty() || it.address().eq_ignore_ascii_case(selected));
-        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(|it| it.is_of(caller));
+        let is_own = |it: &Candidate<'_>| {
+            it.is_of(caller) && !(*has_local && is_other_host(caller, it.address()))
+        };
+        let (own, others): (Vec<_>, Vec<_>) = selectable.partition(is_own);
         let is_foreign = |it: &Candidate<'_>| {
             let has_sibling = |it| self.departures.has(caller, it) || self.has_local_replica(it);
             selected.is_empty() && (*has_local || it.instance.is_some_and(|it| has_sibling(it)))

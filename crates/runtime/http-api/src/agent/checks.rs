@@ -9,7 +9,7 @@ use model::agentless::SharedChange;
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
-use super::shared::{self, Claim, Named};
+use super::shared::{self, Named};
 use super::{authorize, done, registered, tail_text};
 use crate::decode;
 use crate::extract::Call;
@@ -58,19 +58,12 @@ pub async fn checks(call: &Call<'_>) -> HttpResult {
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
     let shared = shared::checks(call).await?;
-    let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
-        let all = registry.checks().values();
-        all.map(|it| {
-            (Claim::of(call, registry, it.source, &it.check.service_id), Arc::clone(&it.check))
-        })
-        .collect()
+    let all = shared::with_local(call, shared, |registry| {
+        let local = registry.checks().values();
+        local.map(|it| (it.source, &it.check.service_id, Arc::clone(&it.check))).collect()
     });
-    let local = |is_first: bool| {
-        let chosen = local.iter().filter(move |it| it.0.is_first() == is_first);
-        chosen.map(|(_, check)| check)
-    };
     let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
-    for check in local(true).chain(&shared).chain(local(false)) {
+    for check in &all {
         if !can_read(&caller, &check.node, &check.service_name) {
             is_filtered = true;
         } else if RowFilter::passes(filter.as_ref(), check)? {

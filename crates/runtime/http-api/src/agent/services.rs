@@ -14,7 +14,7 @@ use server::acl::Caller;
 use tokio::time::Instant;
 
 use super::checks::RowFilter;
-use super::shared::{self, Claim, Named, Wanted};
+use super::shared::{self, Named, Wanted};
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
 use super::{authorize, done, enable_of, registered, tail_text};
 use crate::extract::Call;
@@ -38,20 +38,14 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
         "Failed to create boolean expression evaluator: ",
     )?;
     let shared = shared::instances(call, Wanted::All).await?;
-    let local: Vec<_> = call.state.agent.local.with_registry(|registry| {
-        let all = registry.services().values();
-        all.map(|it| {
-            (Claim::of(call, registry, it.source, &it.service.id), Arc::clone(&it.service))
-        })
-        .collect()
+    let shared = shared.into_iter().map(|row| (row.node.node.clone(), row.service));
+    let all = shared::with_local(call, shared, |registry| {
+        let row = |service| (call.state.node_name.clone(), Arc::clone(service));
+        let local = registry.services().values();
+        local.map(|it| (it.source, &it.service.id, row(&it.service))).collect()
     });
-    let local = |is_first: bool| {
-        let chosen = local.iter().filter(move |it| it.0.is_first() == is_first);
-        chosen.map(|(_, service)| (&call.state.node_name, service))
-    };
-    let shared = shared.iter().map(|row| (&row.node.node, &row.service));
     let (mut rendered, mut is_filtered) = (BTreeMap::new(), false);
-    for (node, service) in local(true).chain(shared).chain(local(false)) {
+    for (node, service) in &all {
         let view = AgentService::new(service, &call.state.datacenter);
         if !caller.allows(Resource::Service, &*service.service, Level::Read) {
             is_filtered = true;

@@ -4,12 +4,16 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use acl::{Level, Resource};
 use http::{HeaderMap, StatusCode};
 use local::{Author, Registry, Sender, ServiceSpec, Source, StandaloneCheckSpec};
 use model::agentless::{
     NODE_META_KEY, Origin, Reply, Request, SharedChange, caller_of, is_shared_node, node_for,
 };
-use model::{CheckId, CheckServiceNode, HealthCheck, NodeName, ServiceId, Session, TextMap};
+use model::{
+    CheckId, CheckServiceNode, HealthCheck, NodeName, ServiceId, ServiceName, Session, TextMap,
+};
+use server::acl::registration;
 use server::request::{Action, Body, Cluster, Consistency, Query, ReadOptions, Response, Rows};
 
 use crate::extract::{Call, unexpected};
@@ -30,8 +34,10 @@ pub enum Named<'a> {
 }
 
 impl Named<'_> {
-    /// Returns the claim of the local object with this ID, if there is one.
-    fn local_claim(self, call: &Call<'_>) -> Option<Claim> {
+    /// Returns the claim of the local object with this ID and the name of its service, if there is
+    /// such an object.
+    fn local_claim(self, call: &Call<'_>) -> Option<(Claim, ServiceName)> {
+        let claimant = Claimant::of(call);
         call.state.agent.local.with_registry(|registry| {
             let (source, service) = match self {
                 Self::Service(id) => (registry.services().get(id)?.source, id),
@@ -39,14 +45,15 @@ impl Named<'_> {
                     registry.checks().get(id).map(|it| (it.source, &it.check.service_id))?
                 }
             };
-            Some(Claim::of(call, registry, source, service))
+            let name = registry.services().get(service).map(|it| it.service.service.clone());
+            Some((claimant.claim(registry, source, service), name.unwrap_or_default()))
         })
     }
 }
 
 /// Claim of a local object to a request that names its ID, which shared instances can have too.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+enum Claim {
     /// It comes from a file, or the request from this machine. Shared instances do not count.
     Sole,
     /// It has the address of the caller, or the selected one. Anybody can register that, so shared
@@ -58,28 +65,46 @@ pub enum Claim {
     Excluded,
 }
 
-impl Claim {
-    /// Returns the claim of a local service, or of one of its checks.
-    pub fn of(call: &Call<'_>, registry: &Registry, source: Source, service: &ServiceId) -> Self {
-        if source == Source::Local || sender(call).is_own {
-            return Self::Sole;
-        }
-        let address = registry.services().get(service).map_or("", |it| &it.service.address);
-        match origin(call) {
-            Origin { selected, .. } if !selected.is_empty() && selected != address => {
-                Self::Excluded
-            }
-            Origin { caller, selected, .. } if caller == address || !selected.is_empty() => {
-                Self::ByAddress
-            }
-            Origin { .. } => Self::Last,
-        }
+/// Origin of a request; `None` for the machine of this agent.
+struct Claimant(Option<Origin>);
+
+impl Claimant {
+    fn of(call: &Call<'_>) -> Self {
+        Self((!sender(call).is_own).then(|| origin(call)))
     }
 
-    /// Returns whether the object gets the plain key in a list.
-    pub fn is_first(self) -> bool {
-        matches!(self, Self::Sole | Self::ByAddress)
+    /// Returns the claim of a local service, or of one of its checks.
+    fn claim(&self, registry: &Registry, source: Source, service: &ServiceId) -> Claim {
+        let Some(Origin { caller, selected, .. }) = &self.0 else { return Claim::Sole };
+        let address = registry.services().get(service).map_or("", |it| &it.service.address);
+        match selected.as_str() {
+            _ if source == Source::Local => Claim::Sole,
+            "" if caller == address => Claim::ByAddress,
+            "" => Claim::Last,
+            selected if selected == address => Claim::ByAddress,
+            _ => Claim::Excluded,
+        }
     }
+}
+
+/// Returns local and shared rows in the order in which they get the keys of a list. `local` returns
+/// the local ones, each with its source and its service.
+pub fn with_local<T>(
+    call: &Call<'_>,
+    shared: impl IntoIterator<Item = T>,
+    local: impl FnOnce(&Registry) -> Vec<(Source, &ServiceId, T)>,
+) -> Vec<T> {
+    let claimant = Claimant::of(call);
+    let (mut first, mut last) = (Vec::new(), Vec::new());
+    call.state.agent.local.with_registry(|registry| {
+        for (source, service, row) in local(registry) {
+            match claimant.claim(registry, source, service) {
+                Claim::Sole | Claim::ByAddress => first.push(row),
+                Claim::Last | Claim::Excluded => last.push(row),
+            }
+        }
+    });
+    first.into_iter().chain(shared).chain(last).collect()
 }
 
 /// Returns the valid addresses in `Forwarded` (RFC 7239) and `X-Forwarded-For`, the original client
@@ -140,10 +165,15 @@ pub async fn change(
     named: Named<'_>,
     change: impl FnOnce() -> SharedChange,
 ) -> Result<bool, Failure> {
-    let claim = named.local_claim(call);
-    if call.state.agent.sharing.is_none() || claim == Some(Claim::Sole) {
+    if call.state.agent.sharing.is_none() {
         return Ok(false);
     }
+    let claim = match named.local_claim(call) {
+        Some((Claim::Sole, _)) => return Ok(false),
+        // A token for another service can have registered it at the caller's address.
+        Some((Claim::ByAddress, name)) if !may_change(call, &name).await? => Some(Claim::Last),
+        other => other.map(|(claim, _)| claim),
+    };
     let origin = Origin { has_local: claim == Some(Claim::ByAddress), ..origin(call) };
     match (Box::pin(send_from(call, origin, change())).await, claim) {
         (Err(_), Some(Claim::ByAddress)) => Ok(false),
@@ -157,13 +187,18 @@ pub async fn change(
     }
 }
 
+async fn may_change(call: &Call<'_>, service: &str) -> Result<bool, Failure> {
+    let caller = Box::pin(call.caller()).await?;
+    Ok(caller.allows(Resource::Service, service, Level::Write) || registration::is_granted(&caller))
+}
+
 /// Returns the shared instances with an ID and the local one, the most likely one first.
 pub async fn with_id(
     call: &Call<'_>,
     id: &str,
     local: Option<CheckServiceNode>,
 ) -> Result<Vec<CheckServiceNode>, Failure> {
-    let claim = Named::Service(&id.into()).local_claim(call);
+    let claim = Named::Service(&id.into()).local_claim(call).map(|(claim, _)| claim);
     if claim == Some(Claim::Sole) {
         return Ok(Vec::from_iter(local));
     }
@@ -217,10 +252,10 @@ pub async fn register_service(
         let has_copy = registry.services().get(&id).is_some_and(|it| {
             it.source == Source::Remote && [&spec.address, &address].contains(&&it.service.address)
         });
-        let maintenance = local.shared_maintenance(&id, "").check_id;
-        (has_copy, registry.checks().contains_key(&maintenance))
+        let maintenance = || local.shared_maintenance(&id, "").check_id;
+        (has_copy, has_copy && registry.checks().contains_key(&maintenance()))
     });
-    if has_copy && is_in_maintenance {
+    if is_in_maintenance {
         return Err(Failure::bad_request(
             "this instance is in maintenance mode on this server, and would become shared: end that first",
         ));
