@@ -94,14 +94,21 @@ impl Rates {
         Err(RequestError::new(ErrorKind::Busy, "RPC rate limit exceeded"))
     }
 
-    /// Applies the limits for requests to this server.
+    /// Applies the limits for requests to this server. `may_replicate` is only asked about the token
+    /// of a request for changes.
     ///
     /// # Errors
     /// Returns an error if the clients together exceed the limit.
-    pub fn before_answering(&self, request: &Request) -> Result<(), RequestError> {
+    pub fn before_answering(
+        &self,
+        request: &Request,
+        may_replicate: impl FnOnce() -> bool,
+    ) -> Result<(), RequestError> {
         let buckets = self.0.load();
         let (kind, bucket) = match &request.action {
-            // Servers of other datacenters need this for each token.
+            // Otherwise any caller could keep revocations from reaching other datacenters. Their
+            // servers send the token of their own caller, whose lookup is all the work.
+            Action::Read(_, Query::Changes(_)) if may_replicate() => return Ok(()),
             Action::Read(_, Query::Acl(AclQuery::StoredToken)) => return Ok(()),
             Action::Read(..) => ("read", &buckets.reads),
             Action::Write(_) => ("write", &buckets.writes),

@@ -43,7 +43,7 @@ impl Server {
         if !is_fresh || acl::check_enabled(self.guard.settings(), &request.action).is_err() {
             return None;
         }
-        if let Err(error) = self.rates.before_answering(request) {
+        if let Err(error) = self.check_rate(request) {
             return Some(Err(error));
         }
         metrics::received(request);

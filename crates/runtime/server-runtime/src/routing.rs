@@ -15,7 +15,7 @@ use rpc::message::{self, Method};
 use rpc::pool::Target;
 use rpc::router::{to_request_error, too_large};
 use server::acl::{self, Caller, server_secret};
-use server::request::{Action, Consistency, ErrorKind, Query, Request, RequestError, Response};
+use server::request::{Action, Consistency, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{Kind, Span};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -106,12 +106,7 @@ impl Server {
         request: Request,
         encoded: Option<&Bytes>,
     ) -> Result<Response, RequestError> {
-        // Otherwise any caller could keep revocations from reaching other datacenters.
-        let is_replication = matches!(request.action, Action::Read(_, Query::Changes(_)))
-            && self.caller(&request.token).is_ok_and(|caller| caller.may_replicate());
-        if !is_replication {
-            self.rates.before_answering(&request)?;
-        }
+        self.check_rate(&request)?;
         self.route(&request, encoded).await
     }
 

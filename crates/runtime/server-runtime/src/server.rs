@@ -18,7 +18,7 @@ use serf::Pool;
 use server::Shared;
 use server::acl::{AclSettings, Caller, Guard};
 use server::leader::coordinates::CoordinateBatch;
-use server::request::{ErrorKind, RequestError, Response};
+use server::request::{ErrorKind, Request, RequestError, Response};
 use state::{Quota, View};
 
 use super::connect_ca::ConnectCa;
@@ -252,6 +252,12 @@ impl Server {
     /// Returns an error if the token does not exist.
     pub fn caller(&self, token: &Token) -> Result<Caller, RequestError> {
         self.resolve(&self.raft.reader().load(), token)
+    }
+
+    /// Applies the rate limits for requests to this server.
+    pub(super) fn check_rate(&self, request: &Request) -> Result<(), RequestError> {
+        let may_replicate = || self.caller(&request.token).is_ok_and(|it| it.may_replicate());
+        self.rates.before_answering(request, may_replicate)
     }
 
     pub(super) fn resolve(&self, view: &View, token: &Token) -> Result<Caller, RequestError> {
