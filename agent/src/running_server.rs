@@ -25,7 +25,7 @@ use server_runtime::datacenters::Datacenters;
 use server_runtime::leader::{self, LeaderContext};
 use server_runtime::peering::listener::{PeerListener, ProxyConnection};
 use server_runtime::replication::Replicator;
-use server_runtime::server::Server;
+use server_runtime::server::{Server, ServerConfig};
 use server_runtime::sessions::SessionClocks;
 use telemetry::Gauge;
 use tokio::sync::mpsc;
@@ -102,23 +102,24 @@ impl RunningServer {
             hold,
         );
         let quota = crate::memory::quota(config.limits.state_max_bytes);
-        let local =
-            Server::new(&config.datacenter, raft.clone(), connections.clone(), directory.clone())
-                .with_sessions(
-                    SessionClocks::new(config.session_ttl_min)
-                        .with_early_expiry(config.session_early_expiry),
-                )
-                .with_acls(guard_of(config), reset)
-                .with_initial_token(&config.acl.tokens.initial_management)
-                .with_schedule(crate::sharing::schedule(config))
-                .with_hold(hold)
-                .with_quota(quota)
-                .with_rates(rates.clone())
-                .with_mesh(&config.connect)
-                .with_auto_config(AutoConfigServer::new(config)?)
-                .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
-                .with_source(migration::Source::of(config).context("migration")?)
-                .with_replicator(Replicator::of(config));
+        let settings = ServerConfig {
+            datacenter: config.datacenter.clone(),
+            datacenters: others.with_source(config.bind_addr),
+            guard: guard_of(config),
+            bootstrap_reset: reset,
+            has_initial_token: !config.acl.tokens.initial_management.secret().is_empty(),
+            sessions: SessionClocks::new(config.session_ttl_min)
+                .with_early_expiry(config.session_early_expiry),
+            schedule: crate::sharing::schedule(config),
+            hold,
+            quota,
+            rates: rates.clone(),
+            mesh: Some(config.connect.clone()),
+            auto_config: AutoConfigServer::new(config)?,
+            source: migration::Source::of(config).context("migration")?,
+            replicator: Replicator::of(config),
+        };
+        let local = Server::new(settings, raft.clone(), connections.clone(), directory.clone());
         let local = Arc::new(local);
         let counted = local.clone();
         telemetry::collect(move |gauges| {

@@ -16,7 +16,7 @@ use rpc::directory::{Directory, KnownServer};
 use rpc::pool::ConnectionPool;
 use server_runtime::RpcHandler;
 use server_runtime::membership::MembershipManager;
-use server_runtime::server::Server;
+use server_runtime::server::{Server, ServerConfig};
 use server_runtime::sessions::SessionClocks;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -148,9 +148,12 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
         Ok(raft) => raft,
         Err(error) => return give_up(server, &format!("cannot start: {error}")),
     };
-    let local = Server::new("dc1", raft.clone(), pool, directory)
-        .with_sessions(SessionClocks::new(TTL_MIN).with_early_expiry(true))
-        .with_schedule(applications::schedule(&name_of(server), plan.shares_services));
+    let config = ServerConfig {
+        sessions: SessionClocks::new(TTL_MIN).with_early_expiry(true),
+        schedule: applications::schedule(&name_of(server), plan.shares_services),
+        ..ServerConfig::unprotected("dc1")
+    };
+    let local = Server::new(config, raft.clone(), pool, directory);
     let local = Arc::new(local);
     if plan.shares_services {
         tokio::spawn(applications::run_checks(server, name_of(server), local.clone()));

@@ -17,7 +17,7 @@ use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use server::request::{Action, KvChange, KvVerb, Request, Write};
 use server_runtime::RpcHandler;
-use server_runtime::server::Server;
+use server_runtime::server::{Server, ServerConfig};
 use tokio::net::TcpListener;
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ async fn start(dir: &std::path::Path) -> Result<BenchServer> {
         RaftSettings::new(id, id.to_string().into(), address, Some(dir.join(id.to_string())));
     let raft =
         RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await?;
-    let local = Arc::new(Server::new("dc1", raft, pool, directory));
+    let local = Arc::new(Server::new(ServerConfig::unprotected("dc1"), raft, pool, directory));
     let listener = Listener::run(socket, id, Admission::default(), RpcHandler(local.clone()))?;
     Ok(BenchServer {
         local,

@@ -8,7 +8,7 @@ use backend::rate_limit::Rates;
 use backend::tokens::now;
 use backend::transfer::Transfers;
 use budget::{Exhausted, Transit};
-use model::Token;
+use model::{NodeName, Token};
 use raft::node::{ProposeError, RaftNode};
 use rpc::directory::Directory;
 use rpc::limits;
@@ -92,112 +92,107 @@ pub(super) fn busy(error: Exhausted) -> RequestError {
     RequestError::new(ErrorKind::Busy, error.to_string())
 }
 
+/// Settings and configured parts of a server. It has no default, so that none can be forgotten.
+pub struct ServerConfig {
+    /// Datacenter of the server.
+    pub datacenter: String,
+    /// Connections to other datacenters.
+    pub datacenters: Datacenters,
+    /// ACL settings.
+    pub guard: Guard,
+    /// File with which an operator resets the ACL bootstrap.
+    pub bootstrap_reset: Option<PathBuf>,
+    /// True if an initial management token is configured, which closes the ACL bootstrap.
+    pub has_initial_token: bool,
+    /// Timers of sessions.
+    pub sessions: SessionClocks,
+    /// State for shared registrations, and for the checks that the cluster runs.
+    pub schedule: Schedule,
+    /// Time for which requests are retried without a leader (`performance.rpc_hold_timeout`).
+    pub hold: Duration,
+    /// Quota for the state, which applies while this server is the leader.
+    pub quota: Quota,
+    /// Rate limits for requests to this server.
+    pub rates: Arc<Rates>,
+    /// Settings of the service mesh; `None` turns its certificate authority off.
+    pub mesh: Option<config::Connect>,
+    /// Handler for `auto_encrypt` and `auto_config`, if enabled.
+    pub auto_config: Option<AutoConfigServer>,
+    /// Consul cluster that a new cluster follows.
+    pub source: Option<::migration::Source>,
+    /// Replication from other datacenters.
+    pub replicator: Replicator,
+}
+
+impl ServerConfig {
+    /// Returns settings without ACLs, TLS, a quota or rate limits, for tests and benchmarks.
+    #[must_use]
+    pub fn unprotected(datacenter: &str) -> Self {
+        let hold = limits::HOLD_TIMEOUT;
+        Self {
+            datacenter: datacenter.to_owned(),
+            datacenters: Datacenters::new(datacenter, NodeName::default(), AgentTls::off(), hold),
+            guard: Guard::new(AclSettings::off()),
+            bootstrap_reset: None,
+            has_initial_token: false,
+            sessions: SessionClocks::default(),
+            schedule: Schedule::default(),
+            hold,
+            quota: Quota::UNLIMITED,
+            rates: Arc::default(),
+            mesh: None,
+            auto_config: None,
+            source: None,
+            replicator: Replicator::default(),
+        }
+    }
+}
+
 impl Server {
     /// Creates a server for a Raft node.
     #[must_use]
     pub fn new(
-        datacenter: impl Into<String>,
+        config: ServerConfig,
         raft: RaftNode,
         pool: ConnectionPool,
         directory: Directory,
     ) -> Self {
-        let (offer, transfers, coordinates) =
-            (Mutex::default(), Transfers::default(), Mutex::default());
-        let (datacenter, sessions) = (datacenter.into(), SessionClocks::default());
-        let (guard, bootstrap_reset) = (Guard::new(AclSettings::off()), None);
-        let (shared, authority) = (
-            Shared::new(datacenter.clone())
-                .with_result_bytes_max(Transit::get().responses.single_bytes_max()),
-            ConnectCa::default(),
-        );
-        let datacenters = Datacenters::new(
-            datacenter.clone(),
-            Default::default(),
-            AgentTls::off(),
-            limits::HOLD_TIMEOUT,
-        );
         Self {
-            datacenter,
-            datacenters: Arc::new(datacenters),
-            replicator: Replicator::default(),
+            shared: Shared::new(config.datacenter.clone())
+                .with_result_bytes_max(Transit::get().responses.single_bytes_max()),
+            datacenter: config.datacenter,
+            datacenters: Arc::new(config.datacenters),
+            replicator: config.replicator,
             lan: OnceLock::new(),
             raft,
-            shared,
             pool,
             directory,
-            offer,
-            sessions,
-            schedule: Schedule::default(),
-            transfers,
-            guard,
+            offer: Mutex::default(),
+            sessions: config.sessions,
+            schedule: config.schedule,
+            transfers: Transfers::default(),
+            guard: config.guard,
             logins: Logins::default(),
-            bootstrap_reset,
-            has_initial_token: false,
-            hold: limits::HOLD_TIMEOUT,
-            quota: Quota::UNLIMITED,
-            coordinates,
-            rates: Arc::default(),
-            authority,
-            host: None,
+            bootstrap_reset: config.bootstrap_reset,
+            has_initial_token: config.has_initial_token,
+            hold: config.hold,
+            quota: config.quota,
+            coordinates: Mutex::default(),
+            rates: config.rates,
+            authority: config.mesh.map_or_else(ConnectCa::default, |mesh| {
+                ConnectCa::new(mesh.enabled).configured(&mesh.ca_config.into())
+            }),
+            host: config.auto_config,
             peer_contacts: PeerContacts::default(),
             imports: tokio::sync::Mutex::default(),
-            migrator: Migrator::new(None),
+            migrator: Migrator::new(config.source),
         }
-    }
-
-    /// Sets the timers of sessions.
-    #[must_use]
-    pub fn with_sessions(self, sessions: SessionClocks) -> Self {
-        Self { sessions, ..self }
-    }
-
-    /// Sets the state for shared registrations, and for the checks that the cluster runs.
-    #[must_use]
-    pub fn with_schedule(self, schedule: Schedule) -> Self {
-        Self { schedule, ..self }
     }
 
     /// Returns the state for the checks that the cluster runs.
     #[must_use]
     pub fn schedule(&self) -> &Schedule {
         &self.schedule
-    }
-
-    /// Sets the time for which requests are retried while there is no leader
-    /// (`performance.rpc_hold_timeout`).
-    #[must_use]
-    pub fn with_hold(self, hold: Duration) -> Self {
-        Self { hold, ..self }
-    }
-
-    /// Sets the quota for the state, which applies while this server is the leader.
-    #[must_use]
-    pub fn with_quota(self, quota: Quota) -> Self {
-        Self { quota, ..self }
-    }
-
-    /// Sets the rate limits for requests to this server.
-    #[must_use]
-    pub fn with_rates(self, rates: Arc<Rates>) -> Self {
-        Self { rates, ..self }
-    }
-
-    /// Sets the connections to other datacenters.
-    #[must_use]
-    pub fn with_datacenters(self, datacenters: Arc<Datacenters>) -> Self {
-        Self { datacenters, ..self }
-    }
-
-    /// Sets the Consul cluster that a new cluster follows.
-    #[must_use]
-    pub fn with_source(self, source: Option<::migration::Source>) -> Self {
-        Self { migrator: Migrator::new(source), ..self }
-    }
-
-    /// Enables the replication from other datacenters.
-    #[must_use]
-    pub fn with_replicator(self, replicator: Replicator) -> Self {
-        Self { replicator, ..self }
     }
 
     /// Returns the status of the replication from other datacenters.
@@ -216,34 +211,6 @@ impl Server {
     #[must_use]
     pub fn sessions(&self) -> &SessionClocks {
         &self.sessions
-    }
-
-    /// Sets the ACL settings. `bootstrap_reset` is the file with which an operator resets the ACL
-    /// bootstrap.
-    #[must_use]
-    pub fn with_acls(self, guard: Guard, bootstrap_reset: Option<PathBuf>) -> Self {
-        Self { guard, bootstrap_reset, ..self }
-    }
-
-    /// Closes the ACL bootstrap if an initial management token is configured.
-    #[must_use]
-    pub fn with_initial_token(self, token: &Token) -> Self {
-        Self { has_initial_token: !token.secret().is_empty(), ..self }
-    }
-
-    /// Sets whether this server runs the Connect CA, and its configuration.
-    #[must_use]
-    pub fn with_mesh(self, mesh: &config::Connect) -> Self {
-        Self {
-            authority: ConnectCa::new(mesh.enabled).configured(&mesh.ca_config.clone().into()),
-            ..self
-        }
-    }
-
-    /// Sets the handler for `auto_encrypt` and `auto_config`, if enabled.
-    #[must_use]
-    pub fn with_auto_config(self, host: Option<AutoConfigServer>) -> Self {
-        Self { host, ..self }
     }
 
     /// Returns the permissions of a token, as known to this server.

@@ -19,7 +19,7 @@ use server::request::{
     Response, Rows, Write,
 };
 use server_runtime::RpcHandler;
-use server_runtime::server::Server;
+use server_runtime::server::{Server, ServerConfig};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
@@ -106,7 +106,12 @@ impl TestServer {
         settings.level = options.level.unwrap_or(settings.level);
         settings.compare_interval = options.compare_interval.unwrap_or(settings.compare_interval);
         let raft = RaftNode::start(settings, store, directory.clone(), pool.clone()).await.unwrap();
-        let local = Arc::new(Server::new("dc1", raft.clone(), pool, directory.clone()));
+        let local = Arc::new(Server::new(
+            ServerConfig::unprotected("dc1"),
+            raft.clone(),
+            pool,
+            directory.clone(),
+        ));
         let handler = LossyHandler(RpcHandler(local.clone()), options.loses.clone());
         let listener = Listener::run(socket, id, Admission::default(), handler).unwrap();
         Self {

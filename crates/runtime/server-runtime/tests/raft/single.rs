@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backend::Backend;
 use rpc::pool::ConnectionPool;
 use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Response};
-use server_runtime::server::Server;
+use server_runtime::server::{Server, ServerConfig};
 use uuid::Uuid;
 
 use crate::harness::{Options, TestServer, get, get_with, on_disk, put, request, until};
@@ -31,9 +31,10 @@ async fn an_in_memory_server_responds_once_bootstrapped() {
 async fn without_a_cluster_requests_time_out() {
     let server = TestServer::start(Uuid::new_v4(), &Options::default()).await;
     let hold = std::time::Duration::from_millis(200);
+    let config = ServerConfig { hold, ..ServerConfig::unprotected("dc1") };
     let local =
-        Server::new("dc1", server.raft.clone(), ConnectionPool::new(), server.directory.clone());
-    let backend = Backend::new(Arc::new(local.with_hold(hold)));
+        Server::new(config, server.raft.clone(), ConnectionPool::new(), server.directory.clone());
+    let backend = Backend::new(Arc::new(local));
     let held = tokio::time::Instant::now();
     let error = put(&backend, "a", "1").await.unwrap_err();
     assert_eq!((error.kind, error.message.as_str()), (ErrorKind::NoLeader, "No cluster leader"));
