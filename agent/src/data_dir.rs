@@ -91,7 +91,7 @@ pub fn create_private(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Removes the access of other users to the agent's files, which earlier versions allowed. The
+/// Removes the access of other users to the agent's files, which Consul or a copy may have allowed. The
 /// directory itself and unknown files stay as they are, because other programs may share it.
 /// Returns a warning for each failure.
 #[must_use]

@@ -18,7 +18,6 @@ use operator_api::names::MANAGER;
 
 use crate::cluster::context::{Context, FAILURE_GRACE, ReconcileError};
 use crate::cluster::dns;
-use crate::cluster::ownership::release;
 use crate::cluster::reconcile::{fail, reconcile};
 use crate::process::metrics::Metrics;
 use crate::process::scope::Scope;
@@ -103,10 +102,7 @@ async fn run_once(
 ) -> Result<Requeue, ReconcileError> {
     let start = Instant::now();
     let result = match cluster.metadata.deletion_timestamp {
-        Some(_) => release(&context, &cluster)
-            .await
-            .map(|()| Requeue::await_change())
-            .map_err(ReconcileError::from),
+        Some(_) => Ok(Requeue::await_change()),
         None => Box::pin(reconcile(&context, &cluster)).await.map(Requeue::requeue),
     };
     context.metrics.record_reconciliation(result.is_ok(), start.elapsed());

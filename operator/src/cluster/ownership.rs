@@ -13,25 +13,8 @@ use serde_json::json;
 use crate::cluster::context::{Context, OWNERSHIP_INTERVAL};
 use crate::cluster::fetch::Observed;
 use crate::kubernetes::adoption::{NEVER_PRUNED, is_namesake, is_protected};
-use crate::kubernetes::finalizers;
 use crate::kubernetes::lookup::Lookup as _;
 use crate::secrets;
-
-/// Finalizer that earlier versions set.
-const FINALIZER: &str = "concord.dev/clean-up";
-
-/// Removes the finalizer that earlier versions added.
-pub async fn release(context: &Context, cluster: &ConsulCluster) -> kube::Result<()> {
-    let api: Api<ConsulCluster> =
-        Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
-    match finalizers::edit(&api, cluster, |all| all.retain(|finalizer| finalizer != FINALIZER))
-        .await
-    {
-        // The next reconciliation handles the new version.
-        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
-        other => other,
-    }
-}
 
 /// Adds or removes the cluster as the owner of volumes and Secrets, according to `deletionPolicy`.
 pub async fn own_data(

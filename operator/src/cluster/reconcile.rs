@@ -19,7 +19,7 @@ use crate::cluster::dns;
 use crate::cluster::fetch::{Observed, fetch};
 use crate::cluster::gossip_rotation;
 use crate::cluster::host_path;
-use crate::cluster::ownership::{own_data, release};
+use crate::cluster::ownership::own_data;
 use crate::cluster::plan::{Action, Plan, PlanSpec, PlanState, plan, time_seconds, time_text};
 use crate::cluster::removed_nodes::find_departed;
 use crate::cluster::request::Request;
@@ -84,7 +84,6 @@ pub async fn reconcile(
     Box::pin(measure(context, cluster, access, &observed, &mut outcome, now)).await?;
     let mut decided = Plan { plan_state: plan_state.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
-        release(context, cluster).await?;
         own_data(context, cluster, &observed).await?;
         outcome.storage = volumes::resize(&context.client, cluster, &observed).await?;
         Box::pin(ensure_objects(

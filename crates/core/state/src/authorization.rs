@@ -45,13 +45,6 @@ impl Authorization {
         with_field(&command.encode(), FIELD, &value)
     }
 
-    /// Returns an encoded command without its authorization; `None` if it has none.
-    #[must_use]
-    pub fn remove(command: &[u8]) -> Option<Vec<u8>> {
-        Self::decode(command)?.ok()?;
-        Command::decode(command).ok().map(|command| command.encode())
-    }
-
     /// Decodes the authorization of an encoded command, if it has one.
     pub(crate) fn decode(command: &[u8]) -> Option<Result<Self, rmp_serde::decode::Error>> {
         Quota::split(command).1.strip_prefix(FIELD).map(decode)

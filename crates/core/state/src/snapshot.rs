@@ -56,8 +56,6 @@ pub(crate) const ACL_BINDING_RULE: u8 = 42;
 pub(crate) const ACL_AUTH_METHOD: u8 = 44;
 const ACL_SERVER_SECRET: u8 = 47;
 pub(crate) const CONFIG_ENTRY: u8 = 26;
-// Written by older versions, which stored intentions separately.
-const INTENTION: u8 = 30;
 pub(crate) const MESH_CA: u8 = 32;
 pub(crate) const VIRTUAL_IPS: u8 = 33;
 const COORDINATE: u8 = 20;
@@ -499,7 +497,6 @@ fn name(kind: u8) -> Option<&'static str> {
         ACL_AUTH_METHOD => "ACL auth method",
         ACL_SERVER_SECRET => "ACL server secret",
         CONFIG_ENTRY => "Config entry",
-        INTENTION => "Intention",
         MESH_CA => "Mesh CA",
         VIRTUAL_IPS => "Virtual IPs",
         COORDINATE => "Coordinate",
@@ -571,7 +568,6 @@ pub(crate) fn read_record(
             draft.tables.acl.server_secret = Some(decode(body).map_err(malformed)?);
         }
         CONFIG_ENTRY => draft.insert_config_entry(Arc::new(decode(body).map_err(malformed)?)),
-        INTENTION => draft.insert_intention(&decode(body).map_err(malformed)?),
         VIRTUAL_IPS => draft.insert_virtual_ips(decode(body).map_err(malformed)?),
         MESH_CA => draft.insert_mesh_ca(Arc::new(decode(body).map_err(malformed)?)),
         COORDINATE => {

@@ -6,7 +6,6 @@
 //! digest of its state at that entry in the background, and reports it in the next survey.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +19,7 @@ use rpc::message::{self, Method};
 use rpc::pool::Target;
 use serde::de::IgnoredAny;
 use server::request::{ErrorKind, RequestError};
-use state::{Authorization, Command, Level};
+use state::{Command, Level};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -86,20 +85,13 @@ impl RaftNode {
         if Level::of(&command) > Level::FIRST {
             Box::pin(self.require_level(Level::of(&command))).await?;
         }
-        // Such a server would apply a command that the others skip. The leader has authorized it,
-        // which is all that this server would do as the leader.
-        if self.survey.has_first_level.load(Ordering::Relaxed) {
-            return Ok(Authorization::remove(&command).map_or(command, Bytes::from));
-        }
         Ok(command)
     }
 
     /// Returns whether the cluster has a level. The leader does not wait for its next survey to
-    /// raise it, unless a server is known to be too old.
+    /// raise it.
     pub async fn supports(&self, needed: Level) -> bool {
-        needed <= self.level()
-            || !self.survey.has_first_level.load(Ordering::Relaxed)
-                && self.require_level(needed).await.is_ok()
+        self.require_level(needed).await.is_ok()
     }
 
     /// Checks that the cluster has a level, and raises it if all servers support it.
@@ -145,15 +137,7 @@ impl RaftNode {
             let name = if peer.name.is_empty() { id.to_string() } else { peer.name.clone() };
             (name, self.ask(&id.to_server_id()).await)
         });
-        let all = futures::future::join_all(asked).await;
-        let has_first = all
-            .iter()
-            .any(|(_, status)| status.as_ref().is_some_and(|it| it.level == Level::FIRST));
-        // An older server that restarts still applies the commands of the meantime.
-        if has_first || all.iter().all(|(_, status)| status.is_some()) {
-            self.survey.has_first_level.store(has_first, Ordering::Relaxed);
-        }
-        all
+        futures::future::join_all(asked).await
     }
 
     /// Checks that a majority of the voters after a change can store entries. Otherwise, the change
@@ -241,7 +225,6 @@ impl RaftNode {
                 () = self.survey_regularly() => {}
             }
             *lock(&self.survey.comparison) = Comparison::default();
-            self.survey.has_first_level.store(false, Ordering::Relaxed);
         }
     }
 

@@ -90,8 +90,6 @@ pub(crate) struct Survey {
     pub lets_others_lead: AtomicBool,
     /// True if another server has asked this one since its own last survey.
     pub was_asked: AtomicBool,
-    /// True if a member runs a program that knows no levels.
-    pub has_first_level: AtomicBool,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -112,7 +110,6 @@ impl Survey {
             stuck: Mutex::default(),
             lets_others_lead: AtomicBool::new(false),
             was_asked: AtomicBool::new(false),
-            has_first_level: AtomicBool::new(false),
         })
     }
 

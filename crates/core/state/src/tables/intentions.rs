@@ -66,7 +66,7 @@ impl Draft {
         Ok(self.put_config_entry(index, entry, None))
     }
 
-    /// Adds an intention from an old snapshot to the entry of its destination.
+    /// Adds an intention from a snapshot of Consul 1.8 or older to the entry of its destination.
     pub(crate) fn insert_intention(&mut self, intention: &Intention) {
         if !intention.is_in_default_namespace() {
             return;

@@ -28,7 +28,7 @@ impl Draft {
         }
     }
 
-    /// Adds virtual addresses to the instances of a snapshot from an older version.
+    /// Adds virtual addresses to the instances of a snapshot that has none, as those of Consul.
     pub(crate) fn add_missing_virtual_addresses(&mut self) {
         let is_untagged = |instance: &&Arc<Instance>| {
             !instance.service.tagged_addresses.contains_key(VIRTUAL_ADDRESS_TAG)

@@ -94,26 +94,6 @@ async fn an_older_server_stops_instead_of_skipping_a_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_server_gets_a_field_that_one_would_ignore() {
-    let servers = start(&[current(), current(), older()]).await;
-    form(&servers).await;
-    let leader = &servers[0].raft;
-    // This waits for a survey.
-    assert!(leader.propose(Command::Checkpoint(Level::SUPPORTED).encode().into()).await.is_err());
-    // A server that reads this authorization skips the command, because it does not cover the node.
-    let view = leader.reader().view();
-    let node = Registration {
-        node: "n".into(),
-        address: "127.0.0.9".to_owned(),
-        ..Registration::default()
-    };
-    let command =
-        view.authorization("", view.write_set(&set("a"))).encode(&Command::Register(node));
-    assert_eq!(Store::new().apply(1, &command), Outcome::Outdated);
-    assert!(matches!(leader.propose(command.into()).await, Ok(Outcome::Bool(true))));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_leader_names_a_server_with_another_state() {
     let mut servers = start(&[current(), current()]).await;
     let mut store = Store::new();
