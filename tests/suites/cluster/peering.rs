@@ -363,3 +363,63 @@ fn a_peering_survives_the_restore_of_a_snapshot_without_it() {
         wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
     }
 }
+
+#[test]
+fn health_changes_arrive_while_the_importing_cluster_is_full() {
+    for importer_dials in [false, true] {
+        let quota = "-hcl=limits { state_max_bytes = 4000000 }";
+        let importer = Agent::server(&Program::ours(), &[MESH, quota]);
+        let exporter = Agent::server(&Program::ours(), &[MESH, "-datacenter=dc2"]);
+        let (there, here) = if importer_dials {
+            establish(&exporter, &importer);
+            ("west", "east")
+        } else {
+            establish(&importer, &exporter);
+            ("east", "west")
+        };
+        register(&exporter, "web", "passing");
+        export(&exporter, &["*"], here);
+        let path = format!("/v1/health/service/web?peer={there}");
+        wait_for_rows(&importer, &format!("{path}&passing"), 1);
+        let mut key = 0;
+        for size in [400_000, 20_000, 1000, 1] {
+            let value = vec![b'x'; size];
+            while importer.request("PUT", &format!("/v1/kv/{key}"), &value).unwrap().status == 200 {
+                key += 1;
+            }
+        }
+        let add = |service: &str, numbers: std::ops::Range<usize>| {
+            let operation = |number| {
+                let service = json!({"ID": format!("a-{service}-{number}"), "Service": service});
+                json!({"Service": {"Verb": "set", "Node": "outside", "Service": service}})
+            };
+            send(&exporter, "PUT", "/v1/txn", &numbers.map(operation).collect());
+        };
+        // The new service fills a message, and sorts first, as does the new instance.
+        (0..22).for_each(|part| add("api", part * 50..part * 50 + 50));
+        add("web", 0..1);
+        register(&exporter, "web", "critical");
+        wait_for_rows(&importer, &format!("{path}&passing"), 0);
+        assert_eq!(wait_for_rows(&importer, &path, 1)[0]["Service"]["ID"], "web");
+        send(&importer, "DELETE", "/v1/kv/?recurse", &Value::Null);
+        register(&exporter, "web", "passing");
+        wait_for_rows(&importer, &format!("{path}&passing"), 2);
+    }
+}
+
+#[test]
+fn a_peer_gets_no_settings_of_a_proxy() {
+    let [one, other] = ["dc1", "dc2"]
+        .map(|name| Agent::server(&Program::ours(), &[MESH, &format!("-datacenter={name}")]));
+    establish(&one, &other);
+    let proxy = json!({
+        "Config": {"envoy_tracing_json": "{\"key\": \"private\"}"},
+        "Upstreams": [{"DestinationName": "private", "LocalBindPort": 5432}],
+    });
+    let service =
+        json!({"Name": "web", "Port": 80, "Connect": {"SidecarService": {"Proxy": proxy}}});
+    send(&one, "PUT", "/v1/agent/service/register", &service);
+    export(&one, &["*"], "east");
+    let rows = wait_for_rows(&other, "/v1/health/connect/web?peer=west", 1);
+    assert!(!rows.to_string().contains("private"), "{rows}");
+}

@@ -114,7 +114,13 @@ impl<'a> Exporter<'a> {
 }
 
 fn row(instance: &Instance) -> CheckServiceNode {
-    let (node, service) = (Arc::clone(&instance.node), Arc::clone(&instance.service));
+    let (node, mut service) = (Arc::clone(&instance.node), Arc::clone(&instance.service));
+    // The other settings of a proxy can have credentials, and name services that are not exported.
+    if !model::is_default(&service.proxy) {
+        let destination_service_name = service.proxy.destination_service_name.clone();
+        Arc::make_mut(&mut service).proxy =
+            ProxySettings { destination_service_name, ..ProxySettings::default() }.into();
+    }
     CheckServiceNode {
         node,
         service,

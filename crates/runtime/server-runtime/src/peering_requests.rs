@@ -177,10 +177,7 @@ impl Server {
         };
         self.peer_contacts.note(&known.id);
         match &call.message {
-            PeerMessage::Versions => Ok(PeerReply::Versions(peering::imported_versions(
-                &self.raft.reader().load(),
-                &known,
-            ))),
+            PeerMessage::Versions => Ok(PeerReply::Versions(self.imported_versions(&known))),
             PeerMessage::Pull(versions) => Ok(self.wait_for_exports(&known, versions).await),
             PeerMessage::Push(exports) => {
                 self.take_exports(&known.id, exports.clone()).await?;
@@ -223,6 +220,13 @@ impl Server {
         }
     }
 
+    /// Returns the versions that a peer need not send.
+    pub(crate) fn imported_versions(&self, peering: &Peering) -> ImportedVersions {
+        let mut versions = peering::imported_versions(&self.raft.reader().load(), peering);
+        versions.extend(self.deferred_imports.of(&peering.id));
+        versions
+    }
+
     /// Stores the services that a peer exports, and its CA roots if they have changed.
     ///
     /// # Errors
@@ -231,6 +235,8 @@ impl Server {
     pub async fn take_exports(&self, id: &str, exports: Exports) -> Result<(), ProposeError> {
         // Concurrent messages would each see room below the limits.
         let _alone = self.imports.lock().await;
+        let services = exports.services.iter().map(|it| &it.service);
+        let named = Vec::from_iter(services.chain(&exports.removed).cloned());
         let import = {
             let view = self.raft.reader().load();
             let Some(peering) = view.peering_by_id(id) else { return Ok(()) };
@@ -241,6 +247,8 @@ impl Server {
             }
             import
         };
+        // If a write fails, the peer must send everything again.
+        self.deferred_imports.forget(id, &named);
         let mut result = Ok(());
         for command in import.commands {
             let parts =
@@ -257,6 +265,7 @@ impl Server {
             }
         }
         result?;
+        self.deferred_imports.add(id, import.deferred);
         import.refused.map_or(Ok(()), |refusal| Err(ProposeError::failed(refusal.to_string())))
     }
 

@@ -30,6 +30,7 @@ use crate::login::Logins;
 use crate::migrator::Migrator;
 use crate::offer::AcceptedOffer;
 use crate::peering::contacts::PeerContacts;
+use crate::peering::deferred::DeferredImports;
 use crate::schedule::Schedule;
 use crate::sessions::SessionClocks;
 
@@ -61,6 +62,7 @@ pub struct Server {
     pub(super) authority: ConnectCa,
     host: Option<AutoConfigServer>,
     pub(super) peer_contacts: PeerContacts,
+    pub(super) deferred_imports: DeferredImports,
     /// Held while the data of a peer is checked and stored.
     pub(super) imports: tokio::sync::Mutex<()>,
     pub(super) migrator: Migrator,
@@ -184,6 +186,7 @@ impl Server {
             }),
             host: config.auto_config,
             peer_contacts: PeerContacts::default(),
+            deferred_imports: DeferredImports::default(),
             imports: tokio::sync::Mutex::default(),
             migrator: Migrator::new(config.source),
         }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::valid::{self, Invalid};
-use model::{CheckServiceNode, ImportedService, PeerMeta, Peering, same_name};
-use state::{Command, ImportServices, Imported, Quota, View};
+use model::{CheckServiceNode, ExportVersion, ImportedService, PeerMeta, Peering, same_name};
+use state::{Command, ImportServices, Imported, Instance, Quota, View};
 
 use super::rules::put;
 use crate::limits::{
     EXPORTED_INSTANCES_MAX, EXPORTED_SERVICES_MAX, PEER_QUOTA_PART, PEER_ROOTS_BYTES_MAX,
     PEER_ROOTS_MAX,
 };
-use crate::request::peering::Exports;
+use crate::request::peering::{Exports, ImportedVersions};
 
 /// Metadata key with a trust domain that a peering may share with others.
 const SHARED_DOMAIN_KEY: &str = "shared-trust-domain";
@@ -31,7 +31,7 @@ pub enum Refusal {
     Instances,
     /// The services of the peer are too large.
     #[error(
-        "a peer can use 1/{PEER_QUOTA_PART} of limits.state_max_bytes: raise it, or export less"
+        "the state is full, or this peer uses 1/{PEER_QUOTA_PART} of it: raise limits.state_max_bytes, or export less"
     )]
     Size,
     /// An instance is listed under another service.
@@ -58,7 +58,10 @@ pub struct Import {
     pub commands: Vec<Command>,
     /// First service that is stored without some of its instances, with the reason.
     pub incomplete: Option<(String, Refusal)>,
-    /// First reason for ignoring a service or the roots. The peer will send them again.
+    /// Services that are missing or incomplete for lack of room. Until a retry is due, the peer must
+    /// take them for stored, or it would send them again instead of the others.
+    pub deferred: ImportedVersions,
+    /// First other reason for ignoring a service or the roots. The peer will send them again.
     pub refused: Option<Refusal>,
 }
 
@@ -83,7 +86,11 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     removed.retain(|name| names.remove(&name.to_lowercase()));
     let bytes_of =
         |name: &str| view.imported_service(&peering.name, name).map_or(0, |it| it.bytes());
-    let mut used: u64 = names.iter().map(|name| bytes_of(name)).sum();
+    let used: u64 = names.iter().map(|name| bytes_of(name)).sum();
+    let freed: u64 = removed.iter().map(|name| bytes_of(name)).sum();
+    let mut free = (quota.0 / PEER_QUOTA_PART)
+        .saturating_sub(used)
+        .min(quota.0.saturating_sub(view.size().saturating_sub(freed)));
     let (domains, mut seen, mut accepted) =
         (Domains::of(view, &peering), BTreeSet::new(), Vec::new());
     for mut service in services {
@@ -102,16 +109,21 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
         }
         // A service can always keep its size, so that its health stays current.
         let old = if names.contains(&name) { bytes_of(&name) } else { 0 };
-        let room = old + (quota.0 / PEER_QUOTA_PART).saturating_sub(used);
-        if shrink(&mut service, room) {
+        let room = old + free;
+        if Imported::bytes_of(&service) > room {
             result.incomplete.get_or_insert((valid::shown(&name), Refusal::Size));
+            result.deferred.insert(service.service.clone(), service.version);
+            service.version = ExportVersion::default();
+            if !shrink(
+                &mut service,
+                view.imported_service(&peering.name, &name).map(|it| &**it),
+                room,
+            ) {
+                continue;
+            }
         }
-        let new = Imported::bytes_of(&service);
-        if new > room {
-            result.refused.get_or_insert(Refusal::Size);
-            continue;
-        }
-        used = used - old + new;
+        // Room that a service gives up may be above the quota, so others cannot count on it.
+        free -= Imported::bytes_of(&service).saturating_sub(old);
         // The oldest claim of a server name gets its route, so a new name makes a new service.
         let claim = service.mesh_instances.first().and_then(|row| row.service.peer_server_name());
         if view
@@ -135,21 +147,37 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     result
 }
 
-/// Removes instances until a service fits or has none. Returns whether any were removed.
-fn shrink(service: &mut ImportedService, room: u64) -> bool {
-    let mut has_removed = false;
-    while Imported::bytes_of(service) > room {
-        let rows =
-            std::cmp::max_by_key(&mut service.mesh_instances, &mut service.instances, |it| {
-                it.len()
-            });
-        if rows.is_empty() {
-            break;
+/// Removes instances until a service fits, new ones first. Returns false if it never does.
+fn shrink(service: &mut ImportedService, stored: Option<&Imported>, room: u64) -> bool {
+    let known = [
+        sort_known_first(&mut service.instances, stored.map_or(&[], |it| &it.instances)),
+        sort_known_first(&mut service.mesh_instances, stored.map_or(&[], |it| &it.mesh_instances)),
+    ];
+    for [instances_min, endpoints_min] in [known, [0, 0]] {
+        loop {
+            if Imported::bytes_of(service) <= room {
+                return true;
+            }
+            let (rows, min) = std::cmp::max_by_key(
+                (&mut service.mesh_instances, endpoints_min),
+                (&mut service.instances, instances_min),
+                |(rows, min)| rows.len() - min,
+            );
+            if rows.len() == min {
+                break;
+            }
+            rows.truncate(min + (rows.len() - min) * 7 / 8);
         }
-        rows.truncate(rows.len() * 7 / 8);
-        has_removed = true;
     }
-    has_removed
+    false
+}
+
+/// Moves the rows that are already stored to the front, and returns their number.
+fn sort_known_first(rows: &mut [CheckServiceNode], stored: &[Arc<Instance>]) -> usize {
+    let known = BTreeSet::from_iter(stored.iter().map(|it| (&*it.node.node, &*it.service.id)));
+    let is_known = |row: &CheckServiceNode| known.contains(&(&*row.node.node, &*row.service.id));
+    rows.sort_by_cached_key(|row| !is_known(row));
+    rows.partition_point(is_known)
 }
 
 fn check_roots(view: &View, old: &Peering, new: &Peering) -> Result<(), Refusal> {

@@ -159,7 +159,7 @@ async fn pull(
     last_contact: &mut Instant,
 ) -> DisconnectReason {
     loop {
-        let known = peering::imported_versions(&context.raft.reader().load(), peering);
+        let known = context.local.imported_versions(peering);
         let (exports, _memory) = match connection.exchange(PeerMessage::Pull(known)).await {
             Ok((PeerReply::Exports(exports), memory)) => (exports, memory),
             other => return ended(other.map(|(reply, _)| reply)),

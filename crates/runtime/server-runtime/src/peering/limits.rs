@@ -28,6 +28,9 @@ pub const PUSH_PAUSE: Duration = Duration::from_millis(100);
 /// Interval at which the dialing cluster requests changed services.
 pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Time until a service for which there was no room is requested again, unless it changes.
+pub const DEFERRAL: Duration = Duration::from_secs(30);
+
 /// Maximum time for notifying the other cluster of a deleted peering.
 pub const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 

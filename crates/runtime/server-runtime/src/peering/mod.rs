@@ -8,6 +8,7 @@
 
 mod certificate;
 pub mod contacts;
+pub mod deferred;
 pub mod dial;
 pub mod limits;
 pub mod listener;
