@@ -37,6 +37,10 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Time over which all agents spread the renewal of their certificates after a change of the root
 /// CA.
 const ROTATION_SPREAD: Duration = Duration::from_secs(5);
+/// Time for which a starting agent tries to update its stored settings.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a running agent compares its settings with those of the servers.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// File with the result of a request with a JWT, because the JWT may only be valid once.
 const FILE: &str = "auto-config.json";
 /// Common DNS name of all agents.
@@ -109,11 +113,14 @@ pub async fn request_auto_config(
         .as_ref()
         .filter(|_| matches!(by, AutoConfigMethod::Jwt { .. }))
         .map(|dir| dir.join(FILE));
-    if let Some(issued) = stored.as_deref().and_then(read) {
-        return Ok(Some(issued));
-    }
     let client = AutoConfigClient { config, auto_config: &config.auto_config, tls, token };
-    let issued = client.request_until_answered(by).await?;
+    let issued = match stored.as_deref().and_then(read) {
+        Some(earlier) => match Box::pin(client.update(&earlier, by)).await {
+            Some(updated) => updated,
+            None => return Ok(Some(earlier)),
+        },
+        None => client.request_until_answered(by).await?,
+    };
     if let Some(path) = stored {
         tokens::write(&path, &issued)
             .with_context(|| format!("cannot write {}", path.display()))?;
@@ -129,6 +136,75 @@ fn read(path: &Path) -> Option<AutoConfigResult> {
 }
 
 impl AutoConfigClient<'_> {
+    /// Returns a stored result with the current settings of the servers; `None` if they are the same
+    /// or unknown.
+    async fn update(
+        &self,
+        earlier: &AutoConfigResult,
+        by: &AutoConfigMethod,
+    ) -> Option<AutoConfigResult> {
+        let known = earlier.settings.as_ref()?;
+        let ask = async {
+            loop {
+                match self.current_settings(known).await {
+                    Some(found) => return found,
+                    None => sleep(RETRY_FIRST * 5).await,
+                }
+            }
+        };
+        let Ok((address, current)) = timeout(UPDATE_TIMEOUT, ask).await else {
+            tracing::warn!(target: "agent::introduction", "no server in auto_config.server_addresses gave its settings, using the stored ones");
+            return None;
+        };
+        if current.acl.enabled && current.acl.tokens.agent.is_none() {
+            match Box::pin(self.request_from(address, by)).await {
+                Ok(issued) => return Some(issued),
+                Err(error) => {
+                    tracing::error!(target: "agent::introduction", "the servers have ACLs, but this agent has no token: give it a new intro token, or set acl.tokens.agent: {error:#}");
+                }
+            }
+        }
+        (current != *known).then(|| AutoConfigResult { settings: Some(current), ..earlier.clone() })
+    }
+
+    /// Returns the first server that responds, and its settings with the known secrets and addresses.
+    async fn current_settings(
+        &self,
+        known: &SharedSettings,
+    ) -> Option<(SocketAddr, SharedSettings)> {
+        let Some(AutoConfigMethod::Jwt { servers, .. }) = &self.auto_config.by else { return None };
+        let resolver = Resolver::new(self.config.ports.server);
+        let mut addresses = Vec::new();
+        for entry in servers {
+            addresses.extend(resolver.resolve(entry).await.unwrap_or_default());
+        }
+        addresses.shuffle(&mut rand::rng());
+        for address in addresses {
+            let ask = async {
+                send_request(&self.connect(address).await?, &AutoConfigRequest::Settings).await
+            };
+            if let Ok(Ok(AutoConfigResponse::Settings(mut current))) =
+                timeout(UPDATE_TIMEOUT / 4, Box::pin(ask)).await
+            {
+                current.encrypt.clone_from(&known.encrypt);
+                current.retry_join.clone_from(&known.retry_join);
+                current.acl.tokens.clone_from(&known.acl.tokens);
+                return Some((address, *current));
+            }
+        }
+        None
+    }
+
+    async fn connect(&self, address: SocketAddr) -> Result<Connection> {
+        let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
+        let request = HandshakeRequest {
+            connection_kind: ConnectionKind::AutoConfig,
+            server: None,
+            is_from_server: false,
+        };
+        Ok(Connection::open(Some(self.config.bind_addr), address, request, dial).await?)
+    }
+
     async fn request_until_answered(&self, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
         let port = self.config.ports.server;
         let (entries, is_join) = match by {
@@ -203,18 +279,7 @@ impl AutoConfigClient<'_> {
         address: SocketAddr,
         by: &AutoConfigMethod,
     ) -> Result<AutoConfigResult> {
-        let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
-        let connection = Connection::open(
-            Some(self.config.bind_addr),
-            address,
-            HandshakeRequest {
-                connection_kind: ConnectionKind::AutoConfig,
-                server: None,
-                is_from_server: false,
-            },
-            dial,
-        )
-        .await?;
+        let connection = self.connect(address).await?;
         let AutoConfigResponse::TrustInfo(trust) =
             send_request(&connection, &AutoConfigRequest::TrustInfo).await?
         else {
@@ -285,6 +350,20 @@ fn answers_to(auto_config: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::I
     let names = std::iter::once(LOCALHOST.to_owned()).chain(auto_config.names.iter().cloned());
     let own = [std::net::Ipv4Addr::LOCALHOST.into(), std::net::Ipv6Addr::LOCALHOST.into()];
     (names.collect(), own.into_iter().chain(auto_config.addresses.iter().copied()).collect())
+}
+
+/// Logs an error regularly while the servers have other settings than this agent has started with.
+pub async fn compare_settings(config: Arc<Config>, tls: Arc<AgentTls>, used: SharedSettings) {
+    let (auto_config, token) = (&config.auto_config, Token::default());
+    let client = AutoConfigClient { config: &config, auto_config, tls: &tls, token };
+    loop {
+        sleep(COMPARE_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+        if let Some((server, current)) = client.current_settings(&used).await
+            && current != used
+        {
+            tracing::error!(target: "agent::introduction", %server, "the server has other ACL, TLS or gossip settings than this agent has received: restart this agent to apply them");
+        }
+    }
 }
 
 /// Renews the certificate before it expires and when the servers' root CA changes. If it has

@@ -286,6 +286,9 @@ fn follow_authority(
     let (tls, backend) = (tls.clone(), backend.clone());
     if let Some(issued) = issued {
         tls.give(issued.given()?).context("the certificate issued by the servers")?;
+        if let Some(used) = issued.settings.clone() {
+            tasks.spawn(auto_config::compare_settings(config.clone(), tls.clone(), used));
+        }
         tasks.spawn(auto_config::renew_certificate(
             config.clone(),
             tls,

@@ -287,3 +287,29 @@ fn an_authority_that_was_removed_from_the_files_is_no_longer_trusted() {
         if text.contains("not in ca_file") { Ok(()) } else { Err(text) }
     });
 }
+
+#[test]
+fn a_restarted_client_follows_stricter_servers() {
+    let (authority, signer, dir) = (authority(), Signer::new(), tempfile::tempdir().unwrap());
+    let config =
+        format!("-hcl={} {VERIFY_ALL} {}", authority.config("server"), authorization(&signer));
+    let files = format!("-config-dir={}", dir.path().display());
+    let mut server = Agent::server(&Program::ours(), &["-node=s1", &config, &files]);
+    let mut agent = configured("c1", &authority, &server, &signer.sign(&claims("c1")), "");
+    works(&agent, "open");
+    let tokens = format!("tokens {{ initial_management = {ROOT:?} }}");
+    let acls = format!(r#"acl {{ enabled = true default_policy = "deny" {tokens} }}"#);
+    std::fs::write(dir.path().join("acl.hcl"), acls).unwrap();
+    server.restart();
+    agent.restart();
+    let status = |token: &str| {
+        let headers = [("X-Consul-Token", token)];
+        Ok(http::request(agent.address().port(8500), "GET", "/v1/agent/self", &headers, b"")?
+            .status)
+    };
+    eventually("access with a token", TIMEOUT, || match status(ROOT)? {
+        200 => Ok(()),
+        other => Err(format!("{other}\n{}", agent.log())),
+    });
+    assert_eq!(status(""), Ok::<_, String>(403));
+}

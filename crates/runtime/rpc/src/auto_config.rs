@@ -18,6 +18,8 @@ pub enum AutoConfigRequest {
     /// Trust domain and signing root of the datacenter.
     #[serde(rename = "Place")]
     TrustInfo,
+    /// Current settings for an agent that has stored earlier ones.
+    Settings,
     /// Certificate for an agent with a token.
     Certificate {
         /// Token of the agent.
@@ -46,6 +48,8 @@ pub enum AutoConfigResponse {
     /// Response to [`AutoConfigRequest::TrustInfo`].
     #[serde(rename = "Place")]
     TrustInfo(TrustInfo),
+    /// Response to [`AutoConfigRequest::Settings`], without the gossip key, a token or addresses.
+    Settings(Box<SharedSettings>),
     /// Response to [`AutoConfigRequest::Certificate`].
     Certificate(IssuedCertificate),
     /// Response to [`AutoConfigRequest::Configuration`]: the certificate, and settings with their
@@ -65,7 +69,7 @@ pub struct TrustInfo {
 }
 
 /// The only settings that a server can give an agent, with their names in configuration files.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the configuration describes the settings")]
 pub struct SharedSettings {
@@ -82,7 +86,7 @@ pub struct SharedSettings {
 }
 
 /// Block `acl` of [`SharedSettings`].
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the configuration describes the settings")]
 pub struct SharedAcl {
@@ -96,7 +100,7 @@ pub struct SharedAcl {
 }
 
 /// Block `acl.tokens` of [`SharedSettings`].
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SharedTokens {
     /// Token for the node of the agent.
@@ -105,7 +109,7 @@ pub struct SharedTokens {
 }
 
 /// Gossip address of a server. Other forms of `retry_join` would use the agent's cloud credentials.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct JoinAddress(pub SocketAddr);
 

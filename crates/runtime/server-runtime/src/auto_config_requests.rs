@@ -5,7 +5,9 @@ use std::sync::Arc;
 use backend::tokens::now;
 use connect_ca::{CaError, Identity, IssuedCertificate, SigningRequest};
 use model::{AclToken, MemberStatus, NodeIdentity, Token};
-use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, JoinAddress, TrustInfo};
+use rpc::auto_config::{
+    AutoConfigRequest, AutoConfigResponse, JoinAddress, SharedSettings, TrustInfo,
+};
 use server::acl::login::AgentName;
 use server::acl::{AclWrite, Login};
 use server::request::{Action, Cluster, ErrorKind, Request, RequestError, Response, Write};
@@ -40,6 +42,13 @@ impl Server {
                     root,
                     authorities: Vec::new(),
                 }))
+            }
+            AutoConfigRequest::Settings if auto_config.authorizer.is_none() => {
+                Err(denied("auto_config.authorization is not enabled on this server"))
+            }
+            AutoConfigRequest::Settings => {
+                let public = SharedSettings { encrypt: None, ..auto_config.settings.clone() };
+                Ok(AutoConfigResponse::Settings(public.into()))
             }
             AutoConfigRequest::Certificate { .. } if !auto_config.gives_certificates => {
                 Err(denied("auto_encrypt.allow_tls is not enabled on this server"))
