@@ -2,73 +2,47 @@
 
 use std::borrow::Cow;
 
-/// Decodes `%XX` sequences. An error contains the invalid text.
-pub fn decode(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-    let Some(first) = text.iter().position(|byte| *byte == b'%') else {
-        return Ok(Cow::Borrowed(text));
-    };
-    let mut decoded = Vec::with_capacity(text.len());
-    decoded.extend_from_slice(&text[..first]);
-    let mut rest = &text[first..];
-    while let Some((&byte, after)) = rest.split_first() {
-        if byte != b'%' {
-            decoded.push(byte);
-            rest = after;
-            continue;
-        }
-        match (after.first().copied().and_then(hex), after.get(1).copied().and_then(hex)) {
-            (Some(high), Some(low)) => decoded.push(high << 4 | low),
-            _ => return Err(String::from_utf8_lossy(&rest[..rest.len().min(3)]).into_owned()),
-        }
-        rest = &after[2..];
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+
+/// Characters that are encoded in a form: all but the unreserved ones (RFC 3986).
+const ESCAPED_IN_FORM: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// Characters that are encoded in a path.
+const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED_IN_FORM
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
+
+/// Percent sign that two hexadecimal digits do not follow, with the text in their place.
+#[derive(Debug, PartialEq, Eq)]
+pub struct InvalidEscape(pub String);
+
+/// Decodes `%XX` sequences.
+pub fn decode(text: &[u8]) -> Result<Cow<'_, [u8]>, InvalidEscape> {
+    let starts = (0..text.len()).filter(|at| text[*at] == b'%');
+    let mut escapes = starts.map(|at| &text[at..text.len().min(at + 3)]);
+    match escapes.find(|it| it.len() < 3 || !it[1..].iter().all(u8::is_ascii_hexdigit)) {
+        Some(invalid) => Err(InvalidEscape(String::from_utf8_lossy(invalid).into_owned())),
+        None => Ok(percent_decode(text).into()),
     }
-    Ok(Cow::Owned(decoded))
 }
 
 /// Appends form-encoded text: letters, digits and `-_.~` are unchanged, a space becomes `+`.
 pub fn push_form(out: &mut String, text: &str) {
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte));
-            }
-            b' ' => out.push('+'),
-            _ => push_hex(out, byte),
-        }
-    }
+    let parts = percent_encode(text.as_bytes(), ESCAPED_IN_FORM);
+    out.extend(parts.map(|part| if part == "%20" { "+" } else { part }));
 }
 
 /// Percent-encodes the bytes of a path where necessary.
 #[must_use]
 pub fn encode_path(path: &[u8]) -> String {
-    let mut out = String::with_capacity(path.len());
-    for &byte in path {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' => out.push(char::from(byte)),
-            b'-' | b'_' | b'.' | b'~' | b'$' | b'&' | b'+' | b',' | b'/' | b':' | b';' | b'='
-            | b'@' => {
-                out.push(char::from(byte));
-            }
-            _ => push_hex(&mut out, byte),
-        }
-    }
-    out
-}
-
-fn push_hex(out: &mut String, byte: u8) {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    out.push('%');
-    out.push(char::from(DIGITS[usize::from(byte >> 4)]));
-    out.push(char::from(DIGITS[usize::from(byte & 15)]));
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        b'A'..=b'F' => Some(digit - b'A' + 10),
-        _ => None,
-    }
+    percent_encode(path, ESCAPED_IN_PATH).to_string()
 }
 
 /// Escapes a text for HTML.
@@ -88,8 +62,8 @@ mod tests {
     fn decoding_borrows_where_nothing_is_encoded() {
         assert!(matches!(decode(b"plain"), Ok(Cow::Borrowed(_))));
         assert_eq!(decode(b"a%2Fb%ff").expect("valid").as_ref(), b"a/b\xff");
-        assert_eq!(decode(b"a%2"), Err("%2".to_owned()));
-        assert_eq!(decode(b"%zz1"), Err("%zz".to_owned()));
+        assert_eq!(decode(b"a%2"), Err(InvalidEscape("%2".to_owned())));
+        assert_eq!(decode(b"%zz1"), Err(InvalidEscape("%zz".to_owned())));
     }
 
     #[test]

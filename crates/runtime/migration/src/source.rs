@@ -11,6 +11,7 @@ use client::fetch::encoded;
 use client::tls::TlsSettings;
 use client::{AddressError, Client, Error, Method, Receiving, Reply};
 use model::{ANONYMOUS_SECRET, Token};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use server::request::migration::{Forwarded, is_forwarded};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -352,12 +353,8 @@ async fn receive(
 
 /// Returns the path with the query; `None` if the request must not reach Consul.
 fn target(request: &Forwarded, wait: Option<Duration>) -> Option<String> {
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#".contains(&byte);
-    let path: String = request
-        .path
-        .bytes()
-        .map(|it| if is_plain(it) { char::from(it).into() } else { format!("%{it:02X}") })
-        .collect();
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'?').add(b'#');
+    let path = utf8_percent_encode(&request.path, ESCAPED).to_string();
     let given = request
         .query
         .iter()
