@@ -45,7 +45,7 @@ pub use lenient::closest;
 pub use lenient::parse_bool;
 pub use load::{Inputs, Loaded, MergedValues, load, services};
 pub use migration::MigrationSource;
-pub use network::Network;
+pub use network::{InvalidNetwork, Network};
 pub use peering::Peering;
 pub use problem::{Origin, Problem, Problems};
 pub use provider::{PROVIDERS, Provider};

@@ -1,16 +1,20 @@
 //! Networks in CIDR form, and which addresses are not of the public internet (RFC 6890).
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 /// A network: an address and the length of its prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
-    first: IpAddr,
-    bits: u8,
-}
+pub struct Network(IpNet);
+
+/// Text that is no network in CIDR form.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid CIDR address: {0}")]
+pub struct InvalidNetwork(String);
 
 /// Networks that are not globally routable (RFC 6890), except those that no host can use.
 pub(crate) const SPECIAL: &[&str] = &[
@@ -43,36 +47,17 @@ pub(crate) fn is_private_network(ip: IpAddr) -> bool {
 impl Network {
     /// Returns the network that an address is in.
     pub(crate) fn of(ip: IpAddr, bits: u8) -> Self {
-        let first = match ip {
-            IpAddr::V4(ip) => {
-                let mask = u32::MAX.checked_shl(32 - u32::from(bits.min(32))).unwrap_or(0);
-                Ipv4Addr::from_bits(ip.to_bits() & mask).into()
-            }
-            IpAddr::V6(ip) => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(bits.min(128))).unwrap_or(0);
-                Ipv6Addr::from_bits(ip.to_bits() & mask).into()
-            }
-        };
-        Self { first, bits }
+        Self(IpNet::new(ip, bits).unwrap_or_else(|_| ip.into()).trunc())
     }
 
-    /// Its first address.
+    /// Returns its first address.
     pub(crate) fn first(self) -> IpAddr {
-        self.first
+        self.0.network()
     }
 
-    /// Its last address.
+    /// Returns its last address.
     pub(crate) fn last(self) -> IpAddr {
-        match self.first {
-            IpAddr::V4(ip) => {
-                let host = u32::MAX.checked_shr(u32::from(self.bits)).unwrap_or(0);
-                Ipv4Addr::from_bits(ip.to_bits() | host).into()
-            }
-            IpAddr::V6(ip) => {
-                let host = u128::MAX.checked_shr(u32::from(self.bits)).unwrap_or(0);
-                Ipv6Addr::from_bits(ip.to_bits() | host).into()
-            }
-        }
+        self.0.broadcast()
     }
 
     /// Returns all addresses of the network.
@@ -84,27 +69,25 @@ impl Network {
     /// Returns whether it contains an address. IPv4-mapped IPv6 addresses count as IPv4.
     #[must_use]
     pub fn contains(self, ip: IpAddr) -> bool {
-        let ip = ip.to_canonical();
-        ip.is_ipv4() == self.first.is_ipv4() && Self::of(ip, self.bits) == self
+        self.0.contains(&ip.to_canonical())
     }
 }
 
 impl FromStr for Network {
-    type Err = String;
+    type Err = InvalidNetwork;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("invalid CIDR address: {text}");
-        let (ip, bits) = text.trim().split_once('/').ok_or_else(invalid)?;
-        let ip: IpAddr = ip.parse().map_err(|_| invalid())?;
-        let widest = if ip.is_ipv4() { 32 } else { 128 };
-        let bits = bits.parse::<u8>().ok().filter(|bits| *bits <= widest).ok_or_else(invalid)?;
-        Ok(Self::of(ip, bits))
+    fn from_str(text: &str) -> Result<Self, InvalidNetwork> {
+        // The parser of `ipnet` accepts leading zeros, which other programs read as octal numbers.
+        let parse =
+            |(ip, bits): (&str, &str)| IpNet::new(ip.parse().ok()?, bits.parse().ok()?).ok();
+        let network = text.trim().split_once('/').and_then(parse);
+        network.map(|it| Self(it.trunc())).ok_or_else(|| InvalidNetwork(text.to_owned()))
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first, self.bits)
+        self.0.fmt(f)
     }
 }
 

@@ -163,8 +163,8 @@ fn chosen(
             Box::new(move |found| regex.is_match(&found.ip.to_string()))
         }
         "network" => {
-            let networks: Result<Vec<Network>, String> = value.split('|').map(str::parse).collect();
-            let networks = networks?;
+            let networks: Result<Vec<Network>, _> = value.split('|').map(str::parse).collect();
+            let networks = networks.map_err(|error| error.to_string())?;
             Box::new(move |found| networks.iter().any(|network| network.contains(found.ip)))
         }
         "rfc" | "rfcs" => {
