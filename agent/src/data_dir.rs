@@ -2,12 +2,13 @@
 //! directory with an unknown layout. Only the owner can read what the agent stores there.
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::Path;
 
 use model::version::CONCORD_VERSION;
 use serde::{Deserialize, Serialize};
+use stored_file::Durability;
 
 /// Layout version that this program writes, and the newest that it can read. It is incremented when
 /// older programs cannot read the new files.
@@ -159,12 +160,7 @@ pub fn check_layout(dir: &Path) -> Result<(), DataDirError> {
 
 /// Writes the file atomically, so that it is complete even after a power failure.
 fn write(path: &Path, layout: &Layout) -> io::Result<()> {
-    let fresh: PathBuf = path.with_extension("new");
-    let mut file =
-        fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-    file.write_all(serde_json::to_string(layout)?.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)
+    Ok(stored_file::replace(path, &serde_json::to_vec(layout)?, Durability::Synced)?)
 }
 
 #[cfg(test)]

@@ -180,7 +180,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "raft",
-        &["archive", "config", "fault-injection", "model", "rpc", "server", "state", "telemetry"],
+        &[
+            "archive",
+            "config",
+            "fault-injection",
+            "model",
+            "rpc",
+            "server",
+            "state",
+            "stored-file",
+            "telemetry",
+        ],
     ),
     (
         "serf",
@@ -201,7 +211,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("bench", &["acl", "dns", "gossip", "load", "model", "server", "state", "xds"]),
     (
         "rpc",
-        &["backend", "budget", "client", "config", "connect-ca", "model", "server", "telemetry"],
+        &[
+            "backend",
+            "budget",
+            "client",
+            "config",
+            "connect-ca",
+            "model",
+            "server",
+            "stored-file",
+            "telemetry",
+        ],
     ),
     (
         "backend",

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -21,7 +21,7 @@ use model::{CheckId, HealthCheck, Json, NodeService, ServiceId, Token, hex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 pub use stored_file::FileError as StoreError;
-use stored_file::{CORRUPT, IfMissing, TEMPORARY, create_private, with_suffix};
+use stored_file::{CORRUPT, IfMissing, TEMPORARY, with_suffix};
 
 use super::limits::STORED_FILE_BYTES_MAX;
 use super::spec::{CheckSpec, Source};
@@ -181,11 +181,7 @@ impl Store {
     /// If the file cannot be written.
     pub fn put_state(&self, state: &StoredCheckState) -> Result<(), StoreError> {
         let path = self.states.join(file_name(&state.check_id));
-        let beside = with_suffix(&path, TEMPORARY);
-        create_private(&beside)
-            .and_then(|mut file| file.write_all(&to_json(state)))
-            .map_err(StoreError::new("write", &beside))?;
-        fs::rename(&beside, &path).map_err(StoreError::new("replace", &path))
+        stored_file::replace(&path, &to_json(state), stored_file::Durability::Unsynced)
     }
 
     /// Removes a service.

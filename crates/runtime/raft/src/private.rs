@@ -2,7 +2,7 @@
 //! tokens and keys.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
@@ -36,12 +36,7 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Replaces a file atomically and durably.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = options().create(true).truncate(true).open(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    sync_parent(path)
+    Ok(stored_file::replace(path, content, stored_file::Durability::Synced)?)
 }
 
 /// Restricts a file, or a folder with its content, to the agent's user. A path that does not exist

@@ -5,13 +5,12 @@
 //! by ID, and this directory returns the address.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use model::{MemberStatus, NodeName, ServerId};
+use stored_file::Durability;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -214,15 +213,7 @@ fn read_file(path: &Path) -> BTreeMap<ServerId, SocketAddr> {
 }
 
 fn write_file(path: &Path, addresses: &BTreeMap<ServerId, SocketAddr>) -> std::io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = std::fs::File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    file.write_all(&serde_json::to_vec(addresses)?)?;
-    std::fs::rename(&temporary, path)
+    Ok(stored_file::replace(path, &serde_json::to_vec(addresses)?, Durability::Unsynced)?)
 }
 
 #[cfg(test)]

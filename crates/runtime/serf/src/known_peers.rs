@@ -3,7 +3,6 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use gossip::{Member, Status};
 use rand::seq::SliceRandom as _;
+use stored_file::Durability;
 
 use super::changes::MemberChanges;
 use super::shared::Shared;
@@ -99,11 +99,8 @@ fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{}", member.addr);
     }
-    let fresh = path.with_extension("new");
-    let file =
-        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh);
-    let written = file.and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()));
-    written.and_then(|()| std::fs::rename(&fresh, path)).map_err(|error| (path.to_owned(), error))
+    stored_file::replace(path, text.as_bytes(), Durability::Unsynced)
+        .map_err(|error| (path.to_owned(), error.into()))
 }
 
 /// Tries to join through the known peers until one responds.

@@ -122,6 +122,29 @@ pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     Ok(())
 }
 
+/// State of a replaced file after a power failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// It has the new content.
+    Synced,
+    /// It can have any content, so readers must be able to do without it.
+    Unsynced,
+}
+
+/// Replaces a file that has no copy. Readers see the old or the new content, and must be its owner.
+///
+/// # Errors
+/// Returns an error if the file cannot be written. It then has the old or the new content.
+pub fn replace(path: &Path, content: &[u8], durability: Durability) -> Result<(), FileError> {
+    let (beside, syncs) = (with_suffix(path, TEMPORARY), durability == Durability::Synced);
+    let mut file = create_private(&beside).map_err(FileError::new("create", &beside))?;
+    file.write_all(content)
+        .and_then(|()| if syncs { file.sync_all() } else { Ok(()) })
+        .map_err(FileError::new("write", &beside))?;
+    fs::rename(&beside, path).map_err(FileError::new("replace", path))?;
+    if syncs { sync_dir_of(path) } else { Ok(()) }
+}
+
 /// Durably removes a file and its copy, if they exist.
 ///
 /// # Errors
@@ -170,12 +193,8 @@ pub fn verify(
         }
     };
     // The copy stays, because it is the only intact content until the file is durable.
-    let beside = with_suffix(path, TEMPORARY);
-    create_private(&beside)
-        .and_then(|mut file| file.write_all(&original).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&beside, path))
-        .map_err(FileError::new("repair the damaged file", path))?;
-    sync_dir_of(path)?;
+    replace(path, &original, Durability::Synced)
+        .map_err(|error| FileError::new("repair the damaged file", path)(error.cause))?;
     Ok(Some(finding))
 }
 
@@ -245,7 +264,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn sync_dir_of(path: &Path) -> Result<(), FileError> {
-    let Some(dir) = path.parent() else { return Ok(()) };
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(FileError::new("sync", dir))
 }
 
