@@ -196,7 +196,7 @@ impl AutoConfigClient<'_> {
     }
 
     async fn connect(&self, address: SocketAddr) -> Result<Connection> {
-        let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
+        let dial = self.tls.dial_without_client_cert()?;
         let request = HandshakeRequest {
             connection_kind: ConnectionKind::AutoConfig,
             server: None,

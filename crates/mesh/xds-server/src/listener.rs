@@ -109,7 +109,7 @@ async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>
             match handshake {
                 Ok(stream) => spawn_connection(Box::new(stream), newcomer, port),
                 Err(cause) => {
-                    tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed");
+                    tracing::info!(target: "agent::xds", %peer, %cause, "the TLS handshake of a proxy failed");
                 }
             }
         });

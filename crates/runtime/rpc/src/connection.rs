@@ -151,7 +151,7 @@ impl Connection {
         };
         tune(&stream).map_err(|error| not_sent(error.to_string()))?;
         let handshake = async {
-            let mut wire = dial.wrap(stream).await?;
+            let mut wire = dial.wrap(stream).await.map_err(|refusal| refusal.to_string())?;
             let mut response = [0; HANDSHAKE_RESPONSE_BYTES];
             let exchange = async {
                 wire.writer.write_all(&hello.encode()).await?;

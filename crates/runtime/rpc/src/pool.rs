@@ -142,7 +142,7 @@ impl ConnectionPool {
                 };
                 Connection::open(self.origin.address, target.address, hello, dial).await
             }
-            Err(cause) => Err(CallError::NotSent(cause)),
+            Err(cause) => Err(CallError::NotSent(cause.to_string())),
         };
         match opened {
             Ok(connection) => {

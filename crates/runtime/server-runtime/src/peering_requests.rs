@@ -312,9 +312,8 @@ async fn confirm(peering: &Peering) -> Result<(), RequestError> {
         Ok(Ok(PeerReply::Versions(_))) => return Ok(()),
         Ok(Ok(PeerReply::Terminated | PeerReply::Unknown)) => used(),
         Ok(Ok(PeerReply::Failed(cause))) if cause == WRONG_SECRET => used(),
-        Ok(Ok(PeerReply::Failed(cause)) | Err(cause)) => {
-            (ErrorKind::Failed, format!("{cause}; try again"))
-        }
+        Ok(Err(error)) => (ErrorKind::Failed, format!("{error}; try again")),
+        Ok(Ok(PeerReply::Failed(cause))) => (ErrorKind::Failed, format!("{cause}; try again")),
         Ok(Ok(_)) | Err(_) => {
             (ErrorKind::Failed, "no valid response from the other cluster; try again".to_owned())
         }

@@ -198,7 +198,7 @@ impl Server {
     async fn serve_tls(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
         match tls.accept_https(stream).await {
             Ok(stream) => self.serve_connection(stream, Some(peer)).await,
-            Err(reason) => tracing::debug!(reason, %peer, "TLS handshake failed"),
+            Err(reason) => tracing::debug!(%reason, %peer, "TLS handshake failed"),
         }
     }
 

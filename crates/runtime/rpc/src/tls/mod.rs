@@ -2,7 +2,6 @@
 //! agent reloads its configuration. Existing connections stay open. If a file is invalid, the error
 //! is logged and the previous configuration stays in use.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -20,9 +19,11 @@ use tokio_rustls::server::TlsStream;
 mod build;
 mod expiry;
 mod handshake_errors;
+mod refusal;
 mod rpc;
 
 pub use handshake_errors::reason;
+pub use refusal::Refusal;
 pub use rpc::Dial;
 
 use expiry::PresentedCertificate;
@@ -179,8 +180,8 @@ impl AgentTls {
     /// Performs the TLS handshake with an HTTPS client, with a timeout.
     ///
     /// # Errors
-    /// Returns the cause as text for the log.
-    pub async fn accept_https(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+    /// Returns the cause of a failure.
+    pub async fn accept_https(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, Refusal> {
         let config = self.current.load().https.clone();
         accept(stream, config, self.settings.load().https.handshake_timeout).await
     }
@@ -188,8 +189,8 @@ impl AgentTls {
     /// Performs the TLS handshake with an Envoy proxy, with a timeout.
     ///
     /// # Errors
-    /// Returns the cause as text for the log.
-    pub async fn accept_grpc(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+    /// Returns the cause of a failure.
+    pub async fn accept_grpc(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, Refusal> {
         accept(stream, self.grpc_config(), self.settings.load().grpc.handshake_timeout).await
     }
 }
@@ -198,12 +199,9 @@ async fn accept(
     stream: TcpStream,
     config: Option<Arc<ServerConfig>>,
     limit: Duration,
-) -> Result<TlsStream<TcpStream>, String> {
-    let config = config.ok_or("the agent has no certificate: set cert_file and key_file")?;
-    match tokio::time::timeout(limit, TlsAcceptor::from(config).accept(stream)).await {
-        Ok(done) => done.map_err(|error: io::Error| reason(&error)),
-        Err(_) => Err("it took too long".to_owned()),
-    }
+) -> Result<TlsStream<TcpStream>, Refusal> {
+    let handshake = TlsAcceptor::from(config.ok_or(Refusal::NoOwnCertificate)?).accept(stream);
+    Ok(tokio::time::timeout(limit, handshake).await.map_err(|_| Refusal::Timeout)??)
 }
 
 fn files(protocol: &TlsProtocol) -> impl Iterator<Item = &PathBuf> {

@@ -126,7 +126,7 @@ async fn an_unresponsive_client_times_out() {
     let _silent =
         TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
     let (stream, _) = listener.accept().await.expect("a client");
-    assert_eq!(server.accept_https(stream).await.expect_err("silence"), "it took too long");
+    assert_eq!(server.accept_https(stream).await.expect_err("silence"), Refusal::Timeout);
 }
 
 #[tokio::test]

@@ -100,7 +100,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         let (name, before) = (&peering.name, last_contact);
         let ended = match dial::connect(&peering).await {
             Ok(connection) => replicate(&context, &peering, &connection, &mut last_contact).await,
-            Err(cause) => DisconnectReason::Lost(cause),
+            Err(cause) => DisconnectReason::Lost(cause.to_string()),
         };
         if last_contact > before {
             (pause, is_lost) = (limits::RETRY_FIRST, false);
@@ -224,14 +224,15 @@ async fn push(
     }
 }
 
-fn ended(response: Result<PeerReply, String>) -> DisconnectReason {
+fn ended(response: Result<PeerReply, dial::DialError>) -> DisconnectReason {
     match response {
         Ok(PeerReply::Terminated) => DisconnectReason::Terminated,
         Ok(PeerReply::Unknown) => DisconnectReason::Lost(
             "the other cluster does not know this peering: restore a snapshot that has it there, or delete it here"
                 .to_owned(),
         ),
-        Ok(PeerReply::Failed(cause)) | Err(cause) => DisconnectReason::Lost(cause),
+        Ok(PeerReply::Failed(cause)) => DisconnectReason::Lost(cause),
+        Err(error) => DisconnectReason::Lost(error.to_string()),
         Ok(_) => DisconnectReason::Lost("unexpected response from the other cluster".to_owned()),
     }
 }

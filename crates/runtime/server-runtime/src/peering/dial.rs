@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::tls::{Authorities, Names, ServerTrust, provider};
 use model::Peering;
 use rand::seq::SliceRandom as _;
-use rpc::connection::{Connection, tune};
+use rpc::connection::{CallError, Connection, tune};
 use rpc::message;
 use rpc::tls::Dial;
 use rustls::ClientConfig;
@@ -14,10 +14,37 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use server::limits::PEERING_HEARTBEAT;
 use server::peering::{PeerCall, PeerMessage, PeerReply};
+use server::request::RequestError;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{ALPN, CALL, limits};
+
+/// Reason why a peer has not responded.
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    /// The roots of the peering cannot be used.
+    #[error("invalid CA certificates in the peering: {0}")]
+    Roots(String),
+    /// The server name of the peering is invalid.
+    #[error("{0:?} is not a valid server name")]
+    ServerName(String),
+    /// No server is reachable. Each text has an address and its failure.
+    #[error("cannot connect to the other cluster: {}", .0.join("; "))]
+    Unreachable(Vec<String>),
+    /// The response has timed out.
+    #[error("timed out waiting for a response from the other cluster")]
+    Timeout,
+    /// The connection has failed.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The response does not fit into the memory for imports.
+    #[error(transparent)]
+    Memory(#[from] budget::Exhausted),
+    /// The response is invalid.
+    #[error("failed to decode the other cluster's response: {0}")]
+    Decode(String),
+}
 
 /// Connection to a server of the other cluster.
 pub struct PeerConnection {
@@ -29,11 +56,10 @@ pub struct PeerConnection {
 ///
 /// # Errors
 /// Returns the reason why no server is reachable.
-pub async fn connect(peering: &Peering) -> Result<PeerConnection, String> {
+pub async fn connect(peering: &Peering) -> Result<PeerConnection, DialError> {
     let config = tls_config(peering)?;
-    let name = ServerName::try_from(peering.peer_server_name.clone()).map_err(|error| {
-        format!("{:?} is not a valid server name: {error}", peering.peer_server_name)
-    })?;
+    let name = ServerName::try_from(peering.peer_server_name.clone())
+        .map_err(|_| DialError::ServerName(peering.peer_server_name.clone()))?;
     let mut addresses = peering.peer_server_addresses.clone();
     addresses.shuffle(&mut rand::rng());
     let mut failures = Vec::new();
@@ -45,12 +71,12 @@ pub async fn connect(peering: &Peering) -> Result<PeerConnection, String> {
             Err(_) => failures.push(format!("{address}: timed out")),
         }
     }
-    Err(format!("cannot connect to the other cluster: {}", failures.join("; ")))
+    Err(DialError::Unreachable(failures))
 }
 
-async fn dial(address: &str, dial: Dial) -> Result<Connection, String> {
-    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    tune(&stream).map_err(|error| error.to_string())?;
+async fn dial(address: &str, dial: Dial) -> anyhow::Result<Connection> {
+    let stream = TcpStream::connect(address).await?;
+    tune(&stream)?;
     // A peer has the same limit whichever side dials.
     Ok(Connection::run_limited(dial.wrap(stream).await?, rpc::limits::FRAME_TO_SERVER_MAX))
 }
@@ -64,9 +90,8 @@ fn call_of(peering: &Peering) -> PeerCall {
     }
 }
 
-fn tls_config(peering: &Peering) -> Result<Arc<ClientConfig>, String> {
-    let unusable =
-        |error: &dyn std::fmt::Display| format!("invalid CA certificates in the peering: {error}");
+fn tls_config(peering: &Peering) -> Result<Arc<ClientConfig>, DialError> {
+    let unusable = |error: &dyn std::fmt::Display| DialError::Roots(error.to_string());
     let mut authorities = Authorities::default();
     for pem in &peering.peer_ca_pems {
         let certificate =
@@ -89,7 +114,7 @@ impl PeerConnection {
     ///
     /// # Errors
     /// Returns an error if the response times out or cannot be decoded.
-    pub async fn send(&self, message: PeerMessage) -> Result<PeerReply, String> {
+    pub async fn send(&self, message: PeerMessage) -> Result<PeerReply, DialError> {
         Ok(self.exchange(message).await?.0)
     }
 
@@ -100,7 +125,7 @@ impl PeerConnection {
     pub async fn exchange(
         &self,
         message: PeerMessage,
-    ) -> Result<(PeerReply, budget::Share<'static>), String> {
+    ) -> Result<(PeerReply, budget::Share<'static>), DialError> {
         let wait = if matches!(message, PeerMessage::Pull(_)) {
             PEERING_HEARTBEAT
         } else {
@@ -109,17 +134,14 @@ impl PeerConnection {
         let payload = message::encode(&PeerCall { message, ..self.call.clone() });
         let response =
             timeout(wait + limits::RESPONSE_TIMEOUT, self.connection.call(CALL, payload)).await;
-        let response = response
-            .map_err(|_| "timed out waiting for a response from the other cluster")?
-            .map_err(|error| error.to_string())?;
+        let response = response.map_err(|_| DialError::Timeout)??;
         let memory = budget::Transit::get()
             .imported
             .take(message::decoded_bytes(&response), || Some(&self.call.peering));
-        let memory = memory.await.map_err(|error| error.to_string())?;
+        let memory = memory.await?;
         message::decode_bounded(&response)
             .map(|reply| (reply, memory))
-            .map_err(|error| format!("failed to decode the other cluster's response: {error}"))
             // This cuts the text, which can repeat the response.
-            .map_err(|text| server::request::RequestError::failed(text).message)
+            .map_err(|error| DialError::Decode(RequestError::failed(error.to_string()).message))
     }
 }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{AgentTls, build, reason};
+use super::{AgentTls, Refusal, build};
 use crate::frame::HandshakeResponse;
 use crate::wire::Wire;
 
@@ -56,12 +56,11 @@ impl Dial {
     ///
     /// # Errors
     /// Returns the cause of a failure.
-    pub async fn wrap(self, stream: TcpStream) -> Result<Wire, String> {
+    pub async fn wrap(self, stream: TcpStream) -> Result<Wire, Refusal> {
         match self {
             Self::Plain => Ok(Wire::plain(stream)),
             Self::Tls(config, name) => {
-                let handshake = TlsConnector::from(config).connect(name, stream).await;
-                handshake.map(Wire::tls).map_err(|error| format!("TLS: {}", reason(&error)))
+                Ok(Wire::tls(TlsConnector::from(config).connect(name, stream).await?))
             }
         }
     }
@@ -88,14 +87,11 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns an error if TLS is required but not available.
-    pub fn dial(&self, takes_tls: bool, datacenter: Option<&str>) -> Result<Dial, String> {
+    pub fn dial(&self, takes_tls: bool, datacenter: Option<&str>) -> Result<Dial, Refusal> {
         let must = self.settings.load().internal_rpc.verify_outgoing;
         let out = self.current.load().rpc_out.clone();
         match out.filter(|_| must || takes_tls) {
-            None if must => {
-                Err("verify_outgoing is set, but no certificate authorities are configured"
-                    .to_owned())
-            }
+            None if must => Err(Refusal::NoAuthorities),
             None => Ok(Dial::Plain),
             Some(config) => {
                 let datacenter = datacenter.unwrap_or(&self.role.datacenter);
@@ -108,17 +104,18 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns an error if no certificate authorities are available to verify the server.
-    pub fn dial_without_client_cert(&self) -> Result<Dial, String> {
+    pub fn dial_without_client_cert(&self) -> Result<Dial, Refusal> {
         let config = build::without_identity(&self.settings.load());
-        let config = config.map_err(|error| error.to_string())?;
+        let config = config.map_err(|error| Refusal::Settings(error.to_string()))?;
         Ok(Dial::Tls(Arc::new(config), self.server_name(&self.role.datacenter)?))
     }
 
     /// Returns the expected name in the certificates of a datacenter's servers.
-    fn server_name(&self, datacenter: &str) -> Result<ServerName<'static>, String> {
+    fn server_name(&self, datacenter: &str) -> Result<ServerName<'static>, Refusal> {
         let name = format!("server.{datacenter}.{}", self.role.domain.trim_end_matches('.'));
-        ServerName::try_from(name.clone())
-            .map_err(|error| format!("{name:?} is not a valid server name: {error}"))
+        ServerName::try_from(name.clone()).map_err(|error| {
+            Refusal::Settings(format!("{name:?} is not a valid server name: {error}"))
+        })
     }
 
     /// Detects whether a client uses TLS, and performs the handshake. There is no timeout; the
@@ -130,26 +127,22 @@ impl AgentTls {
         &self,
         stream: TcpStream,
         peer: SocketAddr,
-    ) -> Result<(Wire, Caller), String> {
+    ) -> Result<(Wire, Caller), Refusal> {
         let mut first = [0];
-        stream.peek(&mut first).await.map_err(|error: io::Error| error.to_string())?;
+        stream.peek(&mut first).await?;
         if first[0] != TLS_BYTE {
             if self.settings.load().internal_rpc.verify_incoming {
                 // The rejected client may have disconnected.
                 let _ = turn_away(stream, &HandshakeResponse::WantsTls.encode()).await;
-                return Err("Non-TLS connection attempted with VerifyIncoming set".to_owned());
+                return Err(Refusal::TlsRequired);
             }
             return Ok((Wire::plain(stream), Caller { chain: Vec::new(), is_private: false }));
         }
         let Some(config) = self.current.load().rpc_in.clone() else {
             let _ = turn_away(stream, &NO_TLS_HERE).await;
-            return Err("TLS connection attempted, but this server has no cert_file and key_file"
-                .to_owned());
+            return Err(Refusal::TlsUnavailable);
         };
-        let stream = TlsAcceptor::from(config)
-            .accept(stream)
-            .await
-            .map_err(|error| format!("TLS: {}", reason(&error)))?;
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
         tracing::trace!(target: "agent::tls", %peer, version = ?stream.get_ref().1.protocol_version(), "RPC over TLS");
         Ok((Wire::tls(stream), Caller { chain, is_private: true }))
@@ -159,10 +152,10 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns the reason why it cannot.
-    pub fn check_known(&self, caller: &Caller) -> Result<(), String> {
+    pub fn check_known(&self, caller: &Caller) -> Result<(), Refusal> {
         let lacks_certificate =
             self.settings.load().internal_rpc.verify_incoming && caller.chain.is_empty();
-        if lacks_certificate { Err("it has no certificate".to_owned()) } else { Ok(()) }
+        if lacks_certificate { Err(Refusal::NoCertificate) } else { Ok(()) }
     }
 
     /// Checks that the client can use `auto_encrypt` and `auto_config`: they must be enabled, and
@@ -170,12 +163,10 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns the reason why it cannot.
-    pub fn check_without_client_cert(&self, caller: &Caller) -> Result<(), String> {
+    pub fn check_without_client_cert(&self, caller: &Caller) -> Result<(), Refusal> {
         match (self.role.accepts_no_client_cert, caller.is_private) {
-            (false, _) => {
-                Err("neither auto_encrypt.allow_tls nor auto_config.authorization is enabled on this server".to_owned())
-            }
-            (true, false) => Err("it does not use TLS".to_owned()),
+            (false, _) => Err(Refusal::AutoConfigDisabled),
+            (true, false) => Err(Refusal::Unencrypted),
             (true, true) => Ok(()),
         }
     }
@@ -186,14 +177,14 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns the reason why it cannot.
-    pub fn check_server(&self, caller: &Caller) -> Result<(), String> {
+    pub fn check_server(&self, caller: &Caller) -> Result<(), Refusal> {
         let settings = self.settings.load();
         if !settings.internal_rpc.verify_incoming {
             return Ok(());
         }
         let name = self.server_name(&self.role.datacenter)?;
         let Some((certificate, intermediates)) = caller.chain.split_first() else {
-            return Err(format!("it has no certificate for {}", name.to_str()));
+            return Err(Refusal::NoServerCertificate(name.to_str().into_owned()));
         };
         let authorities = self.current.load().of_servers.clone();
         let is_signed = authorities.is_some_and(|it| {
@@ -201,17 +192,14 @@ impl AgentTls {
         });
         // `ca_file` may also contain the root of the mesh.
         if !is_signed || connect_ca::Identity::is_in(certificate) {
-            return Err(
-                "its certificate is not that of a server: the authority of the service mesh has signed it".to_owned()
-            );
+            return Err(Refusal::MeshCertificate);
         }
         if !settings.verify_server_hostname {
             return Ok(());
         }
-        let parsed = ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
-        verify_server_name(&parsed, &name).map_err(|_| {
-            format!("its certificate is not that of a server: it is not for {}", name.to_str())
-        })
+        ParsedCertificate::try_from(certificate)
+            .and_then(|parsed| verify_server_name(&parsed, &name))
+            .map_err(|_| Refusal::WrongName(name.to_str().into_owned()))
     }
 }
 

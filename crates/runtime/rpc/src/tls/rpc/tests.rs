@@ -46,16 +46,17 @@ async fn handshake(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> HandshakeO
     let (takes_tls, called) = (called.serves_rpc(), Arc::clone(called));
     let serving = tokio::spawn(async move {
         let (stream, peer) = listener.accept().await.expect("a caller");
-        let (mut wire, caller) = called.accept_rpc(stream, peer).await?;
+        let (mut wire, caller) =
+            called.accept_rpc(stream, peer).await.map_err(|it| it.to_string())?;
         let byte = wire.reader.read_u8().await.map_err(|error| reason(&error))?;
         wire.writer.write_u8(byte).await.map_err(|error| reason(&error))?;
         wire.writer.flush().await.map_err(|error| reason(&error))?;
         Ok(caller)
     });
     let calling = async {
-        let dial = caller.dial(takes_tls, None)?;
+        let dial = caller.dial(takes_tls, None).map_err(|it| it.to_string())?;
         let stream = TcpStream::connect(address).await.expect("somebody listens");
-        let mut wire = dial.wrap(stream).await?;
+        let mut wire = dial.wrap(stream).await.map_err(|it| it.to_string())?;
         wire.writer.write_u8(0xC0).await.map_err(|error| reason(&error))?;
         wire.writer.flush().await.map_err(|error| reason(&error))?;
         wire.reader.read_u8().await.map_err(|error| reason(&error))
@@ -165,7 +166,7 @@ async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
     assert_eq!(called.check_server(&as_server), Ok(()));
     let as_client =
         handshake(&called, &server(&authority, "client")).await.called.expect("it may connect");
-    let error = called.check_server(&as_client).expect_err("it is no server");
+    let error = called.check_server(&as_client).expect_err("it is no server").to_string();
     assert!(error.contains("server.dc1.consul"), "{error}");
     let lax = agent(
         true,
@@ -277,6 +278,6 @@ async fn with_verify_outgoing_nothing_goes_out_in_plain_text() {
     let (mut stream, _) = listener.accept().await.expect("a caller");
     assert_eq!(stream.read_u8().await.expect("the first byte"), TLS_BYTE);
     stream.write_all(b"this is not TLS at all").await.expect("sent");
-    let error = dialled.await.expect("no panic").expect_err("no handshake");
+    let error = dialled.await.expect("no panic").expect_err("no handshake").to_string();
     assert!(error.contains("not valid TLS"), "{error}");
 }

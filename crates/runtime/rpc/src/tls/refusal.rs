@@ -1,0 +1,59 @@
+//! Reasons why a connection is not established, or may not be used for a purpose.
+
+use std::io;
+
+use super::reason;
+
+/// Reason why a connection is refused, by this agent or by the other side.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The handshake has failed.
+    #[error("TLS: {0}")]
+    Handshake(String),
+    /// The handshake has timed out.
+    #[error("it took too long")]
+    Timeout,
+    /// The certificates or names in the configuration cannot be used.
+    #[error("{0}")]
+    Settings(String),
+    /// The agent must present a certificate, but has none.
+    #[error("the agent has no certificate: set cert_file and key_file")]
+    NoOwnCertificate,
+    /// The agent must verify servers, but trusts no authority.
+    #[error("verify_outgoing is set, but no certificate authorities are configured")]
+    NoAuthorities,
+    /// The client does not use TLS, which the port requires.
+    #[error("Non-TLS connection attempted with VerifyIncoming set")]
+    TlsRequired,
+    /// The client uses TLS, which the port does not offer.
+    #[error("TLS connection attempted, but this server has no cert_file and key_file")]
+    TlsUnavailable,
+    /// The client asks for secrets without TLS.
+    #[error("it does not use TLS")]
+    Unencrypted,
+    /// The client asks for a certificate, but the server issues none.
+    #[error(
+        "neither auto_encrypt.allow_tls nor auto_config.authorization is enabled on this server"
+    )]
+    AutoConfigDisabled,
+    /// The client has presented no certificate.
+    #[error("it has no certificate")]
+    NoCertificate,
+    /// The client acts as a server without a certificate, which needs this name.
+    #[error("it has no certificate for {0}")]
+    NoServerCertificate(String),
+    /// The client acts as a server with a certificate of the service mesh.
+    #[error(
+        "its certificate is not that of a server: the authority of the service mesh has signed it"
+    )]
+    MeshCertificate,
+    /// The client acts as a server with a certificate that lacks this name.
+    #[error("its certificate is not that of a server: it is not for {0}")]
+    WrongName(String),
+}
+
+impl From<io::Error> for Refusal {
+    fn from(error: io::Error) -> Self {
+        Self::Handshake(reason(&error))
+    }
+}
