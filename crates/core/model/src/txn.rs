@@ -119,7 +119,7 @@ pub struct TxnResponse {
 
 impl TxnResponse {
     /// Adds the result of an operation.
-    pub fn note(
+    pub fn push(
         &mut self,
         op_index: usize,
         result: Result<Vec<TxnResult>, impl std::fmt::Display>,
@@ -132,7 +132,7 @@ impl TxnResponse {
 
     /// Returns the response for the client, which has no results if the transaction failed.
     #[must_use]
-    pub fn settled(mut self) -> Self {
+    pub fn finish(mut self) -> Self {
         if !self.errors.is_empty() {
             self.results.clear();
         }

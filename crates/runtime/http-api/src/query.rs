@@ -112,7 +112,9 @@ fn split(raw: &str) -> impl Iterator<Item = (&str, &str)> {
 
 fn decode_bytes(text: &str) -> Result<Vec<u8>, BadQuery> {
     let spaced = text.replace('+', " ");
-    escape::decode(spaced.as_bytes()).map(Cow::into_owned).map_err(|invalid| BadQuery::Escape(invalid.0))
+    escape::decode(spaced.as_bytes())
+        .map(Cow::into_owned)
+        .map_err(|invalid| BadQuery::Escape(invalid.0))
 }
 
 fn decode(text: &str) -> Result<Cow<'_, str>, BadQuery> {

@@ -72,7 +72,7 @@ pub(crate) fn txn_keys(caller: &Caller, operation: &TxnOp) -> Result<(), Request
 pub(crate) fn txn_reads(caller: &Caller, operations: &[TxnRead]) -> TxnResponse {
     let mut refused = TxnResponse::default();
     for (op_index, read) in operations.iter().enumerate() {
-        refused.note(
+        refused.push(
             op_index,
             txn_read(caller, read).map(|()| Vec::new()).map_err(|error| error.message),
         );

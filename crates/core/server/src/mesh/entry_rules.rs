@@ -11,7 +11,7 @@ use model::entry::{
 use model::protection::{entry_refusal, incomplete_protection};
 use model::{ConfigEntry, WILDCARD, is_default};
 
-use super::{envoy_rules, newer_rules};
+use super::{access_log_rules, balancer_rules, envoy_rules, policy_rules};
 use crate::limits::ENTRY_REGEXES;
 use crate::request::{RequestError, failure};
 
@@ -46,7 +46,7 @@ pub(super) fn checked(given: &ConfigEntry) -> Result<ConfigEntry, RequestError> 
     match &entry.body {
         // This kind has a single entry with a fixed name.
         EntryBody::ProxyDefaults(defaults) => {
-            newer_rules::check_access_logs(&defaults.access_logs)?;
+            access_log_rules::check_access_logs(&defaults.access_logs)?;
             "global".clone_into(&mut entry.name);
         }
         EntryBody::ServiceResolver(resolver) => check_resolver(&entry.name, resolver)?,
@@ -54,7 +54,7 @@ pub(super) fn checked(given: &ConfigEntry) -> Result<ConfigEntry, RequestError> 
         EntryBody::ServiceRouter(router) => check_router(router)?,
         EntryBody::IngressGateway(gateway) => check_ingress(gateway)?,
         EntryBody::TerminatingGateway(gateway) => check_terminating(gateway)?,
-        _ => newer_rules::check(&entry)?,
+        _ => policy_rules::check(&entry)?,
     }
     if let Some(refusal) = entry_refusal(&entry).or_else(|| incomplete_protection(&entry)) {
         return Err(failure!("{refusal}"));
@@ -130,7 +130,7 @@ fn check_resolver(own_name: &str, resolver: &ServiceResolver) -> Result<(), Requ
         }
     }
     if let Some(balancer) = &resolver.load_balancer {
-        newer_rules::check_load_balancer(balancer)?;
+        balancer_rules::check_load_balancer(balancer)?;
     }
     let timeout = resolver.connect_timeout;
     if timeout.0 < 0 {

@@ -1,10 +1,12 @@
 //! Service mesh: config entries, discovery chains, intentions, and the public data of the Connect
 //! CA.
 //!
-//! `entry_rules` and `newer_rules` validate single config entries, and `graph` validates them in
+//! The `*_rules` modules validate single config entries, and `graph` validates them in
 //! combination. `chain` compiles discovery chains, `intentions` decides which services can connect,
 //! and `merge` adds config entries to proxies.
 
+mod access_log_rules;
+mod balancer_rules;
 mod chain;
 mod chain_output;
 mod entry_rules;
@@ -13,7 +15,7 @@ pub mod exports;
 mod graph;
 mod intentions;
 mod merge;
-mod newer_rules;
+mod policy_rules;
 pub(crate) mod sameness;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -27,7 +27,7 @@ pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -
     if operations.iter().any(may_fail) {
         let dry_run = run(&mut draft.scratch_copy(), index, operations.clone());
         if !dry_run.errors.is_empty() {
-            return dry_run.settled();
+            return dry_run.finish();
         }
     }
     draft.joining_once(index, |draft| run(draft, index, operations))
@@ -37,9 +37,9 @@ pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -
 pub(crate) fn read_all(tables: &Tables, operations: &[TxnRead]) -> TxnResponse {
     let mut response = TxnResponse::default();
     for (at, operation) in operations.iter().enumerate() {
-        response.note(at, read_txn(tables, operation));
+        response.push(at, read_txn(tables, operation));
     }
-    response.settled()
+    response.finish()
 }
 
 fn may_fail(operation: &TxnOp) -> bool {
@@ -55,7 +55,7 @@ fn may_fail(operation: &TxnOp) -> bool {
 fn run(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnResponse {
     let mut response = TxnResponse::default();
     for (at, operation) in operations.into_iter().enumerate() {
-        response.note(at, apply_operation(draft, index, operation));
+        response.push(at, apply_operation(draft, index, operation));
     }
     response
 }

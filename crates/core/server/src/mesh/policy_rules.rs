@@ -1,15 +1,14 @@
-//! Validation of config entry kinds and fields that were added in Consul 1.9 and later.
+//! Validation of the config entries that do not route traffic: defaults of services and of the
+//! mesh, exports, API gateways with their routes and certificates, and JWT providers.
 
 use std::collections::BTreeSet;
 
 use connect_ca::check_pair;
 use model::entry::{
-    ApiGateway, BalancerPolicy, EntryBody, ExportedServices, GroupMember, HashField, HashPolicy,
-    JwtProvider, KeySet, LimitMode, ListenerProtocol, LoadBalancer, Mesh, RingHash,
-    ServiceDefaults, TlsVersion, TokenLocation,
+    ApiGateway, EntryBody, ExportedServices, GroupMember, JwtProvider, KeySet, LimitMode,
+    ListenerProtocol, Mesh, ServiceDefaults, TlsVersion, TokenLocation,
 };
-use model::protection::has_lone_percent;
-use model::{AccessLogs, ConfigEntry, Json, Open, WILDCARD};
+use model::{ConfigEntry, WILDCARD};
 
 use crate::request::{RequestError, failure};
 
@@ -47,32 +46,6 @@ pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
             Err(failure!("Mode is required: 'permissive', 'enforcing' or 'disabled'"))
         }
         _ => Ok(()),
-    }
-}
-
-/// Validates the access logs in `proxy-defaults`.
-pub(super) fn check_access_logs(logs: &AccessLogs) -> Result<(), RequestError> {
-    match &logs.kind {
-        Open::Other(kind) => {
-            Err(failure!("AccessLogs.Type must be one of 'file', 'stderr', 'stdout', not '{kind}'"))
-        }
-        Open::Unset | Open::Known(_) => check_log_formats(logs),
-    }
-}
-
-fn check_log_formats(logs: &AccessLogs) -> Result<(), RequestError> {
-    let fields = match logs.json_format.as_str() {
-        "" => serde_json::Map::new(),
-        text => serde_json::from_str(text)
-            .map_err(|error| failure!("AccessLogs.JSONFormat must be a JSON object: {error}"))?,
-    };
-    let mut formats = fields.values().filter_map(Json::as_str).chain([logs.text_format.as_str()]);
-    match formats.find(|format| has_lone_percent(format)) {
-        Some(format) => Err(failure!(
-            "AccessLogs: {format:?} is not valid: % begins a variable of Envoy; write %% for a \
-             percent sign"
-        )),
-        None => Ok(()),
     }
 }
 
@@ -223,70 +196,8 @@ fn check_jwt_provider(provider: &JwtProvider) -> Result<(), RequestError> {
     }
 }
 
-/// Validates the load balancing policy of a resolver.
-pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), RequestError> {
-    let LoadBalancer {
-        policy: chosen,
-        ring_hash_config,
-        least_request_config,
-        hash_policies: hashes,
-    } = balancer;
-    let policy = chosen.map_or("", BalancerPolicy::as_str);
-    for (field, is_given, its_policy) in [
-        ("RingHashConfig", ring_hash_config.is_some(), BalancerPolicy::RingHash),
-        ("LeastRequestConfig", least_request_config.is_some(), BalancerPolicy::LeastRequest),
-    ] {
-        if is_given && *chosen != Some(its_policy) {
-            return Err(failure!(
-                "Bad LoadBalancer configuration. {field} specified for incompatible load balancing policy \"{policy}\""
-            ));
-        }
-    }
-    if ring_hash_config.as_ref().is_some_and(|ring| ring.minimum_ring_size > RingHash::SIZE_MAX) {
-        return Err(failure!(
-            "Bad LoadBalancer configuration: MinimumRingSize must be at most {}, because the proxy \
-             of each caller stores the ring",
-            RingHash::SIZE_MAX
-        ));
-    }
-    if !hashes.is_empty()
-        && !matches!(chosen, Some(BalancerPolicy::RingHash | BalancerPolicy::Maglev))
-    {
-        return Err(failure!(
-            "Bad LoadBalancer configuration: HashPolicies specified for non-hash-based Policy: \"{policy}\""
-        ));
-    }
-    for (at, hash) in hashes.iter().enumerate() {
-        check_hash_policy(hash)
-            .map_err(|error| failure!("Bad LoadBalancer HashPolicy[{at}]: {error}"))?;
-    }
-    Ok(())
-}
-
-fn check_hash_policy(hash: &HashPolicy) -> Result<(), RequestError> {
-    let (field, value) = (hash.field.map_or("", HashField::as_str), &hash.field_value);
-    if hash.source_ip && !field.is_empty() {
-        return Err(failure!(
-            "a single hash policy cannot hash both a source address and a \"{field}\""
-        ));
-    }
-    if field.is_empty() != value.is_empty() {
-        return Err(failure!("Field and FieldValue must be set together"));
-    }
-    match &hash.cookie_config {
-        Some(_) if hash.field != Some(HashField::Cookie) => {
-            Err(failure!("cookie_config provided for \"{field}\""))
-        }
-        Some(cookie) if cookie.session && cookie.ttl.0 != 0 => {
-            Err(failure!("a session cookie cannot have an associated TTL"))
-        }
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use model::protection::decode;
     use model::{EntryKind, Json};
     use serde_json::json;
 
@@ -352,19 +263,5 @@ mod tests {
         let exports = json!({"Services": [{"Name": "*", "Consumers": [{"Peer": "alpha"}]}]});
         assert_eq!(verdict(EntryKind::ExportedServices, &exports), Ok(()));
         assert_eq!(verdict(EntryKind::HttpRoute, &json!({"Rules": null})), Ok(()));
-    }
-
-    #[test]
-    fn a_load_balancer_has_the_settings_of_its_policy() {
-        let good = json!({"Policy": "ring_hash", "RingHashConfig": {}, "HashPolicies": [{"SourceIP": true}]});
-        assert_eq!(check_load_balancer(&decode(&good).unwrap()), Ok(()));
-        for wrong in [
-            json!({"Policy": "random", "RingHashConfig": {}}),
-            json!({"Policy": "random", "HashPolicies": [{"SourceIP": true}]}),
-            json!({"Policy": "maglev", "HashPolicies": [{"Field": "header"}]}),
-            json!({"Policy": "maglev", "HashPolicies": [{"Field": "header", "FieldValue": "x", "CookieConfig": {}}]}),
-        ] {
-            assert!(check_load_balancer(&decode(&wrong).unwrap()).is_err(), "{wrong}");
-        }
     }
 }
