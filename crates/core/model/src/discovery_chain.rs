@@ -7,10 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{
-    FailoverPolicy, LoadBalancer, LocalityPreference, Route, Subset, TrafficChanges,
+    FailoverPolicy, LoadBalancer, LocalityPreference, Protocol, Route, Subset, TrafficChanges,
 };
 use crate::field::is_default;
-use crate::{Decimal, MeshGatewayConfig, TextMap};
+use crate::{Decimal, MeshGatewayConfig, Open, TextMap};
 
 /// Response of `/v1/discovery-chain/:service`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -37,7 +37,7 @@ pub struct DiscoveryChain {
     #[serde(skip_serializing_if = "is_default")]
     pub default: bool,
     /// `tcp`, `http`, `http2` or `grpc`.
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// Metadata of the `service-defaults` entry.
     #[serde(skip_serializing_if = "is_default")]
     pub service_meta: TextMap,

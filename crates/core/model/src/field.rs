@@ -27,8 +27,10 @@ where
     Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-pub(crate) fn lowercase<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    Ok(String::deserialize(deserializer)?.to_lowercase())
+pub(crate) fn lowercase<'de, D: Deserializer<'de>, T: for<'a> From<&'a str>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(String::deserialize(deserializer)?.to_lowercase().as_str().into())
 }
 
 pub(crate) fn all_uppercase<'de, D: Deserializer<'de>>(
@@ -88,7 +90,7 @@ macro_rules! keywords {
 pub(crate) use keywords;
 
 /// Keyword in a field in which Consul accepts any text.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Open<T> {
     /// The empty text.
     #[default]

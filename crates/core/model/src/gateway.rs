@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::entry::Protocol;
 use crate::field::is_default;
 use crate::{Open, ServiceKind};
 
@@ -28,8 +29,8 @@ pub struct GatewayLink {
     #[serde(skip_serializing_if = "is_default")]
     pub port: i64,
     /// Protocol of the listener.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub protocol: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub protocol: Open<Protocol>,
     /// Hostnames routed to the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,

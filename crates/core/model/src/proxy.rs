@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::entry::Protocol;
 use crate::field::{is_default, keywords, null_as_default, shared_default};
 use crate::{FreeForm, Json, NodeService, Open, ServiceKind, ServiceName, ServicePort};
 
@@ -175,7 +176,7 @@ pub struct ExposedPath {
     pub local_path_port: i64,
     /// `http` or `http2`.
     #[serde(skip_serializing_if = "is_default")]
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// True if the path was added for a health check.
     pub parsed_from_check: bool,
 }
@@ -384,8 +385,8 @@ fn path_problems(paths: &[ExposedPath], problems: &mut Vec<String>) {
         if !(1..=65_535).contains(&path.listener_port) {
             problems.push(format!("expose.paths: invalid listener port: {}", path.listener_port));
         }
-        if !matches!(path.protocol.to_lowercase().as_str(), "" | "http" | "http2") {
-            let (protocol, path) = (path.protocol.to_lowercase(), &path.path);
+        if !matches!(path.protocol.as_str().to_lowercase().as_str(), "" | "http" | "http2") {
+            let (protocol, path) = (path.protocol.as_str().to_lowercase(), &path.path);
             problems.push(format!(
                 "protocol '{protocol}' not supported for path: {path}, must be in: [http http2]"
             ));
@@ -451,7 +452,7 @@ pub struct PeerMeta {
     pub uris: Vec<String>,
     /// Protocol of the service.
     #[serde(rename = "Protocol")]
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
 }
 
 impl PeerMeta {

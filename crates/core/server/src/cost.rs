@@ -133,7 +133,7 @@ pub(crate) fn check_entry(entry: &ConfigEntry) -> Result<(), Excess> {
     limit.check("the config entry", weight(&entry.body))?;
     match &entry.body {
         EntryBody::ServiceDefaults(defaults) => {
-            NAME.check("Protocol", defaults.protocol.len())?;
+            NAME.check("Protocol", defaults.protocol.as_str().len())?;
             let Some(upstreams) = &defaults.upstream_config else { return Ok(()) };
             OVERRIDES.check("UpstreamConfig.Overrides", upstreams.overrides.len())?;
             upstreams.defaults.iter().chain(upstreams.overrides.iter()).try_for_each(|it| {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::entry::EntryBody;
-use model::{ConfigEntry, EntryKind, GatewayLink, Named, ServiceKind, WILDCARD};
+use model::entry::{EntryBody, Protocol};
+use model::{ConfigEntry, EntryKind, GatewayLink, Named, Open, ServiceKind, WILDCARD};
 
 use crate::cost::Excess;
 use crate::limits::EXPANDED;
@@ -43,8 +43,8 @@ impl View {
 
     /// Returns the configured protocol of a service.
     #[must_use]
-    pub fn protocol_of(&self, service: &str) -> String {
-        model::entry::protocol(self.entry(service), self.entry("global")).to_owned()
+    pub fn protocol_of(&self, service: &str) -> Open<Protocol> {
+        model::entry::protocol(self.entry(service), self.entry("global"))
     }
 
     fn links_of(&self, entry: &ConfigEntry) -> Result<Vec<GatewayLink>, Excess> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use connect_ca::Identity;
+use model::entry::Protocol;
 use model::{
     CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, NodeService,
     Open, PeerMeta, ProxySettings, ServiceKind, ServiceName, Status,
@@ -46,7 +47,7 @@ impl<'a> Exporter<'a> {
 
     /// Returns a version that changes whenever the result of [`Exporter::service`] does.
     #[must_use]
-    pub fn version(&self, service: &ServiceName, protocol: &str) -> ExportVersion {
+    pub fn version(&self, service: &ServiceName, protocol: &Open<Protocol>) -> ExportVersion {
         let of_mesh = self.proxies(service).next().map_or(0, |_| {
             let parts = (
                 self.view.index_of(Source::Mesh(service)),
@@ -66,7 +67,7 @@ impl<'a> Exporter<'a> {
     pub fn service(
         &self,
         service: &ServiceName,
-        protocol: &str,
+        protocol: &Open<Protocol>,
         rows_max: usize,
     ) -> ImportedService {
         let proxies: Vec<_> = self.proxies(service).collect();
@@ -93,7 +94,7 @@ impl<'a> Exporter<'a> {
             uris: vec![
                 Identity::Service { trust_domain, datacenter, name: service.to_string() }.uri(),
             ],
-            protocol: protocol.to_owned(),
+            protocol: protocol.clone(),
         };
         for row in &mut mesh_instances {
             Arc::make_mut(&mut row.service).connect.peer_meta = Some(meta.clone());

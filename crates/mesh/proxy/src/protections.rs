@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use model::entry::{Mesh, is_http};
+use model::entry::{Mesh, Protocol};
 use model::protection::{Enforcer, Program, decode, limit, setting};
 use model::{FreeForm, Json, MergedProxy, ServiceKind, merge_central_config, upstream_config};
 use tokio::time::timeout;
@@ -57,7 +57,9 @@ impl Protections {
     /// Admits a connection of a caller.
     pub(crate) async fn admit_caller(&self) -> Result<Permit, String> {
         let (mesh, settings, _) = self.current("").await?;
-        let is_http = setting(&settings.proxy.config, "protocol").as_str().is_some_and(is_http);
+        let is_http = setting(&settings.proxy.config, "protocol")
+            .as_str()
+            .is_some_and(|it| model::Open::<Protocol>::from(it).is_http());
         refuse(enforcer(&settings, &mesh).blocks_callers(is_http))?;
         self.count(None, limit(&settings.proxy.config, "max_inbound_connections"))
     }

@@ -22,6 +22,7 @@ use backend::acl_resolver::AclResolver;
 use backend::cache::ResponseCache;
 use backend::leaf_certificates::LeafCertCache;
 use local::LocalAgent;
+use model::entry::Protocol;
 use model::{ExposedPath, NodeService, ServiceId, Token};
 use server::request::{ErrorKind, RequestError};
 use xds::Proxy;
@@ -162,16 +163,17 @@ fn refusal(error: RequestError) -> Status {
 /// Returns the path that a check requests on an exposed port.
 fn exposed_path(check: &local::CheckSpec, listener_port: i64) -> Option<ExposedPath> {
     let (url, protocol) = match check.http.as_str() {
-        "" => (format!("http://{}", check.grpc), "http2"),
-        url => (url.to_owned(), "http"),
+        "" => (format!("http://{}", check.grpc), Protocol::Http2),
+        url => (url.to_owned(), Protocol::Http),
     };
     let url: http::Uri = url.parse().ok()?;
-    let path = if protocol == "http2" { "/grpc.health.v1.Health/Check" } else { url.path() };
+    let path =
+        if protocol == Protocol::Http2 { "/grpc.health.v1.Health/Check" } else { url.path() };
     Some(ExposedPath {
         listener_port,
         path: path.to_owned(),
         local_path_port: url.port_u16().unwrap_or(80).into(),
-        protocol: protocol.to_owned(),
+        protocol: protocol.into(),
         parsed_from_check: true,
     })
 }

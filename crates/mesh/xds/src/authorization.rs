@@ -2,6 +2,7 @@
 //! denies.
 
 use model::Json;
+use model::entry::Protocol;
 use model::protection::authorization::{
     AuthorizationRequest, AuthorizationResponse, AuthorizationTarget, AuthorizedBody,
     ExternalAuthorization, GrpcAuthorization, HeaderValue, HttpAuthorization, NameMatcher,
@@ -23,11 +24,11 @@ pub(crate) fn of(extension: &Extension) -> Option<ExternalAuthorization> {
     is_one.then(|| ExternalAuthorization::read(&extension.arguments).ok())?
 }
 
-pub(crate) fn protocol(settings: &ExternalAuthorization) -> &'static str {
-    if settings.grpc_service.is_some() { "grpc" } else { "http" }
+pub(crate) fn protocol(settings: &ExternalAuthorization) -> Protocol {
+    if settings.grpc_service.is_some() { Protocol::Grpc } else { Protocol::Http }
 }
 
-pub(crate) fn upstream_id(service: &str, protocol: &str) -> String {
+pub(crate) fn upstream_id(service: &str, protocol: Protocol) -> String {
     format!("ext_authz~{protocol}~{service}")
 }
 
@@ -36,7 +37,7 @@ pub(crate) fn upstream_id(service: &str, protocol: &str) -> String {
 pub(crate) fn cluster_name(
     snapshot: &Snapshot<'_>,
     target: &AuthorizationTarget,
-    protocol: &str,
+    protocol: Protocol,
 ) -> String {
     let Some(service) = &target.service else {
         let (host, port) = target.address().unwrap_or_default();
@@ -97,7 +98,7 @@ fn grpc(snapshot: &Snapshot<'_>, service: &GrpcAuthorization, timeout: Option<&s
     let authority =
         authority.as_ref().or(target.uri.as_ref()).or(target.service.as_ref().map(|it| &it.name));
     json!({
-        "envoy_grpc": {"cluster_name": cluster_name(snapshot, target, "grpc"), "authority": authority},
+        "envoy_grpc": {"cluster_name": cluster_name(snapshot, target, Protocol::Grpc), "authority": authority},
         "timeout": target.timeout.as_deref().or(timeout).unwrap_or(TIMEOUT_DEFAULT),
         "initial_metadata": headers(initial_metadata),
     })
@@ -115,7 +116,7 @@ fn http(snapshot: &Snapshot<'_>, service: &HttpAuthorization, timeout: Option<&s
         allowed_client_headers_on_success,
         dynamic_metadata_from_headers,
     } = authorization_response;
-    let cluster = cluster_name(snapshot, target, "http");
+    let cluster = cluster_name(snapshot, target, Protocol::Http);
     let timeout = target.timeout.as_deref().or(timeout).unwrap_or(TIMEOUT_DEFAULT);
     json!({
         "server_uri": {"uri": target.uri.as_ref().unwrap_or(&cluster), "cluster": cluster, "timeout": timeout},

@@ -3,6 +3,7 @@
 
 use std::convert::identity;
 
+use model::entry::Protocol;
 use model::protection::Extension;
 use model::protection::authorization::AuthorizationTarget;
 use model::{Json, MergedProxy};
@@ -19,7 +20,7 @@ use crate::terminating_gateway;
 /// protocol.
 fn parts<'s, T>(
     snapshot: &'s Snapshot<'_>,
-    of_target: impl Fn(&AuthorizationTarget, &'static str) -> Option<T> + Copy + 's,
+    of_target: impl Fn(&AuthorizationTarget, Protocol) -> Option<T> + Copy + 's,
 ) -> Vec<Part<'s, T>> {
     let of_settings = move |settings: &MergedProxy| {
         let all = Extension::all(&settings.proxy.envoy_extensions).filter_map(|it| of(&it));
@@ -32,13 +33,13 @@ fn parts<'s, T>(
 
 /// Returns the services of the mesh that the proxy asks: the ID of the upstream, its name and its
 /// protocol.
-pub(crate) fn upstreams(snapshot: &Snapshot<'_>) -> Vec<(String, String, &'static str)> {
+pub(crate) fn upstreams(snapshot: &Snapshot<'_>) -> Vec<(String, String, Protocol)> {
     let parts = parts(snapshot, |target, protocol| {
         let name = &target.service.as_ref()?.name;
         Some((upstream_id(name, protocol), name.clone(), protocol))
     });
     // Each needs inputs for its chain and its instances. Most services have the same few.
-    let bytes = |all: &[(String, String, &str)]| {
+    let bytes = |all: &[(String, String, Protocol)]| {
         let names: usize = all.iter().map(|(id, name, _)| texts_bytes([id, name])).sum();
         names + all.len().saturating_sub(BASIC_AUTHORIZERS) * 2 * INPUT_BYTES
     };
@@ -50,6 +51,6 @@ pub(crate) fn clusters<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>> {
     parts(snapshot, move |target, protocol| {
         let (host, port) = target.address()?;
         let name = cluster_name(snapshot, target, protocol);
-        Some(with_protocol(fixed_cluster(&name, &address(host, port.into())), protocol))
+        Some(with_protocol(fixed_cluster(&name, &address(host, port.into())), Some(protocol)))
     })
 }

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use model::Json;
+use model::entry::Protocol;
 use model::protection::decode_valid;
 use serde::Deserialize;
 
@@ -259,7 +260,7 @@ impl Bootstrap {
             AgentAddress::Tcp(host, port) => address(host, (*port).into()),
             AgentAddress::Socket(path) => pipe(path),
         };
-        let mut agent = with_protocol(cluster(AGENT, &address), "grpc");
+        let mut agent = with_protocol(cluster(AGENT, &address), Some(Protocol::Grpc));
         if let Some(roots) = &self.agent_ca {
             let mut validation = json!({"trusted_ca": {"inline_string": roots}});
             if let Some(domain) = &self.agent_trust_domain {

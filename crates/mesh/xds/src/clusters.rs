@@ -34,7 +34,7 @@ pub(crate) fn clusters<'s>(snapshot: &'s Snapshot<'_>) -> Plan<'s> {
     for path in snapshot.exposed_paths() {
         let cluster =
             fixed_cluster(&exposed_cluster(&path), &address("127.0.0.1", path.local_path_port));
-        own.push(with_protocol(cluster, &path.protocol));
+        own.push(with_protocol(cluster, path.protocol.known()));
     }
     let mut parts = targets(snapshot, |snapshot, target| Some(target_cluster(snapshot, target)));
     for upstream in &snapshot.upstreams {
@@ -67,7 +67,7 @@ fn local_service(snapshot: &Snapshot<'_>) -> Json {
         (path, _) => pipe(path),
     };
     let mut cluster =
-        with_protocol(fixed_cluster(local_name(snapshot), &address), &config.protocol);
+        with_protocol(fixed_cluster(local_name(snapshot), &address), config.protocol.known());
     if config.local_connect_timeout_ms > 0 {
         cluster["connect_timeout"] = milliseconds(config.local_connect_timeout_ms).into();
     }
@@ -133,7 +133,7 @@ fn chain_targets<'s>(
             clusters.push(TargetCluster {
                 name: if has_failover { failover_name(at, &name) } else { name },
                 config: Some(&upstream.config),
-                protocol: &chain.protocol,
+                protocol: chain.protocol.known(),
                 connect_timeout: resolver.connect_timeout.clone(),
                 load_balancer: node.load_balancer.as_ref(),
                 tls,
@@ -313,7 +313,7 @@ fn query_target<'s>(
     Some(TargetCluster {
         name,
         config: Some(&upstream.config),
-        protocol: &upstream.config.protocol,
+        protocol: upstream.config.protocol.known(),
         connect_timeout: timeout.map_or_else(|| CONNECT_TIMEOUT.to_owned(), milliseconds),
         tls: outbound_tls(&snapshot.mesh, &snapshot.server_name("", service, datacenter), &uris),
         endpoints: gateways.map_or(instances, |gateways| gateway_endpoints(snapshot, &gateways)),
@@ -359,7 +359,7 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
     if let Some(load_balancer) = load_balancer {
         add_load_balancer(&mut cluster, load_balancer);
     }
-    let cluster = with_protocol(cluster, protocol);
+    let cluster = with_protocol(cluster, *protocol);
     config
         .envoy_cluster_json
         .as_ref()

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use model::entry::{ServiceDefaults, is_http};
+use model::entry::{Protocol, ServiceDefaults};
 use model::{
     CaRoots, ChainResponse, DiscoveryChain, EntryKind, FreeForm, ProxyMode, merge_central_config,
     upstream_config,
@@ -113,7 +113,7 @@ impl<'a> Snapshot<'a> {
             }
             Origin::Authorizer { name, protocol } => {
                 let mut config = FreeForm::default();
-                config.set("protocol", *protocol);
+                config.set("protocol", protocol.as_str());
                 named(name, config)
             }
         };
@@ -175,7 +175,7 @@ impl<'a> Snapshot<'a> {
             }
             input => self.inputs.read::<ChainResponse>(input).map(|response| response.chain),
         });
-        let is_http = is_http(chain.as_ref().map_or(&upstream.config.protocol, |it| &it.protocol));
+        let is_http = chain.as_ref().map_or(&upstream.config.protocol, |it| &it.protocol).is_http();
         let has_own_port = upstream.bind.as_ref().is_some_and(|bind| self.listens_on(bind));
         let blocked_by = (upstream.blocked_by.clone())
             .or_else(|| self.blocks_upstream(upstream, is_http, given))
@@ -210,7 +210,7 @@ enum Origin<'s> {
     Dialed(&'s str),
     Authorizer {
         name: String,
-        protocol: &'static str,
+        protocol: Protocol,
     },
 }
 

@@ -164,10 +164,11 @@ impl Document {
                 .sum(),
             Content::Names(names) => texts_bytes(names),
             Content::Instances(instances, meta) => {
-                let texts = meta
-                    .iter()
-                    .flat_map(|it| it.server_names.iter().chain(&it.uris).chain([&it.protocol]));
-                of_instances(instances) + texts_bytes(texts)
+                let of_meta = meta.as_ref().map_or(0, |it| {
+                    texts_bytes(it.server_names.iter().chain(&it.uris))
+                        + text_bytes(it.protocol.as_str())
+                });
+                of_instances(instances) + of_meta
             }
             Content::Query(it) => of_instances(&it.instances) + texts_bytes(&it.identities),
             Content::Addresses(it) => 2 * size_of::<IpAddr>() * it.len(),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use model::Json;
-use model::entry::{GatewayTls, Mesh, TlsParameters, TlsVersion};
+use model::entry::{GatewayTls, Mesh, Protocol, TlsParameters, TlsVersion};
 
 use crate::encode::TYPE_PREFIX;
 use crate::meter;
@@ -243,8 +243,8 @@ pub(crate) fn fixed_cluster(name: &str, address: &Json) -> Json {
 }
 
 /// Adds that a service speaks HTTP/2, if it does.
-pub(crate) fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
-    if matches!(protocol, "http2" | "grpc") {
+pub(crate) fn with_protocol(mut cluster: Json, protocol: Option<Protocol>) -> Json {
+    if protocol.is_some_and(Protocol::is_http2) {
         let message = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
         let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
         cluster["typed_extension_protocol_options"] = json!({ message: options });

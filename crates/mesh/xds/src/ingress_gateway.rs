@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
     CertificateService, IngressDefaults, IngressGateway, IngressListener, IngressService,
-    PassiveHealthCheck, TrafficChanges, UpstreamLimits, is_http,
+    PassiveHealthCheck, TrafficChanges, UpstreamLimits,
 };
 use model::{GatewayLink, Json, WILDCARD};
 
@@ -112,7 +112,7 @@ fn virtual_hosts(
     entry: &IngressGateway,
     links: &[GatewayLink],
 ) -> BTreeMap<(i64, String), Json> {
-    let http = entry.listeners.iter().filter(|it| is_http(it.protocol.as_str()));
+    let http = entry.listeners.iter().filter(|it| it.protocol.is_http());
     let http: BTreeMap<i64, &IngressListener> = http.map(|it| (it.port, it)).collect();
     let links: Vec<_> = links.iter().filter_map(|it| Some((*http.get(&it.port)?, it))).collect();
     let hosts = meter::each(
@@ -144,7 +144,7 @@ fn listener(
     own: Option<&CertificateService>,
 ) -> Option<GatewayListener> {
     let port = settings.port;
-    let traffic = if is_http(settings.protocol.as_str()) {
+    let traffic = if settings.protocol.is_http() {
         Traffic::Requests { guards: Vec::new(), hosts }
     } else {
         Traffic::Connections(links.first()?.service.name.clone())

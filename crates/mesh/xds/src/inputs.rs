@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::entry::EntryFields;
-use model::{ConfigEntry, EntryKind, ServiceKind};
+use model::entry::{EntryFields, Protocol};
+use model::{ConfigEntry, EntryKind, Open, ServiceKind};
 use serde::de::DeserializeOwned;
 
 use crate::document::{Content, Document, Entry, Instance};
@@ -255,7 +255,7 @@ pub struct ChainKey {
     /// Datacenter.
     pub datacenter: String,
     /// Protocol; empty for that of the service.
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// Time to connect to an instance, milliseconds; 0 for that of the service.
     pub connect_timeout_ms: u64,
     /// Mode of mesh gateways; empty for that of the service.

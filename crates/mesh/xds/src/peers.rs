@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use model::entry::Mesh;
 use model::valid::Host;
 use model::{
-    ChainNode, ChainResolver, ChainTarget, DiscoveryChain, Json, MeshGatewayConfig, MeshPeer,
+    ChainNode, ChainResolver, ChainTarget, DiscoveryChain, Json, MeshGatewayConfig, MeshPeer, Open,
     PeerMeta,
 };
 
@@ -124,10 +124,13 @@ pub(crate) fn chain(
     service: &str,
     config: &UpstreamConfig,
 ) -> DiscoveryChain {
-    let exported = Imported::new(snapshot, peer, service).meta.map_or("", |meta| &meta.protocol);
+    let exported =
+        Imported::new(snapshot, peer, service).meta.map_or(&Open::Unset, |meta| &meta.protocol);
     let protocol = if config.protocol.is_empty() { exported } else { &config.protocol };
     // Each map has room for eleven values.
-    meter::charge(11 * (size_of::<ChainNode>() + size_of::<ChainTarget>()) + protocol.len());
+    meter::charge(
+        11 * (size_of::<ChainNode>() + size_of::<ChainTarget>()) + protocol.as_str().len(),
+    );
     let timeout = Some(config.connect_timeout_ms).filter(|timeout| *timeout > 0);
     let resolver = ChainResolver {
         connect_timeout: timeout.map_or_else(|| CONNECT_TIMEOUT.to_owned(), milliseconds),
@@ -143,7 +146,7 @@ pub(crate) fn chain(
     DiscoveryChain {
         service_name: service.to_owned(),
         datacenter: format!("external.{peer}"),
-        protocol: protocol.to_owned(),
+        protocol: protocol.clone(),
         // A redirect to the same service has other settings, and so another cluster.
         customization_hash: "upstream".to_owned(),
         start_node: service.to_owned(),

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::entry::Protocol;
 use model::protection::{decode, decode_valid, is_set};
-use model::{Json, MergedProxy, MeshGatewayConfig};
+use model::{Json, MergedProxy, MeshGatewayConfig, Open};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -14,7 +15,7 @@ use serde::{Deserialize, Deserializer};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct ProxyConfig {
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     pub bind_address: String,
     pub bind_port: u16,
     pub local_connect_timeout_ms: u64,
@@ -44,7 +45,7 @@ pub(crate) struct ProxyConfig {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct UpstreamConfig {
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     pub connect_timeout_ms: u64,
     pub limits: Limits,
     pub passive_health_check: Option<PassiveHealthCheck>,
@@ -178,7 +179,7 @@ impl ProxyConfig {
 
     /// Returns whether the service speaks a protocol with HTTP requests.
     pub(crate) fn is_http(&self) -> bool {
-        model::entry::is_http(&self.protocol)
+        self.protocol.is_http()
     }
 }
 

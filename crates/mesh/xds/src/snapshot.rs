@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use connect_ca::Identity;
-use model::entry::{Mesh, is_http};
+use model::entry::Mesh;
 use model::{
     DiscoveryChain, ExposedPath, Intention, Json, MergedProxy, MeshPeer, NodeService, ServiceKind,
 };
@@ -92,7 +92,7 @@ pub(crate) struct Upstream {
 impl Upstream {
     /// Returns whether it is called with HTTP requests.
     pub(crate) fn is_http(&self) -> bool {
-        is_http(self.chain.as_ref().map_or(&self.config.protocol, |chain| &chain.protocol))
+        self.chain.as_ref().map_or(&self.config.protocol, |chain| &chain.protocol).is_http()
     }
 }
 

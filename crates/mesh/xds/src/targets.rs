@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use model::entry::LoadBalancer;
+use model::entry::{LoadBalancer, Protocol};
 use model::valid::Port;
 use model::{Json, Locality, Proximity};
 
@@ -19,7 +19,7 @@ pub(crate) struct TargetCluster<'s> {
     pub name: String,
     /// Settings of its upstream, if it has one.
     pub config: Option<&'s UpstreamConfig>,
-    pub protocol: &'s str,
+    pub protocol: Option<Protocol>,
     pub connect_timeout: String,
     pub load_balancer: Option<&'s LoadBalancer>,
     /// Transport socket; null for none.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::identity;
 use std::rc::Rc;
 
+use model::entry::Protocol;
 use model::entry::{ServiceResolver, Subset, TerminatingGateway};
 use model::protection::{limit, setting};
 use model::{
@@ -117,7 +118,7 @@ pub(crate) fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Par
             let instances = snapshot.inputs.instances(&outside.instances(&subset.filter));
             let endpoints = targets::healthy(instances, false, subset.only_passing);
             let cluster = outside.resolver.cluster(snapshot, outside.server_name(name), endpoints);
-            let protocol = &outside.config.protocol;
+            let protocol = outside.config.protocol.known();
             render(snapshot, &TargetCluster { protocol, tls: outside.tls(), ..cluster })
         };
         outside.resolver.all_subsets().filter_map(target).collect()
@@ -309,7 +310,7 @@ impl<'s> Outside<'s> {
         }
         let parameters = json!({"tls_maximum_protocol_version": "TLSv1_3"});
         let mut common = json!({"tls_params": parameters, "validation_context": validation});
-        if matches!(self.config.protocol.as_str(), "http2" | "grpc") {
+        if self.config.protocol.known().is_some_and(Protocol::is_http2) {
             common["alpn_protocols"] = json!(["h2"]);
         }
         if !cert_file.is_empty() {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{FailoverPolicy, LocalityPreference};
 use crate::field::{is_default, lowercase};
 use crate::{
-    AccessLogs, EnvoyExtension, Expose, FreeForm, List, MeshGatewayConfig, Nanos, ProxyMode,
+    AccessLogs, EnvoyExtension, Expose, FreeForm, List, MeshGatewayConfig, Nanos, Open, ProxyMode,
     TextMap, TransparentProxy,
 };
 
@@ -16,7 +16,7 @@ use crate::{
 pub struct ServiceDefaults {
     /// `tcp`, `http`, `http2` or `grpc`; empty for that of `proxy-defaults`.
     #[serde(deserialize_with = "lowercase")]
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// Way in which the service reaches its proxy.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: Option<ProxyMode>,
@@ -147,7 +147,7 @@ pub struct UpstreamOverride {
     pub envoy_cluster_json: String,
     /// Protocol; empty for that of the upstream service.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "lowercase")]
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// Timeout for connecting, in milliseconds.
     #[serde(skip_serializing_if = "is_default")]
     pub connect_timeout_ms: i64,
@@ -271,19 +271,43 @@ impl InstanceLimits {
     }
 }
 
-/// Returns the protocol of a service with these defaults.
-#[must_use]
-pub fn protocol<'a>(
-    service: Option<&'a ServiceDefaults>,
-    global: Option<&'a ProxyDefaults>,
-) -> &'a str {
-    let own = service.map(|service| service.protocol.as_str());
-    let global = global.and_then(|global| global.config.get("protocol")?.as_str());
-    own.into_iter().chain(global).find(|protocol| !protocol.is_empty()).unwrap_or("tcp")
+crate::field::keywords! {
+    /// Protocol of a service.
+    Protocol {
+        /// TCP.
+        Tcp = "tcp",
+        /// HTTP/1.1.
+        Http = "http",
+        /// HTTP/2.
+        Http2 = "http2",
+        /// gRPC.
+        Grpc = "grpc",
+    }
 }
 
-/// Returns whether a protocol has HTTP requests.
+impl Open<Protocol> {
+    /// Returns whether the protocol has HTTP requests.
+    #[must_use]
+    pub fn is_http(&self) -> bool {
+        self.known().is_some_and(|known| known != Protocol::Tcp)
+    }
+}
+
+impl Protocol {
+    /// Returns whether the protocol needs HTTP/2.
+    #[must_use]
+    pub fn is_http2(self) -> bool {
+        matches!(self, Self::Http2 | Self::Grpc)
+    }
+}
+
+/// Returns the protocol of a service with these defaults.
 #[must_use]
-pub fn is_http(protocol: &str) -> bool {
-    matches!(protocol, "http" | "http2" | "grpc")
+pub fn protocol(
+    service: Option<&ServiceDefaults>,
+    global: Option<&ProxyDefaults>,
+) -> Open<Protocol> {
+    let own = service.map(|service| service.protocol.clone());
+    let global = global.and_then(|global| global.config.get("protocol")?.as_str()).map(Open::from);
+    own.into_iter().chain(global).find(|it| !it.is_empty()).unwrap_or(Protocol::Tcp.into())
 }

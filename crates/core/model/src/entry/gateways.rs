@@ -4,8 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{HeaderChanges, PassiveHealthCheck};
+use crate::entry::Protocol;
 use crate::field::{is_default, lowercase};
-use crate::{List, TextMap};
+use crate::{List, Open, TextMap};
 
 /// Gateway into the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -88,7 +89,7 @@ pub struct IngressListener {
     pub port: i64,
     /// `tcp`, `http`, `http2` or `grpc`.
     #[serde(deserialize_with = "lowercase")]
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// Services that it exposes.
     pub services: List<IngressService>,
     /// TLS settings that replace those of the gateway.

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
     Failover, FailoverPolicy, FailoverTarget, HttpMatch, LoadBalancer, LocalityPreference,
-    ProxyDefaults, Redirect, Route, RouteDestination, RouteMatch, SamenessGroup, ServiceDefaults,
-    ServiceResolver, ServiceRouter, ServiceSplitter, Split, Subset, TrafficChanges, is_http,
+    Protocol, ProxyDefaults, Redirect, Route, RouteDestination, RouteMatch, SamenessGroup,
+    ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter, Split, Subset,
+    TrafficChanges,
 };
-use model::{DEFAULT_NAMESPACE, ServiceName, TextMap, WILDCARD};
+use model::{DEFAULT_NAMESPACE, Open, ServiceName, TextMap, WILDCARD};
 
 use super::graph::Entries;
 use crate::cost::weight as size;
@@ -32,7 +33,7 @@ pub(super) struct Chain {
     pub(super) datacenter: String,
     /// Metadata from the service defaults.
     pub(super) meta: TextMap,
-    pub(super) protocol: String,
+    pub(super) protocol: Open<Protocol>,
     pub(super) start: String,
     pub(super) nodes: BTreeMap<String, Node>,
     pub(super) targets: BTreeMap<String, Target>,
@@ -107,7 +108,7 @@ pub(super) fn compile(
         datacenter: datacenter.to_owned(),
         own_datacenter,
         overrides,
-        protocol: String::new(),
+        protocol: Open::Unset,
         is_advanced: false,
         cost: Cell::new(0),
         spellings: BTreeMap::new(),
@@ -120,7 +121,7 @@ pub(super) fn compile(
     compiler.flatten_splitters()?;
     compiler.drop_unused(&start);
     let natural = if compiler.protocol.is_empty() {
-        "tcp".to_owned()
+        Protocol::Tcp.into()
     } else {
         std::mem::take(&mut compiler.protocol)
     };
@@ -129,7 +130,7 @@ pub(super) fn compile(
         compiler.customized.protocol.clone_from(&overrides.protocol);
         protocol.clone_from(&overrides.protocol);
     }
-    if compiler.is_advanced && !is_http(&protocol) {
+    if compiler.is_advanced && !protocol.is_http() {
         return Err(failure!(
             "discovery chain \"{service}\" uses a protocol \"{protocol}\" that does not permit advanced routing or \
              splitting behavior"
@@ -167,7 +168,7 @@ struct Compiler<'a> {
     datacenter: String,
     own_datacenter: &'a str,
     overrides: &'a Overrides,
-    protocol: String,
+    protocol: Open<Protocol>,
     is_advanced: bool,
     cost: Cell<u64>,
     /// Spelling of service names in this chain, by their lower-case form.
@@ -188,7 +189,7 @@ impl Compiler<'_> {
     /// Returns whether routing and splitting are possible. An override with a protocol other than
     /// HTTP disables them.
     fn may_route(&self) -> bool {
-        self.overrides.protocol.is_empty() || is_http(&self.overrides.protocol)
+        self.overrides.protocol.is_empty() || self.overrides.protocol.is_http()
     }
 
     fn target(&self, service: &str, subset: &str) -> Target {

@@ -123,7 +123,7 @@ fn customization_hash(overrides: &Overrides) -> String {
     let gateway = text("MeshGatewayConfig") ^ field("Mode", text(&overrides.mesh_gateway));
     let whole = text("")
         ^ field("OverrideMeshGateway", gateway)
-        ^ field("OverrideProtocol", text(&overrides.protocol))
+        ^ field("OverrideProtocol", text(overrides.protocol.as_str()))
         ^ field("OverrideConnectTimeout", fnv(&overrides.connect_timeout.to_le_bytes()));
     let digits = format!("{whole:x}");
     digits.chars().take(8).collect()
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn the_hash_of_overrides_matches_consul() {
         let overrides = Overrides {
-            protocol: "grpc".to_owned(),
+            protocol: "grpc".into(),
             connect_timeout: 22_000_000_000,
             mesh_gateway: "local".to_owned(),
         };

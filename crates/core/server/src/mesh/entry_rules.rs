@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use filter::Filter;
 use model::entry::{
-    EntryBody, EntryStatus, Failover, HttpMatch, IngressGateway, IngressService, Redirect,
-    ServiceResolver, ServiceRouter, ServiceSplitter, TerminatingGateway,
+    EntryBody, EntryStatus, Failover, HttpMatch, IngressGateway, IngressService, Protocol,
+    Redirect, ServiceResolver, ServiceRouter, ServiceSplitter, TerminatingGateway,
 };
 use model::protection::{entry_refusal, incomplete_protection};
-use model::{ConfigEntry, WILDCARD, is_default};
+use model::{ConfigEntry, Open, WILDCARD, is_default};
 
 use super::{access_log_rules, balancer_rules, envoy_rules, policy_rules};
 use crate::limits::ENTRY_REGEXES;
@@ -70,7 +70,7 @@ fn fill_in(entry: &mut ConfigEntry) {
     if let EntryBody::IngressGateway(gateway) = &mut entry.body {
         for listener in gateway.listeners.iter_mut().filter(|listener| listener.protocol.is_empty())
         {
-            "tcp".clone_into(&mut listener.protocol);
+            listener.protocol = Protocol::Tcp.into();
         }
     }
     // The status of a gateway or route cannot be set by users.
@@ -315,19 +315,16 @@ pub(super) fn count_set(flag: bool, texts: &[&String]) -> usize {
 fn check_ingress(gateway: &IngressGateway) -> Result<(), RequestError> {
     let mut ports = BTreeSet::new();
     for listener in &gateway.listeners {
-        let (port, protocol) = (listener.port, listener.protocol.as_str());
+        let (port, protocol) = (listener.port, &listener.protocol);
         if !ports.insert(port) {
             return Err(failure!("port {port} declared on two listeners"));
         }
-        let is_http = match protocol {
-            "http" | "http2" | "grpc" => true,
-            "tcp" => false,
-            other => {
-                return Err(failure!(
-                    "protocol must be 'tcp', 'http', 'http2', or 'grpc'. '{other}' is an unsupported protocol"
-                ));
-            }
-        };
+        if protocol.known().is_none() {
+            return Err(failure!(
+                "protocol must be 'tcp', 'http', 'http2', or 'grpc'. '{protocol}' is an unsupported protocol"
+            ));
+        }
+        let is_http = protocol.is_http();
         if listener.services.is_empty() {
             return Err(failure!("No service declared for listener with port {port}"));
         }
@@ -355,7 +352,7 @@ fn check_ingress(gateway: &IngressGateway) -> Result<(), RequestError> {
 fn check_ingress_service(
     service: &IngressService,
     port: i64,
-    protocol: &str,
+    protocol: &Open<Protocol>,
     is_http: bool,
 ) -> Result<(), RequestError> {
     let (is_wild, has_hosts) = (service.name == WILDCARD, !service.hosts.is_empty());

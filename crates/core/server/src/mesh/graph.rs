@@ -5,9 +5,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::entry::{
-    EntryBody, EntryFields, IngressGateway, JwtRequirement, Mesh, MutualTlsMode, is_http,
+    EntryBody, EntryFields, IngressGateway, JwtRequirement, Mesh, MutualTlsMode, Protocol,
 };
-use model::{ConfigEntry, EntryKind, ServiceName, WILDCARD};
+use model::{ConfigEntry, EntryKind, Open, ServiceName, WILDCARD};
 use state::View;
 
 use super::chain::compile;
@@ -38,7 +38,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Validates the chain of a service, and returns its protocol.
-    fn chain_protocol(&self, service: &str) -> Result<String, RequestError> {
+    fn chain_protocol(&self, service: &str) -> Result<Open<Protocol>, RequestError> {
         Ok(compile(self, &ServiceName::from(service), "dc1", "dc1", &Overrides::default())?
             .protocol)
     }
@@ -61,8 +61,8 @@ impl<'a> Entries<'a> {
     }
 
     /// Returns the configured protocol of a service.
-    pub(super) fn protocol(&self, service: &str) -> String {
-        model::entry::protocol(self.fields(service), self.fields("global")).to_owned()
+    pub(super) fn protocol(&self, service: &str) -> Open<Protocol> {
+        model::entry::protocol(self.fields(service), self.fields("global"))
     }
 
     /// Returns the fields of an entry.
@@ -160,7 +160,7 @@ fn check(
 fn check_other_chains(
     entries: &Entries<'_>,
     mut pending: BTreeSet<&str>,
-) -> Result<BTreeMap<String, String>, RequestError> {
+) -> Result<BTreeMap<String, Open<Protocol>>, RequestError> {
     let mut protocols = BTreeMap::new();
     for part in [AFFECTED_CHAINS.max / 2 / pending.len().max(1) as u64, AFFECTED_CHAINS.max] {
         for service in std::mem::take(&mut pending) {
@@ -201,16 +201,20 @@ fn affected_chains<'a>(entries: &'a Entries<'_>, changed: Option<&'a str>) -> BT
 /// Returns the named services of ingress gateways, each with the protocol of its listener.
 fn ingress_services<'a>(
     gateways: impl IntoIterator<Item = &'a ConfigEntry>,
-) -> impl Iterator<Item = (&'a str, &'a str)> {
+) -> impl Iterator<Item = (&'a str, &'a Open<Protocol>)> {
     let gateways = gateways.into_iter().filter_map(ConfigEntry::get::<IngressGateway>);
     gateways.flat_map(|gateway| &gateway.listeners).flat_map(|listener| {
         let named = listener.services.iter().filter(|service| service.name != WILDCARD);
-        named.map(|service| (service.name.as_str(), listener.protocol.as_str()))
+        named.map(|service| (service.name.as_str(), &listener.protocol))
     })
 }
 
 /// Checks that a listener of an ingress gateway uses the protocol of one of its services.
-fn check_listener(service: &str, protocol: &str, listener: &str) -> Result<(), RequestError> {
+fn check_listener(
+    service: &str,
+    protocol: &Open<Protocol>,
+    listener: &Open<Protocol>,
+) -> Result<(), RequestError> {
     if protocol == listener {
         return Ok(());
     }
@@ -225,7 +229,7 @@ fn check_permissions_keep_requests(entries: &Entries<'_>) -> Result<(), RequestE
         let (name, protocol) = (&intentions.name, entries.protocol(&intentions.name));
         let has_permissions =
             intentions.sources().iter().any(|source| !source.permissions.is_empty());
-        if has_permissions && !is_http(&protocol) && is_http(&entries.view.protocol_of(name)) {
+        if has_permissions && !protocol.is_http() && entries.view.protocol_of(name).is_http() {
             return Err(failure!(
                 "service \"{name}\" has protocol \"{protocol}\", which is incompatible with L7 intentions permissions; \
                  remove the permissions first"

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use filter::Filter;
 use md5::{Digest as _, Md5};
-use model::entry::{Permission, is_http};
+use model::entry::Permission;
 use model::{
     ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json, Open, WILDCARD,
 };
@@ -332,7 +332,7 @@ fn check_permissions(
         ));
     }
     let protocol = view.protocol_of(destination);
-    if !is_http(&protocol) {
+    if !protocol.is_http() {
         return Err(failure!(
             "Permissions need a protocol with requests, but service \"{destination}\" has protocol \"{protocol}\"; set it \
              to \"http\" in its service-defaults"

@@ -23,9 +23,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use filter::Filter;
 use mesh_views::status::Statuses;
+use model::entry::Protocol;
 use model::{
-    CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Timestamp,
-    WILDCARD,
+    CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Open,
+    Timestamp, WILDCARD,
 };
 use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source, Table, View};
 
@@ -150,7 +151,7 @@ pub(crate) fn evaluate(
 }
 
 /// Returns the protocol of a service.
-pub(crate) fn protocol(view: &View, service: &str) -> String {
+pub(crate) fn protocol(view: &View, service: &str) -> Open<Protocol> {
     graph::Entries::of(view).protocol(service)
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use connect_ca::CaChange;
-use model::{ConfigEntry, EntryKind, Intention, IntentionSide, ServiceName, VirtualIpChange};
+use model::entry::Protocol;
+use model::{ConfigEntry, EntryKind, Intention, IntentionSide, Open, ServiceName, VirtualIpChange};
 use serde::{Deserialize, Serialize};
 
 /// Mesh queries. Their results are JSON documents.
@@ -89,7 +90,7 @@ pub enum MeshWrite {
 #[serde(default)]
 pub struct Overrides {
     /// Protocol; empty if not set.
-    pub protocol: String,
+    pub protocol: Open<Protocol>,
     /// Connect timeout in nanoseconds; 0 if not set.
     pub connect_timeout: i64,
     /// Mesh gateway mode; empty if not set.

@@ -211,7 +211,7 @@ proptest! {
         entries.into_iter().for_each(|entry| put_unchecked(&mut fixture, entry));
         for service in SERVICES {
             let overrides =
-                Overrides { protocol: protocol.to_owned(), connect_timeout, mesh_gateway: "local".to_owned() };
+                Overrides { protocol: protocol.into(), connect_timeout, mesh_gateway: "local".to_owned() };
             let _ = chain(&fixture, service, overrides);
         }
     }

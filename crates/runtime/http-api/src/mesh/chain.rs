@@ -1,6 +1,7 @@
 //! `/v1/discovery-chain`.
 
-use model::{MeshGatewayConfig, Nanos, ServiceName};
+use model::entry::Protocol;
+use model::{MeshGatewayConfig, Nanos, Open, ServiceName};
 use serde::Deserialize;
 use server::request::{MeshQuery, Overrides, Query};
 
@@ -27,7 +28,7 @@ pub async fn compile(call: &mut Call<'_>) -> HttpResult {
 #[derive(Default, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct ChainOverrides {
-    override_protocol: String,
+    override_protocol: Open<Protocol>,
     override_connect_timeout: Nanos,
     override_mesh_gateway: MeshGatewayConfig,
 }
