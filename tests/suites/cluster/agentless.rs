@@ -558,6 +558,17 @@ fn a_repeated_removal_of_a_check_spares_other_replicas() {
         replicas[0].refused(&path, &Value::Null, (404, "Unknown check"));
         replicas[1].put(&format!("/v1/agent/check/pass/{id}"), &Value::Null);
     }
+    let session = json!({"Checks": ["service:by-ip"]}).to_string();
+    let created =
+        http::request(replicas[0].api, "PUT", "/v1/session/create", &[], session.as_bytes());
+    assert_ne!(created.unwrap().status, 200);
+    // A proxy can run on the host of a replica, and still passes on the heartbeats of others.
+    for (id, address) in [("u-1", "10.0.0.1".to_owned()), ("u-2", replicas[1].ip.to_string())] {
+        let check = json!({"TTL": "1h"});
+        replicas[0]
+            .put(REGISTER, &json!({"Name": "u", "ID": id, "Address": address, "Check": check}));
+    }
+    replicas[1].put("/v1/agent/check/pass/service:u-1", &Value::Null);
 }
 
 #[test]

@@ -462,7 +462,11 @@ impl Board {
                 node: check.node.clone(),
                 check_id: check.check_id.clone(),
                 service_name: check.service_name.clone(),
-                kind: check.kind.clone(),
+                kind: match &entry.plan {
+                    // Without an `Interval`, a stored check has no type.
+                    Ok(Plan::Probe { probe, .. }) => probe.kind.field().to_lowercase(),
+                    _ => check.kind.clone(),
+                },
                 status: check.status.as_str().to_owned(),
                 runner: last.map(|(_, runner)| runner.clone()).unwrap_or_default(),
                 last_run_ago_ms: last.map(|(at, _)| (now - *at).as_millis() as u64),

@@ -186,6 +186,9 @@ pub(crate) fn validate(check: &HealthCheck, rules: &TargetRules) -> Result<(), R
         // Its status would never change, probably because of a misspelled field.
         None if check.definition.interval.0 != 0 => invalid("Interval", NEEDS_TARGET),
         None if check.definition.timeout.0 != 0 => invalid("Timeout", NEEDS_TARGET),
+        _ if check.definition.deregister_critical_service_after.0 < 0 => {
+            invalid("DeregisterCriticalServiceAfter", "it cannot be negative")
+        }
         _ => Ok(()),
     });
     checked.map_err(|error| {

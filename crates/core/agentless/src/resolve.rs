@@ -72,7 +72,18 @@ impl Departures {
             true => return,
         };
         let key = Self::key(service, caller);
-        if self.removed.insert(key, (index, hash(&service.address))).is_none() {
+        self.insert(key, index, &service.address);
+    }
+
+    /// Records that a caller is about to remove a check whose ID other instances have too.
+    pub fn add_check(&mut self, view: &View, check: &HealthCheck, caller: &str) {
+        if view.shared_checks_with(&check.check_id).nth(1).is_some() {
+            self.insert(Self::check_key(check, caller), view.index(), &check.node);
+        }
+    }
+
+    fn insert(&mut self, key: u64, index: u64, place: &str) {
+        if self.removed.insert(key, (index, hash(place))).is_none() {
             self.order.push_back(key);
         }
         if self.order.len() > DEPARTURES_MAX {
@@ -83,6 +94,18 @@ impl Departures {
     /// The name is part of the key, so that a token for another service has no influence.
     fn key(service: &NodeService, caller: &str) -> u64 {
         hash((service.service.to_lowercase(), service.id.to_lowercase(), caller))
+    }
+
+    fn check_key(check: &HealthCheck, caller: &str) -> u64 {
+        hash(("check", check.service_name.to_lowercase(), check.check_id.to_lowercase(), caller))
+    }
+
+    /// Returns whether a caller has removed another check with the ID of this one.
+    fn has_check(&self, caller: &str, check: &HealthCheck) -> bool {
+        let removed = self.removed.get(&Self::check_key(check, caller));
+        removed.is_some_and(|(index, node)| {
+            check.create_index <= *index && hash(&*check.node) != *node
+        })
     }
 
     /// Returns whether a caller had another instance than this one.
@@ -241,11 +264,12 @@ impl<'a> Resolver<'a> {
             return false;
         }
         let Some(instance) = found.instance else { return is_other_host(caller, found.address()) };
-        let node = node_for(caller);
-        let registered = self.view.shared_instances_with(&instance.service.id);
-        let registered = registered.filter(|it| caller_of(&it.service) == caller);
-        let mut own = self.view.instances_on(&node).chain(registered);
-        own.any(|it| it.service.service == instance.service.service)
+        let is_own_replica = |it: &Arc<Instance>| {
+            it.service.service == instance.service.service
+                && (it.service.address == *caller || caller_of(&it.service) == caller)
+        };
+        found.check.is_some_and(|check| self.departures.has_check(caller, check))
+            || self.view.shared_instances_with(&instance.service.id).any(is_own_replica)
     }
 
     /// Returns whether a heartbeat can be meant for a check. An instance that has registered itself
@@ -437,7 +461,9 @@ impl<'a> Resolver<'a> {
                 let found = match own.or_else(|| self.choose(id, of_caller, may_use).ok()?) {
                     Some(own) => Some(own),
                     _ if self.view.check(&given.node, id).is_some() => None,
-                    _ => self.choose(id, self.checks_with(id), may_use)?,
+                    _ => self
+                        .choose(id, self.checks_with(id), may_use)?
+                        .filter(|it| it.instance.is_none() || !self.is_check_of_replica(it)),
                 };
                 found.map(|it| it.node.node.clone())
             }

@@ -130,7 +130,9 @@ impl Server {
                         "CheckID {id:?} does not have associated TTL"
                     )));
                 }
-                Action::Remove(Deregistration { node, service_id, .. }) => {
+                Action::Remove(Deregistration { node, service_id, check_id, .. }) => {
+                    view.check(node, check_id)
+                        .inspect(|it| board.departures().add_check(&view, it, &origin.caller));
                     view.instance(node, service_id).inspect(|it| board.departures().add(&view, it));
                 }
                 _ => {}
