@@ -1,10 +1,13 @@
 //! Data that a peer sends. Nothing of it is stored without these checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::valid::{self, Invalid};
-use model::{CheckServiceNode, ExportVersion, ImportedService, PeerMeta, Peering, same_name};
+use model::{
+    CheckServiceNode, ExportVersion, HealthCheck, ImportedService, PeerMeta, Peering, Status,
+    same_name,
+};
 use state::{Command, ImportServices, Imported, Instance, Quota, View};
 
 use super::rules::put;
@@ -147,29 +150,66 @@ pub fn import(view: &View, peering: &Peering, exports: Exports, quota: Quota) ->
     result
 }
 
-/// Removes instances until a service fits, new ones first. Returns false if it never does.
+/// Makes a service fit: it leaves out new instances, and then the growth of the stored ones. Returns
+/// false if it never fits.
 fn shrink(service: &mut ImportedService, stored: Option<&Imported>, room: u64) -> bool {
+    let instances: &[_] = stored.map_or(&[], |it| &it.instances);
+    let endpoints: &[_] = stored.map_or(&[], |it| &it.mesh_instances);
     let known = [
-        sort_known_first(&mut service.instances, stored.map_or(&[], |it| &it.instances)),
-        sort_known_first(&mut service.mesh_instances, stored.map_or(&[], |it| &it.mesh_instances)),
+        sort_known_first(&mut service.instances, instances),
+        sort_known_first(&mut service.mesh_instances, endpoints),
     ];
-    for [instances_min, endpoints_min] in [known, [0, 0]] {
-        loop {
-            if Imported::bytes_of(service) <= room {
-                return true;
-            }
-            let (rows, min) = std::cmp::max_by_key(
-                (&mut service.mesh_instances, endpoints_min),
-                (&mut service.instances, instances_min),
-                |(rows, min)| rows.len() - min,
-            );
-            if rows.len() == min {
-                break;
-            }
-            rows.truncate(min + (rows.len() - min) * 7 / 8);
-        }
+    if truncate(service, known, room) {
+        return true;
     }
-    false
+    undo_growth(&mut service.instances, instances);
+    undo_growth(&mut service.mesh_instances, endpoints);
+    // Only a peer that repeats an instance still needs more.
+    truncate(service, [0, 0], room)
+}
+
+/// Removes instances and mesh endpoints, down to these numbers. Returns whether the service fits.
+fn truncate(service: &mut ImportedService, [instances, endpoints]: [usize; 2], room: u64) -> bool {
+    while Imported::bytes_of(service) > room {
+        let (rows, min) = std::cmp::max_by_key(
+            (&mut service.mesh_instances, endpoints),
+            (&mut service.instances, instances),
+            |(rows, min)| rows.len() - min,
+        );
+        if rows.len() == min {
+            return false;
+        }
+        rows.truncate(min + (rows.len() - min) * 7 / 8);
+    }
+    true
+}
+
+/// Replaces each row that has grown by the stored one with its new status. It removes the row if
+/// the stored one would lead to another address, or has no check that could show a failure.
+fn undo_growth(rows: &mut Vec<CheckServiceNode>, stored: &[Arc<Instance>]) {
+    let stored =
+        BTreeMap::from_iter(stored.iter().map(|it| ((&*it.node.node, &*it.service.id), it)));
+    let bytes = |row: &CheckServiceNode| {
+        Imported::bytes_of(&ImportedService { instances: vec![row.clone()], ..Default::default() })
+    };
+    let fitting = |new: CheckServiceNode| {
+        let old = stored.get(&(&*new.node.node, &*new.service.id))?.row();
+        if bytes(&new) <= bytes(&old) {
+            return Some(new);
+        }
+        let failed = || new.checks.iter().filter(|it| !it.is_passing());
+        let worst = failed().find(|it| it.is_critical()).or_else(|| failed().next());
+        let status = worst.map_or(Status::Passing.into(), |it| it.status.clone());
+        let is_same_target = [false, true].iter().all(|wan| old.address(*wan) == new.address(*wan))
+            && old.service.peer_server_name() == new.service.peer_server_name();
+        let shows_status = worst.is_none() || old.checks.iter().next().is_some();
+        let with_status = |it: &Arc<HealthCheck>| {
+            Arc::new(HealthCheck { status: status.clone(), ..HealthCheck::clone(it) })
+        };
+        let checks = Vec::from_iter(old.checks.iter().map(with_status)).into();
+        (is_same_target && shows_status).then_some(CheckServiceNode { checks, ..old })
+    };
+    *rows = std::mem::take(rows).into_iter().filter_map(fitting).collect();
 }
 
 /// Moves the rows that are already stored to the front, and returns their number.

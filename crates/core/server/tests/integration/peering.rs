@@ -365,3 +365,36 @@ fn share(row: &model::CheckServiceNode) -> u64 {
     use server::limits::{ENCODED, WHOLE_MESSAGE};
     model::to_json(row).unwrap().len() as u64 * WHOLE_MESSAGE / ENCODED.max
 }
+
+#[test]
+fn instances_that_grow_at_the_quota_displace_no_healthy_one() {
+    let mut fixture = peered("west");
+    let mut import = |rows: serde_json::Value, quota| {
+        let exports = from(json!({"services": [{"Service": "db", "Instances": rows}]}));
+        let view = fixture.reader.view();
+        let peering = view.peering("west").expect("a peering");
+        for command in peering::import(&view, peering, exports, state::Quota(quota)).commands {
+            apply(&mut fixture, &command);
+        }
+        let view = fixture.reader.view();
+        let stored = view.imported_service("west", "db").expect("imported").instances.iter();
+        let healthy = stored.filter(|it| it.checks.iter().all(|check| check.is_passing()));
+        Vec::from_iter(healthy.map(|it| it.service.id.to_string()))
+    };
+    let row = |id: &str, status: Option<&str>, tags: usize| {
+        let checks = Vec::from_iter(status.map(|it| json!({"CheckID": "c", "Status": it})));
+        let service = json!({"ID": id, "Service": "db", "Port": 1, "Tags": vec!["tag"; tags]});
+        json!({"Node": {"Node": "n", "Address": "10.0.0.1"}, "Service": service, "Checks": checks})
+    };
+    let (passing, critical) = (Some("passing"), Some("critical"));
+    let before =
+        json!([row("a", None, 0), row("b", passing, 0), row("c", None, 0), row("d", critical, 0)]);
+    assert_eq!(import(before, 1 << 20), ["a", "b", "c"]);
+    let grown = json!([
+        row("a", critical, 0),
+        row("b", critical, 500),
+        row("c", passing, 500),
+        row("d", passing, 500)
+    ]);
+    assert_eq!(import(grown, 1), ["c", "d"]);
+}
