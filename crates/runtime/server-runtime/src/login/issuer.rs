@@ -62,11 +62,15 @@ pub struct IssuerMetadata {
 type IssuerKey = (String, Vec<u8>);
 
 /// Issuers by URL and certificate authorities.
-pub struct Issuers(BoundedCache<IssuerKey, (Instant, Arc<IssuerMetadata>)>);
+pub struct Issuers {
+    known: BoundedCache<IssuerKey, (Instant, Arc<IssuerMetadata>)>,
+    /// Last failed fetch. Without it, each login would send a request to an overloaded issuer.
+    failures: BoundedCache<IssuerKey, (Instant, String)>,
+}
 
 impl Default for Issuers {
     fn default() -> Self {
-        Self(BoundedCache::new(ISSUERS_MAX))
+        Self { known: BoundedCache::new(ISSUERS_MAX), failures: BoundedCache::new(ISSUERS_MAX) }
     }
 }
 
@@ -112,19 +116,27 @@ impl Issuers {
                 ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()).as_ref().to_vec(),
             ),
         };
-        if let Some((since, known)) = self.0.get(&key)
+        if let Some((since, known)) = self.known.get(&key)
             && since.elapsed() < age.longest()
         {
             return Ok(known);
         }
-        let known = Arc::new(match source {
-            KeySource::Static(_) => IssuerMetadata::default(),
+        if let Some((since, failure)) = self.failures.get(&key)
+            && since.elapsed() < age.longest().min(FETCH_INTERVAL_MIN)
+        {
+            return Err(failure);
+        }
+        let fetched = match source {
+            KeySource::Static(_) => Ok(IssuerMetadata::default()),
             KeySource::Url(url, ca) => {
-                IssuerMetadata { keys: key_set(url, ca).await?, ..IssuerMetadata::default() }
+                key_set(url, ca).await.map(|keys| IssuerMetadata { keys, ..Default::default() })
             }
-            KeySource::Discovery(url, ca) => discover(url, ca).await?,
-        });
-        self.0.insert(key, (Instant::now(), Arc::clone(&known)));
+            KeySource::Discovery(url, ca) => discover(url, ca).await,
+        };
+        let known = Arc::new(fetched.inspect_err(|failure| {
+            self.failures.insert(key.clone(), (Instant::now(), failure.clone()));
+        })?);
+        self.known.insert(key, (Instant::now(), Arc::clone(&known)));
         Ok(known)
     }
 }
