@@ -316,9 +316,9 @@ fn series_of(endpoint: &'static Endpoint, pattern: &'static str) -> &'static Tim
 
 /// Serves the web UI, and redirects `/` to it.
 async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
-    let is_way =
+    let is_ui_root =
         path == b"/" || ui.base().strip_suffix('/').is_some_and(|base| base.as_bytes() == path);
-    if is_way && ui.base() != "/" {
+    if is_ui_root && ui.base() != "/" {
         return redirect(&head.method, ui.base().to_owned(), "");
     }
     match ui.handle(&head.method, path, &head.headers).await {
