@@ -119,7 +119,7 @@ pub fn small_idle_queries(agent: &Agent) {
 /// Panics when a caller with a token can no longer block.
 pub fn anonymous_idle_queries(agent: &Agent) {
     let request = |number: usize| {
-        let (token, filler) = (["", "anonymous"][number % 2], "a".repeat(20_000));
+        let (token, filler) = (["", "anonymous"][number % 2], "a".repeat(18_000));
         let line = format!("GET /v1/catalog/nodes?index=999999&token={token}&x={filler}");
         begin(agent, number, &line, (0, b""))
     };

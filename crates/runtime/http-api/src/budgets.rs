@@ -9,6 +9,8 @@ use model::Token;
 use rpc::limits::{CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES};
 use server::request::RequestError;
 
+use super::limits::HTTP1_BUFFER_BYTES;
+
 /// Part of a body that was read without checking the token.
 #[derive(Default)]
 pub(crate) struct Allowance {
@@ -73,4 +75,14 @@ pub(crate) fn head_bytes(head: &http::request::Parts) -> usize {
     let fields =
         head.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_BYTES);
     target * CONTENT_COPIES + fields.sum::<usize>()
+}
+
+/// Returns the memory of the buffers that the connection keeps while this request waits. In HTTP/2,
+/// all requests of a connection share them.
+pub(crate) fn buffer_bytes(head: &http::request::Parts) -> usize {
+    if head.version == http::Version::HTTP_2 {
+        return 0;
+    }
+    // The read buffer has grown to the size of the head.
+    HTTP1_BUFFER_BYTES + head.headers.values().map(http::HeaderValue::len).sum::<usize>()
 }

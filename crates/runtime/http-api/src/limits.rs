@@ -19,6 +19,8 @@ pub const HEAD_BYTES_MAX: usize = 128 * 1024;
 pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 /// Number of bytes of later requests that are read during a blocking query, to detect a disconnect.
 pub const READ_AHEAD_BYTES: usize = 8 * 1024;
+/// Memory that the two buffers of an HTTP/1.1 connection occupy during a blocking query, in bytes.
+pub const HTTP1_BUFFER_BYTES: usize = 12 * 1024;
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another

@@ -203,7 +203,7 @@ async fn answer(
 ) -> HttpResult {
     let blocks = ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
     call.memory[1] = if blocks && head.method == Method::GET {
-        call.admit_blocking(0).await?.0
+        call.admit_blocking(budgets::buffer_bytes(head)).await?.0
     } else {
         admit_head(call, head)?
     };

@@ -204,7 +204,7 @@ impl Server {
 
     async fn serve_connection<S: Wire>(self: &Arc<Self>, mut stream: S, peer: Option<SocketAddr>) {
         let mut received = BytesMut::new();
-        if !Box::pin(self.read_start(&mut stream, &mut received, &self.stop)).await {
+        if !self.read_start(&mut stream, &mut received).await {
             return;
         }
         if received.starts_with(http2::PREFACE) {
@@ -215,14 +215,9 @@ impl Server {
         }
     }
 
-    /// Reads until the protocol of the next request is known. Clients of HTTP/2 start with a preface,
-    /// with TLS and without. Returns whether a request has begun in time.
-    async fn read_start<S: Wire>(
-        &self,
-        stream: &mut S,
-        received: &mut BytesMut,
-        stop: &CancellationToken,
-    ) -> bool {
+    /// Reads until the protocol is known. Clients of HTTP/2 start with a preface, with TLS and
+    /// without. Returns whether a request has begun in time.
+    async fn read_start<S: Wire>(&self, stream: &mut S, received: &mut BytesMut) -> bool {
         let read = async {
             received.reserve(START_BYTES);
             while received.len() < http2::PREFACE.len() && http2::PREFACE.starts_with(received) {
@@ -232,7 +227,7 @@ impl Server {
             }
             true
         };
-        stop.run_until_cancelled(timeout(self.waits.head, read)).await == Some(Ok(true))
+        self.stop.run_until_cancelled(timeout(self.waits.head, read)).await == Some(Ok(true))
     }
 
     /// Returns the maximum size of a request head in bytes.

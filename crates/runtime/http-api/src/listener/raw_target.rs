@@ -13,8 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::limits::READ_AHEAD_BYTES;
 
 /// Values of [`Progress::body_length`] that the library does not accept as lengths.
 const UNKNOWN: u64 = u64::MAX;
@@ -29,7 +31,7 @@ pub(super) fn is_refused(byte: u8) -> bool {
 pub(super) struct Progress {
     /// Length of the body that follows the last request head.
     body_length: AtomicU64,
-    is_writing: AtomicBool,
+    is_waiting: AtomicBool,
 }
 
 impl Progress {
@@ -46,9 +48,11 @@ impl Progress {
         }
     }
 
-    /// Returns whether the library has tried to write since its last complete flush.
-    pub(super) fn is_writing(&self) -> bool {
-        self.is_writing.load(Ordering::Relaxed)
+    /// Reports whether a blocking query without a body waits for its response. Later requests are
+    /// withheld meanwhile, because the library does not notice a disconnect once it has a part of
+    /// one. It reads again after the response, to start the timeout for the next head.
+    pub(super) fn set_waiting(&self, is_waiting: bool) {
+        self.is_waiting.store(is_waiting, Ordering::Relaxed);
     }
 }
 
@@ -146,15 +150,9 @@ impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
     pub(super) fn new(stream: S, received: Bytes) -> (Self, Arc<Progress>) {
-        let shared = Arc::new(Progress { body_length: UNKNOWN.into(), is_writing: false.into() });
+        let shared = Arc::new(Progress { body_length: UNKNOWN.into(), is_waiting: false.into() });
         let (progress, escape) = (Arc::clone(&shared), Bytes::new());
         (Self { stream, part: Part::Method, progress, escape, held: received }, shared)
-    }
-
-    /// Returns the bytes that the library has read but not parsed, followed by those that it has not
-    /// read yet. Escaping them again changes nothing.
-    pub(super) fn unread_after(self, buffered: &[u8]) -> BytesMut {
-        BytesMut::from(&[buffered, &self.escape, &self.held].concat()[..])
     }
 
     fn pass_held(&mut self, buffer: &mut ReadBuf<'_>) {
@@ -177,6 +175,22 @@ impl<S> Escaping<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> Escaping<S> {
+    /// Reads ahead without passing anything on. Completes when the client has disconnected.
+    fn poll_disconnect(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.held.len() < READ_AHEAD_BYTES {
+            let mut chunk = [0; 512];
+            let mut chunk = ReadBuf::new(&mut chunk);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut chunk))?;
+            if chunk.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            self.held = [&self.held, chunk.filled()].concat().into();
+        }
+        Poll::Pending
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -187,6 +201,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
         if this.part == Part::Ambiguous {
             let cause = "a line of the trailer does not end with CRLF";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, cause)));
+        }
+        if this.progress.is_waiting.load(Ordering::Relaxed) {
+            return this.poll_disconnect(cx);
         }
         if this.part == Part::HeadEnd {
             this.part = this.progress.take_body();
@@ -212,7 +229,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.progress.is_writing.store(true, Ordering::Relaxed);
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -221,7 +237,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.progress.is_writing.store(true, Ordering::Relaxed);
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 
@@ -230,9 +245,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-        self.progress.is_writing.store(false, Ordering::Relaxed);
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
