@@ -72,7 +72,7 @@ impl Names {
             .collect();
         let mut text =
             plain_parse_error(hide_decoder_details(certificates::hide(&response.text())));
-        // Newer versions include more fields in the hash.
+        // Concord computes the hash differently.
         let hash = response
             .headers
             .iter()

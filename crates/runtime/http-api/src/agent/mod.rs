@@ -3,7 +3,6 @@
 mod authorize;
 
 mod checks;
-mod content_hash;
 mod context;
 mod membership;
 mod metrics;

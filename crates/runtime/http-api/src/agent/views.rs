@@ -1,16 +1,18 @@
 //! Output of services and checks in the agent endpoints.
 
 use local::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use model::digest::sha256;
 use model::{AgentService, HealthCheck, Json, Status};
 use serde::Serialize;
 use serde_json::json;
 
-use super::content_hash::content_hash;
+/// Length of a content hash in bytes, as in Consul.
+const HASH_BYTES: usize = 8;
 
 /// Returns a service with its content hash, which is compared with `?hash`.
 #[must_use]
 pub fn with_hash(mut service: AgentService<'_>) -> (AgentService<'_>, String) {
-    let hash = content_hash(&service);
+    let hash = model::hex(&sha256(model::to_value(&service).to_string()).as_ref()[..HASH_BYTES]);
     service.content_hash = Some(hash.clone());
     (service, hash)
 }
@@ -72,7 +74,9 @@ pub fn aggregate<'a>(checks: impl Iterator<Item = &'a HealthCheck>) -> &'static 
 
 #[cfg(test)]
 mod tests {
-    use model::NodeService;
+    use std::collections::BTreeSet;
+
+    use model::{NodeService, ServiceKind, ServicePort, TextMap};
 
     use super::*;
 
@@ -99,5 +103,25 @@ mod tests {
         assert_eq!(hash(&one), hash(&one.clone()));
         assert_ne!(hash(&one), hash(&other));
         assert_eq!(hash(&one).len(), 16);
+    }
+
+    #[test]
+    fn every_part_of_a_service_changes_the_hash() {
+        let changes: [fn(&mut NodeService); 7] = [
+            |it| it.tags = vec!["a".to_owned(), "b".to_owned()],
+            |it| it.tags.reverse(),
+            |it| it.meta = Some(TextMap::from([("a".to_owned(), "1".to_owned())])),
+            |it| it.kind = ServiceKind::ConnectProxy.into(),
+            |it| it.proxy = serde_json::from_value(json!({"Config": {"a": 1}})).unwrap(),
+            |it| it.connect = serde_json::from_value(json!({"Native": true})).unwrap(),
+            |it| it.ports = vec![ServicePort { name: "http".to_owned(), port: 80, default: true }],
+        ];
+        let hash = |service: &NodeService| with_hash(AgentService::new(service, "dc1")).1;
+        let mut service = NodeService::default();
+        let mut seen = BTreeSet::from([hash(&service)]);
+        for change in changes {
+            change(&mut service);
+            assert!(seen.insert(hash(&service)), "{service:?}");
+        }
     }
 }
