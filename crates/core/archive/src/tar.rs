@@ -41,7 +41,7 @@ impl Entry {
         let mut expected = header.clone();
         expected.set_cksum();
         if header.cksum().ok() != expected.cksum().ok() {
-            return Err(content("failed reading snapshot: archive/tar: invalid tar header"));
+            return Err(content("failed reading snapshot: invalid tar header"));
         }
         let name = String::from_utf8_lossy(&header.path_bytes()).into_owned();
         match header.entry_size() {

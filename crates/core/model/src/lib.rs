@@ -35,6 +35,7 @@ pub mod mesh_pod;
 mod mesh_traffic;
 mod meta;
 mod migration;
+mod multi_error;
 mod node;
 mod opaque;
 mod operator;
@@ -105,6 +106,7 @@ pub use mesh_ca::{CaConfiguration, CaProvider, CaRoot, CaRoots, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
 pub use migration::{MigrationPhase, MigrationStatus};
+pub use multi_error::multi_error;
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
 pub use peering::{

@@ -58,7 +58,6 @@ pub fn first_state(
     if ca.cluster_id.is_empty() {
         ca.cluster_id = settings.cluster_id.clone().unwrap_or(new_cluster_id);
     }
-    ca.state = settings.state.clone();
     ca.config = config;
     Ok(Some((ca, settings)))
 }
@@ -113,7 +112,6 @@ pub fn reconfigured(old: &MeshCa, change: &CaChange) -> Result<(MeshCa, CaSettin
     let settings = CaSettings::read(&change.config)?;
     let mut ca = old.clone();
     ca.config = change.config.clone();
-    ca.state = settings.state.clone();
     ca.force_without_cross_signing = change.force_without_cross_signing;
     Ok((ca, settings))
 }

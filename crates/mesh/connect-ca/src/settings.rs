@@ -5,7 +5,7 @@ use std::time::Duration;
 use lenient::{Decoder, Node, same_name};
 use model::{Json, Nanos};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::error::CaError;
 
@@ -53,8 +53,6 @@ pub struct CaSettings {
     /// Size of the elliptic curve for generated keys, or `None` for key types that cannot be
     /// generated.
     pub curve_bits: Option<u32>,
-    /// State of the provider: only the value of `test_state`, which client tests expect.
-    pub state: Json,
 }
 
 impl Default for CaSettings {
@@ -69,7 +67,6 @@ impl Default for CaSettings {
             requests_per_second: 50.0,
             requests_at_once: 0,
             curve_bits: Some(256),
-            state: Value::Null,
         }
     }
 }
@@ -107,7 +104,6 @@ struct Given {
     csr_max_per_second: Option<f64>,
     csr_max_concurrent: i64,
     skip_validate: bool,
-    test_state: Json,
 }
 
 impl CaSettings {
@@ -137,7 +133,6 @@ impl CaSettings {
             requests_per_second: given.csr_max_per_second.unwrap_or(defaults.requests_per_second),
             requests_at_once: given.csr_max_concurrent,
             curve_bits: None,
-            state: given.test_state,
         };
         let (kind, bits) = (given.private_key_type, given.private_key_bits.unwrap_or(256));
         if settings.private_key.is_empty() && !settings.root_cert.is_empty() {

@@ -172,9 +172,8 @@ fn a_rotation_is_cross_signed_and_old_roots_are_removed() {
     let (mut store, first) = begin();
     let before = first.active_root().expect("a root").clone();
     // Changing only other settings keeps the root.
-    let same = changed(&mut store, 2, json!({"LeafCertTTL": "1h", "test_state": {"foo": "bar"}}));
+    let same = changed(&mut store, 2, json!({"LeafCertTTL": "1h"}));
     assert_eq!(same.active_root().map(|root| &root.id), Some(&before.id));
-    assert_eq!(same.state, json!({"foo": "bar"}));
     let key = keys::generate(Some(384)).expect("a key");
     let config = json!({"LeafCertTTL": "1h", "PrivateKey": key.serialize_pem()});
     let ca = changed(&mut store, 3, config.clone());

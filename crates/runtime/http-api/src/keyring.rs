@@ -1,7 +1,7 @@
 //! `/v1/operator/keyring`: the gossip keys of the WAN pool and of the LAN pools of all datacenters.
 
 use http::StatusCode;
-use local::multi_error;
+use model::multi_error;
 use serde::Deserialize;
 use serf::keyring::{KeyOperation, KeyReport, RELAY_FACTOR_MAX, WireReport, errors, run};
 use server::request::{Action, Cluster, Response};

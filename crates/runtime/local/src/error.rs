@@ -1,6 +1,6 @@
 //! Errors of registrations and updates: their messages and HTTP status codes.
 
-use model::{CheckId, ServiceId};
+use model::{CheckId, ServiceId, multi_error};
 use server::request::{ErrorKind, RequestError};
 
 use super::probe::InvalidCheck;
@@ -133,29 +133,9 @@ impl LocalError {
     }
 }
 
-/// Formats several errors as one text, like Go's `multierror`.
-#[must_use]
-pub fn multi_error<T: AsRef<str>>(errors: &[T]) -> String {
-    let noun = if errors.len() == 1 { "error" } else { "errors" };
-    let mut text = format!("{} {noun} occurred:\n", errors.len());
-    for error in errors {
-        text.push_str("\t* ");
-        text.push_str(error.as_ref());
-        text.push('\n');
-    }
-    text.push('\n');
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn several_errors_read_as_go_writes_them() {
-        assert_eq!(multi_error(&["a"]), "1 error occurred:\n\t* a\n\n");
-        assert_eq!(multi_error(&["a", "b"]), "2 errors occurred:\n\t* a\n\t* b\n\n");
-    }
 
     #[test]
     fn texts_are_consuls() {

@@ -37,7 +37,7 @@ pub mod watch;
 
 pub use agent::{LocalAgent, LocalSettings, ServerCall};
 pub use author::Author;
-pub use error::{LocalError, multi_error};
+pub use error::LocalError;
 pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name, verify_node_id};
 pub use load::OpenError;
 pub use probe::{Action, GrpcProbe, H2Probe, HttpProbe, InvalidCheck, Probe, Timing};

@@ -194,14 +194,7 @@ pub(super) fn prepare_instance(service: &mut NodeService) -> Result<(), RequestE
 
 fn check_mesh(service: &NodeService) -> Result<(), RequestError> {
     let errors = service.mesh_problems(false);
-    match errors.len() {
-        0 => Ok(()),
-        1 => Err(RequestError::failed(format!("1 error occurred:\n\t* {}\n\n", errors[0]))),
-        count => Err(RequestError::failed(format!(
-            "{count} errors occurred:\n\t* {}\n\n",
-            errors.join("\n\t* ")
-        ))),
-    }
+    if errors.is_empty() { Ok(()) } else { Err(RequestError::failed(model::multi_error(&errors))) }
 }
 
 fn prepare_check(mut check: HealthCheck, node: &NodeName) -> HealthCheck {

@@ -169,12 +169,7 @@ pub(super) fn checked(
     }
     let problems = problems(&intention);
     if !problems.is_empty() {
-        let noun = if problems.len() == 1 { "error" } else { "errors" };
-        return Err(failure!(
-            "{} {noun} occurred:\n\t* {}\n\n",
-            problems.len(),
-            problems.join("\n\t* ")
-        ));
+        return Err(failure!("{}", model::multi_error(&problems)));
     }
     if !intention.is_in_default_namespace() {
         return Err(failure!(

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use acl::{Level, Resource};
 use gossip::Member;
 use http::StatusCode;
-use local::multi_error;
 use model::version::{BUILD_DATE, CONCORD_VERSION, CONSUL_API_VERSION};
-use model::{AgentMember, TextMap};
+use model::{AgentMember, TextMap, multi_error};
 use serde_json::json;
 use serf::{Pool, join as joining, member_tags};
 

@@ -65,7 +65,7 @@ pub enum FireError {
         cause: String,
     },
     /// The gossip pool rejected the event.
-    #[error("1 error occurred:\n\t* error broadcasting event to segment \"\": {0}\n\n")]
+    #[error("{}", model::multi_error(&[format!("error broadcasting event to segment \"\": {}", .0)]))]
     Refused(String),
 }
 
