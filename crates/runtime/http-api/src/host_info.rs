@@ -1,5 +1,7 @@
-//! Host information for `/v1/agent/host`: memory, processors, disk and kernel. It is read from
-//! `/proc` and `statvfs`; values that cannot be read are omitted and listed in `Errors`.
+//! Host information for `/v1/agent/host`: memory, processors, disk and kernel. Values that cannot
+//! be read are omitted and listed in `Errors`.
+//!
+//! The first three come from `/proc` and `statvfs`, because `sysinfo` lacks many of their fields.
 
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use model::Json;
 use nix::sys::statvfs::statvfs;
 use serde_json::{Map, json};
+use sysinfo::{ProcessRefreshKind, RefreshKind, System};
 
 /// Returns all host information. Blocks while reading a few small files.
 #[must_use]
@@ -19,7 +22,8 @@ pub fn describe() -> Json {
         })
     };
     let (memory, processors) = (known("memory", memory()), known("cpu", processors()));
-    let (host, disk) = (known("host", host()), known("disk", disk("/")));
+    let (host, disk) =
+        (known("host", host().map_err(|error| error.to_string())), known("disk", disk("/")));
     let errors = if errors.is_empty() { Json::Null } else { json!(errors) };
     json!({
         "Memory": memory,
@@ -104,32 +108,20 @@ fn processor(block: &str) -> Json {
     })
 }
 
-fn host() -> Result<Json, String> {
-    let uptime = read("/proc/uptime")?;
-    let uptime = uptime
-        .split('.')
-        .next()
-        .and_then(|seconds| seconds.parse::<u64>().ok())
-        .unwrap_or_default();
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let release = read("/etc/os-release").unwrap_or_default();
-    let release = |key: &str| {
-        let line = release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        line.unwrap_or_default().trim_matches('"').to_owned()
-    };
-    let processes = fs::read_dir("/proc").map_err(|error| format!("cannot read /proc: {error}"))?;
-    let is_process =
-        |name: &std::ffi::OsStr| name.to_string_lossy().bytes().all(|byte| byte.is_ascii_digit());
+fn host() -> Result<Json, sysinfo::Error> {
+    let processes = ProcessRefreshKind::nothing().without_tasks();
+    let system = System::new_with_specifics(RefreshKind::nothing().with_processes(processes))?;
+    let platform = System::distribution_id();
     Ok(json!({
-        "hostname": read("/proc/sys/kernel/hostname")?.trim(),
-        "uptime": uptime,
-        "bootTime": now.saturating_sub(uptime),
-        "procs": processes.flatten().filter(|entry| is_process(&entry.file_name())).count(),
+        "hostname": System::host_name()?,
+        "uptime": System::uptime()?,
+        "bootTime": System::boot_time()?,
+        "procs": system.processes().len(),
         "os": std::env::consts::OS,
-        "platform": release("ID"),
-        "platformFamily": release("ID"),
-        "platformVersion": release("VERSION_ID"),
-        "kernelVersion": read("/proc/sys/kernel/osrelease")?.trim(),
+        "platform": platform,
+        "platformFamily": platform,
+        "platformVersion": System::os_version().unwrap_or_default(),
+        "kernelVersion": System::kernel_version()?,
         "kernelArch": std::env::consts::ARCH,
         "virtualizationSystem": "",
         "virtualizationRole": "",

@@ -1,36 +1,39 @@
-//! Metrics of this process from `/proc`: memory, file descriptors, threads and tasks.
-
-use std::fs;
+//! Metrics of this process: memory, file descriptors, CPU time and tasks.
 
 use nix::sys::resource::{RLIM_INFINITY, Resource, UsageWho, getrlimit, getrusage};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 use super::registry::Gauge;
 
-/// Clock ticks per second in `/proc`, which do not depend on the kernel's timer frequency.
-const TICKS_A_SECOND: f64 = 100.0;
-
-/// Adds the gauges of the process. Those that cannot be read from `/proc` are omitted.
+/// Adds the gauges of the process. Those that the system does not report are omitted.
 pub fn collect_process(gauges: &mut Vec<Gauge>) {
-    if let Some((virtual_bytes, resident_bytes)) = memory() {
+    let pid = Pid::from_u32(std::process::id());
+    let mut system = System::new().ok();
+    let process = system.as_mut().and_then(|system| {
+        let parts = ProcessRefreshKind::nothing().without_tasks().with_memory();
+        system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, parts);
+        system.process(pid)
+    });
+    if let Some(process) = process {
+        let (resident_bytes, virtual_bytes) =
+            (process.memory() as f64, process.virtual_memory() as f64);
         gauges.push(Gauge::new("runtime.alloc_bytes", resident_bytes));
         gauges.push(Gauge::new("runtime.sys_bytes", virtual_bytes));
         gauges.push(Gauge::new("process.resident_memory_bytes", resident_bytes));
         gauges.push(Gauge::new("process.virtual_memory_bytes", virtual_bytes));
+        gauges.push(Gauge::new("process.start_time_seconds", process.start_time() as f64));
+        if let Some(open) = process.open_files() {
+            gauges.push(Gauge::new("process.open_fds", open as f64));
+        }
     }
     if let Ok(handle) = tokio::runtime::Handle::try_current() {
         gauges
             .push(Gauge::new("runtime.num_goroutines", handle.metrics().num_alive_tasks() as f64));
     }
-    if let Some(open) = fs::read_dir("/proc/self/fd").ok().map(Iterator::count) {
-        gauges.push(Gauge::new("process.open_fds", open as f64));
-    }
     if let Ok((soft, _)) = getrlimit(Resource::RLIMIT_AS) {
         // -1 means unlimited, as in other programs.
         let most = if soft == RLIM_INFINITY { -1.0 } else { soft as f64 };
         gauges.push(Gauge::new("process.virtual_memory_max_bytes", most));
-    }
-    if let Some(started) = started() {
-        gauges.push(Gauge::new("process.start_time_seconds", started));
     }
     if let Ok((soft, _)) = getrlimit(Resource::RLIMIT_NOFILE) {
         gauges.push(Gauge::new("process.max_fds", soft as f64));
@@ -41,29 +44,6 @@ pub fn collect_process(gauges: &mut Vec<Gauge>) {
             seconds.iter().map(|time| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6).sum();
         gauges.push(Gauge::new("process.cpu_seconds_total", total));
     }
-}
-
-/// Returns the start time of this process in seconds since 1970. The system reports it relative to
-/// the boot time.
-fn started() -> Option<f64> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The program name may contain spaces. It ends with the last parenthesis, and the start time is
-    // 20 fields later.
-    let ticks: f64 = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
-    let system = fs::read_to_string("/proc/stat").ok()?;
-    let boot: f64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
-    Some(boot + ticks / TICKS_A_SECOND)
-}
-
-/// Returns the virtual and resident memory in bytes.
-fn memory() -> Option<(f64, f64)> {
-    let text = fs::read_to_string("/proc/self/status").ok()?;
-    let bytes = |name: &str| {
-        let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-        let kibibytes = rest.split_whitespace().next()?.parse::<f64>().ok()?;
-        Some(kibibytes * 1024.0)
-    };
-    Some((bytes("VmSize:")?, bytes("VmRSS:")?))
 }
 
 #[cfg(test)]
