@@ -10,8 +10,8 @@ use dns::{DnsSettings, Transport};
 use dns_server::{DnsServer, Freshness, Recursors};
 use hickory_proto::op::Message;
 use http::{Method, Request};
+use http_api::Api;
 use http_api::agent::read_definitions;
-use http_api::handle;
 use http_api::path::{Path, resolve_path};
 use tokio::runtime::Runtime;
 
@@ -22,7 +22,8 @@ const RESPONSE_MAX: usize = 1 << 20;
 
 struct World {
     runtime: Runtime,
-    agent: StandaloneAgent,
+    _agent: StandaloneAgent,
+    api: Api,
     dns: DnsServer,
 }
 
@@ -45,7 +46,7 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
         recursors,
         Arc::default(),
     );
-    World { runtime, agent, dns }
+    World { runtime, api: Api::new(&agent.state), _agent: agent, dns }
 });
 
 /// Requests that are skipped, because they start connections, checks or endless responses.
@@ -84,7 +85,7 @@ pub(super) fn request(bytes: &[u8]) {
     let Ok(request) = request.body(Body::from(body.to_vec())) else { return };
     let world = &*WORLD;
     let answered = async {
-        let response = Box::pin(handle(world.agent.state.clone(), request)).await;
+        let response = world.api.handle(request).await;
         let is_json =
             response.headers().get("content-type").is_some_and(|kind| kind == "application/json");
         (

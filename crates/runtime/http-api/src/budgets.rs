@@ -9,7 +9,7 @@ use model::Token;
 use rpc::limits::{CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES};
 use server::request::RequestError;
 
-use super::limits::HTTP1_BUFFER_BYTES;
+use super::limits::{HTTP1_BUFFER_BYTES, ROUTER_BYTES};
 
 /// Part of a body that was read without checking the token.
 #[derive(Default)]
@@ -77,12 +77,13 @@ pub(crate) fn head_bytes(head: &http::request::Parts) -> usize {
     target * CONTENT_COPIES + fields.sum::<usize>()
 }
 
-/// Returns the memory of the buffers that the connection keeps while this request waits. In HTTP/2,
-/// all requests of a connection share them.
-pub(crate) fn buffer_bytes(head: &http::request::Parts) -> usize {
+/// Returns the memory that the router and the connection keep while this request waits. In HTTP/2,
+/// all requests of a connection share its buffers.
+pub(crate) fn waiting_bytes(head: &http::request::Parts) -> usize {
     if head.version == http::Version::HTTP_2 {
-        return 0;
+        return ROUTER_BYTES;
     }
     // The read buffer has grown to the size of the head.
-    HTTP1_BUFFER_BYTES + head.headers.values().map(http::HeaderValue::len).sum::<usize>()
+    let values: usize = head.headers.values().map(http::HeaderValue::len).sum();
+    ROUTER_BYTES + HTTP1_BUFFER_BYTES + values
 }

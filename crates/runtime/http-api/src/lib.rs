@@ -1,9 +1,10 @@
 //! The HTTP API.
 //!
-//! `listener` accepts connections, `routes` contains the route table, and each group of endpoints
-//! has one file with its handlers. Handlers convert a request to a [`server::request::Request`],
-//! send it through the [`Backend`] and return the JSON response unchanged. This crate does not
-//! access the store or Raft; only the agent endpoints use gossip and local registrations.
+//! `listener` accepts connections, `routes` contains the route table, `dispatch` builds the router
+//! from it, and each group of endpoints has one file with its handlers. Handlers convert a request
+//! to a [`server::request::Request`], send it through the [`Backend`] and return the JSON response
+//! unchanged. This crate does not access the store or Raft; only the agent endpoints use gossip and
+//! local registrations.
 
 mod accept;
 mod acl;
@@ -75,7 +76,7 @@ use telemetry::audit::Audit;
 use xds_server::Proxies;
 
 pub use agent::AgentContext;
-pub use dispatch::handle;
+pub use dispatch::Api;
 pub use limits::Limits;
 pub use listener::serve;
 pub use metrics_proxy::MetricsProxy;

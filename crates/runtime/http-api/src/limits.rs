@@ -21,6 +21,8 @@ pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 pub const READ_AHEAD_BYTES: usize = 8 * 1024;
 /// Memory that the two buffers of an HTTP/1.1 connection occupy during a blocking query, in bytes.
 pub const HTTP1_BUFFER_BYTES: usize = 12 * 1024;
+/// Memory of the router and its layers for a pending request, in bytes.
+pub const ROUTER_BYTES: usize = 3 * 1024;
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Maximum number of concurrent requests on one HTTP/2 connection. Go clients open another

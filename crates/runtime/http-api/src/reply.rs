@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::response::Response;
 use budget::{Exhausted, Transit};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::{
     ALLOW, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, VARY,
     X_CONTENT_TYPE_OPTIONS,
@@ -328,6 +329,12 @@ pub async fn render(response: HttpResult, render_options: RenderOptions) -> Resp
         Ok(reply) => render_reply(reply, render_options).await,
         Err(failure) => render_failure(failure),
     }
+}
+
+/// Renders a response for which no endpoint was called. The future is boxed, so that it adds
+/// nothing to those of waiting requests.
+pub fn render_plain(response: HttpResult) -> BoxFuture<'static, Response> {
+    Box::pin(render(response, RenderOptions { pretty: false, gzip: false, is_read: true }))
 }
 
 async fn render_reply(reply: Reply, render_options: RenderOptions) -> Response {

@@ -7,10 +7,9 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{Request, StatusCode};
 
-use crate::HttpState;
 use crate::control::ControlRequest;
-use crate::dispatch::handle;
 use crate::standalone::StandaloneAgent;
+use crate::{Api, HttpState};
 
 async fn send_request(
     state: &Arc<HttpState>,
@@ -24,7 +23,7 @@ async fn send_request(
         .header("host", "localhost")
         .body(Body::from(body.to_owned()))
         .expect("a test's own request");
-    let response = handle(Arc::clone(state), request).await;
+    let response = Api::new(state).handle(request).await;
     let status = response.status().as_u16();
     let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.expect("short");
     (status, String::from_utf8_lossy(&body).into_owned())

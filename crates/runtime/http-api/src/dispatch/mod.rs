@@ -1,74 +1,88 @@
-//! Dispatching of requests: finds the endpoint, checks its conditions and calls its handler. The
-//! responses 404, 405 with `Allow`, `OPTIONS` and redirects are derived from the route table.
+//! Dispatching of requests: builds the router and its layers from the route table, checks the
+//! conditions of an endpoint and calls its handler. The responses 404, 405 with `Allow`, `OPTIONS`
+//! and redirects are derived from that table.
 
+mod layers;
+
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::handler::Handler as _;
+use axum::middleware::{map_request, map_request_with_state};
 use axum::response::Response;
+use axum::{Extension, Router};
 use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
 use budget::{Exhausted, Share, Transit};
-use http::header::{HOST, HeaderName, HeaderValue};
-use http::{HeaderMap, Method, Request, StatusCode, Version};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{HeaderName, HeaderValue};
+use http::{HeaderMap, Method, StatusCode, Version};
 use telemetry::Timer;
 use telemetry::audit::precedes_secret;
 use telemetry::traces::{Parent, Span};
+use tower::util::BoxCloneSyncService;
+use tower::{ServiceBuilder, ServiceExt as _};
 
+use self::layers::DecodedPath;
 use super::audit_log::Record;
 use super::authorize::Access;
+use super::escape::encode_path;
 use super::extract::{Call, Client};
 use super::forwarding::Forwarding;
 use super::migration::forward;
-use super::path::{Path, is_literal, resolve_path, shortest};
+use super::path::is_clean;
 use super::query::Query;
 use super::redirect::redirect;
-use super::reply::{Failure, HttpResult, RenderOptions, Reply, render};
-use super::routes::{Endpoint, FAMILIES, Route};
+use super::reply::{Failure, HttpResult, RenderOptions, Reply, render, render_plain};
+use super::routes::{Endpoint, ROUTES, Route};
 use super::ui::Ui;
 use super::{HttpState, authorize, budgets, gzip};
 
-/// Result of the route lookup.
-enum RouteMatch<'p> {
-    Route(&'static Route, &'p [u8]),
-    /// The path lacks the trailing slash.
-    AddSlash,
-    Nothing,
-}
+/// Router of the HTTP API with its layers.
+pub struct Api(BoxCloneSyncService<Request, Response, Infallible>);
 
-fn find(path: &[u8]) -> RouteMatch<'_> {
-    let below = match path.strip_prefix(b"/v1/") {
-        Some(below) => below,
-        None if path.starts_with(b"/debug/") => &path[1..],
-        None => return RouteMatch::Nothing,
-    };
-    let family = below.split(|byte| *byte == b'/').next().unwrap_or_default();
-    let Some((_, routes)) = FAMILIES.iter().find(|(name, _)| name.as_bytes() == family) else {
-        return RouteMatch::Nothing;
-    };
-    let mut best: Option<(&'static Route, &[u8])> = None;
-    for route in *routes {
-        let pattern = route.pattern.as_bytes();
-        let tail = match path.strip_prefix(pattern) {
-            Some(tail) if tail.is_empty() || pattern.ends_with(b"/") => tail,
-            _ => continue,
-        };
-        if best.is_none_or(|(other, _)| other.pattern.len() < route.pattern.len()) {
-            best = Some((route, tail));
+impl Api {
+    /// Builds the router from the route table.
+    #[must_use]
+    pub fn new(state: &Arc<HttpState>) -> Self {
+        let mut router = Router::new();
+        for route in ROUTES {
+            let shared = Arc::clone(state);
+            let service = ServiceBuilder::new()
+                .map_request(layers::restore_target)
+                .layer(map_request_with_state(route, layers::merge_slashes))
+                .map_response(move |response| layers::add_headers(&shared, response))
+                .layer(map_request_with_state(Arc::clone(state), layers::block_endpoints))
+                .service(serve_route.with_state((Arc::clone(state), route)));
+            for path in route.router_paths() {
+                router = router.route_service(&path, service.clone());
+            }
         }
+        let others = ServiceBuilder::new()
+            .map_request(layers::restore_target)
+            .service(serve_other.with_state(Arc::clone(state)));
+        let service = ServiceBuilder::new()
+            .layer(map_request(layers::require_host))
+            .layer(map_request(layers::decode_path))
+            .service(router.fallback_service(others));
+        Self(BoxCloneSyncService::new(service))
     }
-    match best {
-        Some((route, tail)) => RouteMatch::Route(route, tail),
-        None if routes
-            .iter()
-            .any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) =>
-        {
-            RouteMatch::AddSlash
-        }
-        None => RouteMatch::Nothing,
+
+    /// Handles one request.
+    pub fn handle(&self, request: Request) -> BoxFuture<'static, Response> {
+        Box::pin(self.0.clone().oneshot(request).map(|Ok(response)| response))
     }
 }
 
 impl Route {
+    /// Returns the paths in the syntax of the router, whose wildcard needs at least one character.
+    fn router_paths(&self) -> impl Iterator<Item = String> {
+        let below = self.pattern.ends_with('/').then(|| format!("{}{{*suffix}}", self.pattern));
+        std::iter::once(self.pattern.to_owned()).chain(below)
+    }
+
     /// Returns the value of the `Allow` header.
     fn allowed(&self) -> HeaderValue {
         let mut text = String::from("OPTIONS");
@@ -80,57 +94,42 @@ impl Route {
     }
 }
 
-/// Handles one request.
-pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
+/// Handles a request whose path has no route.
+async fn serve_other(
+    State(state): State<Arc<HttpState>>,
+    Extension(path): Extension<DecodedPath>,
+    head: http::request::Parts,
+) -> Response {
+    if let Some(response) = path.merge_slashes(&head.method, &head.uri) {
+        return response;
+    }
+    let path = &path.0[..];
+    if ROUTES.iter().any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) {
+        let target = format!("{}/", encode_path(path));
+        return redirect(&head.method, target, head.uri.query().unwrap_or_default());
+    }
+    match &state.ui {
+        Some(ui) if is_clean(path) => page(ui, &head, path).await,
+        _ if path == b"/" => render_plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
+        _ => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
+    }
+}
+
+/// Handles a request for a route. The router does not select the method, because it would pass
+/// `HEAD` to the handler of `GET`.
+async fn serve_route(
+    State((state, route)): State<(Arc<HttpState>, &'static Route)>,
+    Extension(path): Extension<DecodedPath>,
+    request: Request,
+) -> Response {
     let (head, body) = request.into_parts();
-    if head.version == Version::HTTP_11 && !head.headers.contains_key(HOST) {
-        let failure =
-            Failure::bad_request("400 Bad Request: missing required Host header").closing();
-        return plain(Err(failure)).await;
-    }
-    let raw_query = head.uri.query().unwrap_or_default();
-    if head.uri.path() == "*" {
-        return plain(Ok(Reply::empty(StatusCode::OK))).await;
-    }
-    let path = match resolve_path(head.uri.path()) {
-        Path::Clean(path) => path,
-        Path::Redirect(path) => return redirect(&head.method, path, raw_query),
-        Path::Unprintable => return plain(Ok(Reply::empty(StatusCode::BAD_REQUEST))).await,
-        Path::Bad => return plain(Err(Failure::bad_request("400 Bad Request"))).await,
-    };
-    let (route, path_suffix) = match find(&path) {
-        RouteMatch::Route(route, suffix) if is_literal(route.pattern, suffix, head.uri.path()) => {
-            (route, suffix)
-        }
-        _ if path.windows(2).any(|pair| pair == b"//") && super::path::is_clean(&path) => {
-            return redirect(&head.method, shortest(&path), raw_query);
-        }
-        RouteMatch::Route(route, suffix) => (route, suffix),
-        RouteMatch::AddSlash => {
-            let target = format!("{}/", super::escape::encode_path(&path));
-            return redirect(&head.method, target, raw_query);
-        }
-        RouteMatch::Nothing
-            if let Some(ui) = &state.ui
-                && super::path::is_clean(&path) =>
-        {
-            return Box::pin(page(ui, &head, &path)).await;
-        }
-        RouteMatch::Nothing if *path == *b"/" => {
-            return plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await;
-        }
-        RouteMatch::Nothing => return plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
-    };
-    let query = match Query::parse(raw_query) {
+    let query = match Query::parse(head.uri.query().unwrap_or_default()) {
         Ok(query) => query,
         Err(error) => {
-            return plain(Err(Failure::bad_request(format!("Bad request: {error}")))).await;
+            return render_plain(Err(Failure::bad_request(format!("Bad request: {error}")))).await;
         }
     };
     let render_options = render_options(&state, &head, &query);
-    if let Err(failure) = state.policy.check_blocked(&path) {
-        return render_with_headers(&state, Err(failure), render_options).await;
-    }
     let Some(endpoint) = route.endpoints.iter().find(|endpoint| endpoint.method == head.method)
     else {
         let reply = match head.method {
@@ -139,7 +138,7 @@ pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
             }
             _ => Err(Failure::method_not_allowed(&head.method, route.allowed())),
         };
-        return render_with_headers(&state, reply, render_options).await;
+        return render(reply, render_options).await;
     };
     let client = head.extensions.get::<Client>().map(|client| client.0);
     let is_discovery =
@@ -148,7 +147,7 @@ pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
     let forwarding = Forwarding::new(route.pattern);
     let mut call = Call {
         state: &state,
-        path_suffix,
+        path_suffix: path.suffix(route),
         is_discovery,
         query,
         headers,
@@ -175,7 +174,7 @@ pub async fn handle(state: Arc<HttpState>, request: Request<Body>) -> Response {
     if let Err(failure) = &reply {
         tracing::debug!(method = %head.method, path = logged_path, ?failure, "request failed");
     }
-    let response = render_with_headers(&state, reply, render_options).await;
+    let response = render(reply, render_options).await;
     trace(span, &head.method, route.pattern, response.status());
     if let Some(record) = record {
         record.end(response.status());
@@ -203,7 +202,7 @@ async fn answer(
 ) -> HttpResult {
     let blocks = ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
     call.memory[1] = if blocks && head.method == Method::GET {
-        call.admit_blocking(budgets::buffer_bytes(head)).await?.0
+        call.admit_blocking(budgets::waiting_bytes(head)).await?.0
     } else {
         admit_head(call, head)?
     };
@@ -270,22 +269,6 @@ fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCod
     let _ = span.end_with(result);
 }
 
-/// Renders a response and adds the configured headers.
-async fn render_with_headers(
-    state: &HttpState,
-    reply: HttpResult,
-    render_options: RenderOptions,
-) -> Response {
-    let mut response = render(reply, render_options).await;
-    if state.translate_wan_addresses {
-        response
-            .headers_mut()
-            .insert("x-consul-translate-addresses", HeaderValue::from_static("true"));
-    }
-    state.policy.add_headers(response.headers_mut());
-    response
-}
-
 /// Counts catalog requests with the metric names of Consul.
 fn count_catalog(pattern: &str, ok: bool) {
     let name = match pattern {
@@ -323,12 +306,8 @@ async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
     }
     match ui.handle(&head.method, path, &head.headers).await {
         Some(response) => response,
-        None => plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
+        None => render_plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }
-}
-
-async fn plain(response: HttpResult) -> Response {
-    render(response, RenderOptions { pretty: false, gzip: false, is_read: true }).await
 }
 
 #[cfg(test)]

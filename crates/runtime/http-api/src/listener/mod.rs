@@ -35,7 +35,7 @@ use super::limits::{
 };
 use super::query::Query;
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
-use super::{HttpState, budgets, dispatch};
+use super::{Api, HttpState, budgets};
 
 /// Serves the API on all sockets until `stop` is canceled, then waits briefly for requests in
 /// progress. Unix sockets are removed at the end.
@@ -50,9 +50,8 @@ pub fn serve(
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let configured = state.limits.configured;
-        let shared = Arc::clone(&state);
-        let handler: Handler =
-            Box::new(move |request| Box::pin(dispatch::handle(Arc::clone(&shared), request)));
+        let api = Api::new(&state);
+        let handler: Handler = Box::new(move |request| api.handle(request));
         let shared = Arc::clone(&state);
         let account: AccountOf = Box::new(move |uri, headers| {
             let query = Query::parse(uri.query().unwrap_or_default()).unwrap_or_default();

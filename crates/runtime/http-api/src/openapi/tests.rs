@@ -7,20 +7,17 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, json};
 
 use super::operations::{Content, OPERATIONS, Operation, PARAMETERS};
-use crate::routes::FAMILIES;
+use crate::routes::ROUTES;
 
 const INTRODUCTION: &str = "The HTTP API of Concord, which is that of Consul with some additions. Requests may also spell \
     the names of fields in any case or with underscores, and numbers and booleans as strings. Errors are plain text.";
 
 /// Returns the pattern of the route that handles a path: the longest one that matches.
-fn route_of(operation: &Operation) -> Option<(&'static str, &'static str)> {
-    let routes = FAMILIES
-        .iter()
-        .flat_map(|(family, routes)| routes.iter().map(move |route| (*family, route.pattern)));
+fn route_of(operation: &Operation) -> Option<&'static str> {
     let matches = |pattern: &str| {
         operation.path == pattern || (pattern.ends_with('/') && operation.path.starts_with(pattern))
     };
-    routes.filter(|(_, pattern)| matches(pattern)).max_by_key(|(_, pattern)| pattern.len())
+    ROUTES.iter().map(|route| route.pattern).filter(|it| matches(it)).max_by_key(|it| it.len())
 }
 
 fn content(content: &Content, generator: &mut SchemaGenerator) -> Option<Json> {
@@ -101,8 +98,9 @@ fn generate() -> String {
     let mut generator = settings.into_generator();
     let mut paths = json!({});
     for operation in OPERATIONS {
-        let (family, _) =
+        let pattern =
             route_of(operation).unwrap_or_else(|| panic!("{} has no route", operation.path));
+        let family = pattern.trim_start_matches("/v1").split('/').nth(1).unwrap_or_default();
         paths[operation.path][operation.method.as_str().to_lowercase()] =
             describe(operation, family, &mut generator);
     }
@@ -137,7 +135,7 @@ fn generate() -> String {
 #[test]
 fn the_operations_are_those_of_the_route_table() {
     let described: Vec<(&Method, &str)> =
-        OPERATIONS.iter().filter_map(|it| Some((&it.method, route_of(it)?.1))).collect();
+        OPERATIONS.iter().filter_map(|it| Some((&it.method, route_of(it)?))).collect();
     let routes: Vec<_> = crate::routes::table().collect();
     let missing: Vec<_> = routes.iter().filter(|route| !described.contains(route)).collect();
     assert!(missing.is_empty(), "add these to openapi/operations.rs: {missing:?}");
