@@ -1,92 +1,41 @@
 //! Server side of one bidirectional gRPC stream: its requests, its responses and its final status.
+//!
+//! The messages are framed here, because the buffers of `tonic` cannot count toward a budget.
+//! See <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
 use backend::authentication::account;
 use budget::{Exhausted, Share, Transit};
-use bytes::{Bytes, BytesMut};
-use grpc::{FrameError, MEDIA_TYPE, MESSAGE, STATUS};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
-use http::header::{CONTENT_TYPE, HeaderValue};
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
 use model::Token;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::{Code, Status};
 use xds::discovery::DeltaDiscoveryRequest;
 use xds::limits::{NODE_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_FIELDS_MAX};
 
-/// End of a call.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub(crate) struct Status {
-    pub code: Code,
-    pub message: String,
-}
+/// Size of the compression flag and the length before each message.
+const PREFIX_BYTES: usize = 5;
 
-/// Status codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
-    Ok = 0,
-    InvalidArgument = 3,
-    DeadlineExceeded = 4,
-    NotFound = 5,
-    PermissionDenied = 7,
-    ResourceExhausted = 8,
-    Unimplemented = 12,
-    Unavailable = 14,
-}
-
-impl Status {
-    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
-    }
-
-    /// Returns the status of a call that completed or that the client closed.
-    pub(crate) fn ok() -> Self {
-        Self::new(Code::Ok, "")
-    }
-
-    fn trailers(&self) -> HeaderMap {
-        let mut trailers = HeaderMap::new();
-        trailers.insert(STATUS, HeaderValue::from(self.code as u16));
-        if !self.message.is_empty() {
-            // Other characters must be percent-encoded; error texts do without them.
-            let plain = |c: char| if (' '..='~').contains(&c) && c != '%' { c } else { ' ' };
-            let message: String = self.message.chars().map(plain).collect();
-            trailers.extend(HeaderValue::try_from(message).map(|message| (MESSAGE, message)));
-        }
-        trailers
-    }
-}
-
-impl From<FrameError> for Status {
-    fn from(error: FrameError) -> Self {
-        let code = match error {
-            FrameError::Compressed => Code::Unimplemented,
-            FrameError::TooLarge { .. } => Code::ResourceExhausted,
-        };
-        Self::new(code, error.to_string())
-    }
-}
-
-impl From<Exhausted> for Status {
-    fn from(error: Exhausted) -> Self {
-        Self::new(Code::ResourceExhausted, error.to_string())
-    }
+/// Returns the status of a call that exceeds a budget.
+pub(crate) fn exhausted(error: Exhausted) -> Status {
+    Status::resource_exhausted(error.to_string())
 }
 
 /// Refuses a call before it has begun.
-pub(crate) fn refuse(mut respond: SendResponse<Bytes>, status: &Status) {
-    let mut response = Response::new(());
-    response.headers_mut().insert(CONTENT_TYPE, MEDIA_TYPE);
-    response.headers_mut().extend(status.trailers());
+pub(crate) fn refuse(mut respond: SendResponse<Bytes>, status: Status) {
     // The connection may be gone.
-    let _ = respond.send_response(response, true);
+    let _ = respond.send_response(status.into_http(), true);
 }
 
 /// Accepts a call. Returns the stream for its responses; `None` if the connection is gone.
 pub(crate) fn accept(mut respond: SendResponse<Bytes>) -> Option<Responses> {
     let mut response = Response::new(());
-    response.headers_mut().insert(CONTENT_TYPE, MEDIA_TYPE);
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     respond.send_response(response, false).ok().map(Responses)
 }
 
@@ -97,15 +46,19 @@ impl Responses {
     /// Sends a message. It waits in memory until the client reads it, and counts for the token until
     /// then.
     pub(crate) fn send(&mut self, message: &impl Message, token: &Token) -> Result<(), Status> {
-        let bytes = grpc::encode(message);
-        let bytes = Transit::get().waiting.try_take(bytes.len(), || account(token))?.attach(bytes);
+        let bytes = encode(message);
+        let memory = Transit::get().waiting.try_take(bytes.len(), || account(token));
+        let bytes = memory.map_err(exhausted)?.attach(bytes);
         self.0.send_data(bytes, false).map_err(|it| Status::new(Code::Unavailable, it.to_string()))
     }
 
     /// Ends the call.
     pub(crate) fn end(mut self, status: &Status) {
-        // The connection may be gone.
-        let _ = self.0.send_trailers(status.trailers());
+        let mut trailers = HeaderMap::new();
+        if status.add_header(&mut trailers).is_ok() {
+            // The connection may be gone.
+            let _ = self.0.send_trailers(trailers);
+        }
     }
 }
 
@@ -127,7 +80,7 @@ impl Requests {
     /// dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<DeltaDiscoveryRequest>, Status> {
         loop {
-            if let Some(message) = grpc::take_message(&mut self.buffer, REQUEST_BYTES_MAX)? {
+            if let Some(message) = take_message(&mut self.buffer, REQUEST_BYTES_MAX)? {
                 // The first request of Envoy is a hundred times larger than the others. Its memory
                 // must not stay.
                 if self.buffer.len() < message.len() {
@@ -138,7 +91,8 @@ impl Requests {
             self.memory = Share::default();
             self.memory = Transit::get()
                 .received
-                .try_take(self.buffer.capacity(), || account(&self.token))?;
+                .try_take(self.buffer.capacity(), || account(&self.token))
+                .map_err(exhausted)?;
             let Some(data) = self.stream.data().await else { return Ok(None) };
             let data = data.map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
             self.buffer.extend_from_slice(&data);
@@ -146,6 +100,38 @@ impl Requests {
             let _ = self.stream.flow_control().release_capacity(data.len());
         }
     }
+}
+
+/// Encodes a message with its prefix.
+fn encode(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
+    frame.put_u8(0);
+    frame.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    message.encode_raw(&mut frame);
+    frame.freeze()
+}
+
+/// Removes the first message from the buffer and returns it without its prefix; `None` while it is
+/// incomplete. Fails as soon as the prefix announces a compressed message, or one of more than
+/// `limit` bytes.
+fn take_message(buffer: &mut BytesMut, limit: usize) -> Result<Option<Bytes>, Status> {
+    let Some(&[compression, length @ ..]) = buffer.first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(length) as usize;
+    if compression != 0 {
+        return Err(Status::unimplemented("compressed messages are not supported"));
+    }
+    if length > limit {
+        let text = format!("message of {length} bytes is larger than {limit} bytes");
+        return Err(Status::resource_exhausted(text));
+    }
+    if buffer.len() - PREFIX_BYTES < length {
+        return Ok(None);
+    }
+    buffer.advance(PREFIX_BYTES);
+    Ok(Some(buffer.split_to(length).freeze()))
 }
 
 /// Decodes a request, unless it has so many fields that it would need a multiple of its size.
@@ -178,12 +164,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_fits_into_headers() {
-        let trailers = Status::new(Code::NotFound, "no \"ä\"\n100%").trailers();
-        assert_eq!(
-            (&trailers["grpc-status"], &trailers["grpc-message"]),
-            (&"5".parse().unwrap(), &"no \" \" 100 ".parse().unwrap())
-        );
+    fn messages_have_a_prefix() {
+        assert_eq!(encode(&String::new())[..], [0, 0, 0, 0, 0]);
+        assert_eq!(encode(&"ab".to_owned())[..], [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
+    }
+
+    #[test]
+    fn messages_are_taken_from_any_pieces() {
+        let mut buffer = BytesMut::new();
+        let mut taken = Vec::new();
+        for byte in [0, 0, 0, 0, 2, 7, 8, 0, 0, 0, 0, 0, 0, 0] {
+            buffer.put_u8(byte);
+            taken.extend(take_message(&mut buffer, 2).unwrap());
+        }
+        assert_eq!(taken, [&[7, 8][..], &[]]);
+        assert_eq!(buffer.len(), 2);
+    }
+
+    #[test]
+    fn compressed_and_large_messages_are_refused() {
+        let refused =
+            |bytes: &[u8]| take_message(&mut BytesMut::from(bytes), 2).unwrap_err().code();
+        assert_eq!(refused(&[1, 0, 0, 0, 0]), Code::Unimplemented);
+        assert_eq!(refused(&[0, 0, 0, 0, 3]), Code::ResourceExhausted);
     }
 
     #[test]
@@ -194,7 +197,7 @@ mod tests {
                 node: Some(Node { id: "a".repeat(id), ..Node::default() }),
                 ..DeltaDiscoveryRequest::default()
             };
-            decode(request.encode_to_vec().into()).map_or_else(|status| status.code, |_| Code::Ok)
+            decode(request.encode_to_vec().into()).map_or_else(|status| status.code(), |_| Code::Ok)
         };
         assert_eq!(code(REQUEST_FIELDS_MAX - 1, 100), Code::Ok);
         assert_eq!(code(REQUEST_FIELDS_MAX, 100), Code::ResourceExhausted);

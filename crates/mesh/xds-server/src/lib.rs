@@ -1,6 +1,6 @@
 //! Serves the configuration of Envoy proxies (xDS) on the gRPC port of an agent.
 //!
-//! `listener` accepts connections, `grpc` has frames and statuses, `stream` serves one proxy,
+//! `listener` accepts connections, `grpc` frames messages, `stream` serves one proxy,
 //! `registration` looks it up, and `follow` reads the inputs of its configuration, whose memory `ledger` divides. The crate `xds`
 //! computes the resources.
 
@@ -25,9 +25,8 @@ use local::LocalAgent;
 use model::entry::Protocol;
 use model::{ExposedPath, NodeService, ServiceId, Token};
 use server::request::{ErrorKind, RequestError};
+use tonic::{Code, Status};
 use xds::Proxy;
-
-use grpc::{Code, Status};
 
 pub use follow::FollowedInputs;
 pub use listener::{Listeners, serve};

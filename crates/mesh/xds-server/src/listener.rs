@@ -20,12 +20,13 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
 use xds::limits::{
     CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, STREAMS_MAX, STREAMS_PER_CONNECTION_MAX,
     UNAUTHENTICATED_STREAMS_MAX,
 };
 
-use crate::grpc::{self, Code, Requests, Status};
+use crate::grpc::{self, Requests};
 use crate::{Shared, refusal, stream};
 
 /// The only method.
@@ -197,14 +198,14 @@ fn serve_stream(
         let token = match authenticated.await {
             Ok(token) => token,
             Err(status) => {
-                tracing::info!(target: "agent::xds", cause = status.message, "refused the stream of a proxy");
-                return grpc::refuse(respond, &status);
+                tracing::info!(target: "agent::xds", cause = status.message(), "refused the stream of a proxy");
+                return grpc::refuse(respond, status);
             }
         };
         newcomer.authenticate();
         let Ok(_permit) = port.streams.try_acquire() else {
             let text = format!("this agent already serves {STREAMS_MAX} proxies");
-            return grpc::refuse(respond, &Status::new(Code::ResourceExhausted, text));
+            return grpc::refuse(respond, Status::new(Code::ResourceExhausted, text));
         };
         let Some(responses) = grpc::accept(respond) else { return };
         stream::serve(&port.shared, token.clone(), Requests::new(body, token), responses).await;

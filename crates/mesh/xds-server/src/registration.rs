@@ -7,13 +7,14 @@ use budget::Exhausted;
 use model::{CheckServiceNode, NodeService, Token};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tonic::{Code, Status};
 use xds::discovery::Node;
 use xds::limits::REGISTRATION_TIMEOUT;
 use xds::{Document, InputKey, Proxy, Value, Wanted};
 
 use crate::Shared;
 use crate::follow::Followers;
-use crate::grpc::{Code, Status};
+use crate::grpc::exhausted;
 
 /// Metadata of a proxy that names its node, if it is registered in the catalog.
 pub(crate) const NODE_NAME: &str = "node_name";
@@ -51,7 +52,7 @@ impl Registration {
                     Followers::new(Arc::clone(shared), &proxy.cluster, token.clone());
                 let filter = format!("Node.Node == {node:?} and Service.ID == {:?}", proxy.id);
                 let basic = [InputKey::Registration { filter }].into();
-                followers.follow(Wanted { basic, further: Vec::new() }, 0)?;
+                followers.follow(Wanted { basic, further: Vec::new() }, 0).map_err(exhausted)?;
                 Source::Catalog(followers)
             }
         };
@@ -66,7 +67,7 @@ impl Registration {
         let registered = async {
             loop {
                 match self.next().await {
-                    Err(status) if status.code == Code::NotFound => {}
+                    Err(status) if status.code() == Code::NotFound => {}
                     found => return found,
                 }
             }
@@ -93,7 +94,7 @@ impl Registration {
                         let service = read(&document).ok_or_else(|| self.missing())?;
                         return self.shared.proxy(service, Vec::new());
                     }
-                    Some((_, Value::TooLarge)) => return Err(Exhausted.into()),
+                    Some((_, Value::TooLarge)) => return Err(exhausted(Exhausted)),
                     Some((_, Value::Unreadable)) | None => {}
                 }
             },

@@ -11,6 +11,7 @@ use budget::{Exhausted, Share, Transit, Trust, run_expensive};
 use model::Token;
 use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use tonic::{Code, Status};
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
 use xds::limits::{
     AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX, STREAM_BYTES, TURN_LANES,
@@ -22,7 +23,7 @@ use xds::{
 
 use crate::Shared;
 use crate::follow::{Change, Followers};
-use crate::grpc::{Code, Requests, Responses, Status};
+use crate::grpc::{Requests, Responses, exhausted};
 use crate::registration::{NODE_NAME, Registration};
 use crate::status::{Connected, View, configuration};
 
@@ -39,9 +40,10 @@ pub(crate) async fn serve(
     requests: Requests,
     mut responses: Responses,
 ) {
-    let ended = run(shared, token, requests, &mut responses).await.err().unwrap_or_else(Status::ok);
-    if ended.code != Code::Ok {
-        tracing::info!(target: "agent::xds", cause = ended.message, "ended the stream of a proxy");
+    let ended =
+        run(shared, token, requests, &mut responses).await.err().unwrap_or_else(|| Status::ok(""));
+    if ended.code() != Code::Ok {
+        tracing::info!(target: "agent::xds", cause = ended.message(), "ended the stream of a proxy");
     }
     responses.end(&ended);
 }
@@ -131,7 +133,8 @@ async fn run(
     mut requests: Requests,
     responses: &mut Responses,
 ) -> Result<(), Status> {
-    let _memory = Transit::get().waiting.try_take(STREAM_BYTES, || account(&token))?;
+    let _memory =
+        Transit::get().waiting.try_take(STREAM_BYTES, || account(&token)).map_err(exhausted)?;
     let first = timeout(HANDSHAKE_TIMEOUT, requests.next()).await;
     let first = first.map_err(|_| {
         Status::new(Code::DeadlineExceeded, "no request within the time for a handshake")
@@ -213,12 +216,14 @@ impl ChargedSession {
     }
 
     /// Takes the memory by which the session has grown.
-    fn charge(&mut self, token: &Token) -> Result<(), Exhausted> {
+    fn charge(&mut self, token: &Token) -> Result<(), Status> {
         let (shares, charged) = &mut self.memory;
         if self.state.bytes() > *charged {
             // Each share adds a quarter, so that there are few.
             let added = (self.state.bytes() - *charged).max(*charged / 4);
-            shares.push(Transit::get().waiting.try_take(added, || account(token))?);
+            shares.push(
+                Transit::get().waiting.try_take(added, || account(token)).map_err(exhausted)?,
+            );
             *charged += added;
         }
         Ok(())
@@ -226,11 +231,12 @@ impl ChargedSession {
 }
 
 /// Takes the memory for the registration of a proxy, of which a stream may have its own copy.
-fn registration_memory(proxy: &Proxy, token: &Token) -> Result<Share<'static>, Exhausted> {
+fn registration_memory(proxy: &Proxy, token: &Token) -> Result<Share<'static>, Status> {
     let weight = server::cost::weight(&(&*proxy.service, &proxy.exposed_checks));
     Transit::get()
         .waiting
         .try_take(usize::try_from(weight).unwrap_or(usize::MAX), || account(token))
+        .map_err(exhausted)
 }
 
 /// Returns the version of Envoy that a proxy reports; empty if it does not.
@@ -247,7 +253,7 @@ impl Stream {
         token: Token,
         proxy: Proxy,
         session: ChargedSession,
-    ) -> Result<Self, Exhausted> {
+    ) -> Result<Self, Status> {
         let followers = Followers::new(Arc::clone(&shared), &proxy.identity(), token.clone());
         Ok(Self {
             memory: registration_memory(&proxy, &token)?,
@@ -330,7 +336,7 @@ impl Stream {
             let topic = (&*self.proxy.service.id, Topic::Wanted);
             let wanted = self.log.run(topic, limit, || required_inputs(&self.proxy, &self.inputs));
             let Ok(wanted) = wanted else { return Ok(false) };
-            self.follow(wanted)?;
+            self.follow(wanted).map_err(exhausted)?;
         }
         // Until all inputs are known, the proxy keeps what it has.
         if !self.is_complete || !self.session.state.is_outdated() {

@@ -7,6 +7,7 @@
 //! omission"). Both accept any [`Client`]: [`Http`], [`Dns`], [`Etcd`] or another implementation.
 //! The program `load` provides the same on the command line.
 
+mod channel;
 mod client;
 mod dns;
 mod etcd;
@@ -15,9 +16,10 @@ mod loops;
 mod outcome;
 mod xds;
 
+pub use channel::Channel;
 pub use client::Client;
 pub use dns::{Dns, question};
-pub use etcd::{Channel, Etcd, EtcdCall};
+pub use etcd::{Etcd, EtcdCall};
 pub use http::{Connection, Http, HttpCall, HttpResponse};
 pub use loops::{closed_loop, open_loop};
 pub use outcome::Outcome;

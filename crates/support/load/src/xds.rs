@@ -5,18 +5,17 @@ use std::net::SocketAddr;
 
 use ::xds::Kind;
 use ::xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
-use anyhow::{Context as _, Result, bail};
-use bytes::{Bytes, BytesMut};
-use h2::{RecvStream, SendStream};
-use prost::Message as _;
-use tokio::net::TcpStream;
+use anyhow::{Context as _, Result};
+use futures::channel::mpsc;
+use tonic::Streaming;
+
+use crate::channel::{Channel, failure};
 
 /// Discovery stream with its own connection.
 pub struct ProxyStream {
     node: Option<Node>,
-    requests: SendStream<Bytes>,
-    responses: RecvStream,
-    buffer: BytesMut,
+    requests: mpsc::UnboundedSender<DeltaDiscoveryRequest>,
+    responses: Streaming<DeltaDiscoveryResponse>,
     subscribed: BTreeSet<(Kind, String)>,
 }
 
@@ -26,25 +25,14 @@ impl ProxyStream {
     /// # Errors
     /// Fails when there is no agent, or it refuses the call.
     pub async fn open(agent: SocketAddr, proxy: &str, token: &str) -> Result<Self> {
-        let stream = TcpStream::connect(agent).await?;
-        stream.set_nodelay(true)?;
-        let (client, connection) = h2::client::handshake(stream).await?;
-        tokio::spawn(async move {
-            // The end of a connection also ends its stream.
-            let _ = connection.await;
-        });
         let path =
             "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
-        let request = grpc::request(&format!("http://{agent}{path}"))
-            .header("x-consul-token", token)
-            .body(())?;
-        let (response, requests) = client.ready().await?.send_request(request, false)?;
+        let (requests, queued) = mpsc::unbounded();
+        let mut call = tonic::Request::new(queued);
+        call.metadata_mut().insert("x-consul-token", token.parse()?);
+        let responses = Channel::open(agent).await?.call(path, call).await?;
         let node = Node { id: proxy.to_owned(), ..Node::default() };
-        let response = response.await?;
-        grpc::check_status(response.headers())?;
-        let (responses, buffer, subscribed) =
-            (response.into_body(), BytesMut::new(), BTreeSet::new());
-        Ok(Self { node: Some(node), requests, responses, buffer, subscribed })
+        Ok(Self { node: Some(node), requests, responses, subscribed: BTreeSet::new() })
     }
 
     /// Sends a request. The first one names the proxy.
@@ -53,7 +41,7 @@ impl ProxyStream {
     /// Fails when the connection is gone.
     pub fn send(&mut self, request: DeltaDiscoveryRequest) -> Result<()> {
         let request = DeltaDiscoveryRequest { node: self.node.take(), ..request };
-        Ok(self.requests.send_data(grpc::encode(&request), false)?)
+        self.requests.unbounded_send(request).context("the stream is closed")
     }
 
     /// Subscribes to resources; to all of a kind without names.
@@ -75,28 +63,13 @@ impl ProxyStream {
     /// # Errors
     /// Fails when the agent ends the stream; the text has its reason.
     pub async fn next(&mut self) -> Result<DeltaDiscoveryResponse> {
-        loop {
-            if let Some(message) = grpc::take_message(&mut self.buffer, usize::MAX)? {
-                let response = DeltaDiscoveryResponse::decode(message)?;
-                self.send(DeltaDiscoveryRequest {
-                    type_url: response.type_url.clone(),
-                    response_nonce: response.nonce.clone(),
-                    ..DeltaDiscoveryRequest::default()
-                })?;
-                return Ok(response);
-            }
-            let Some(data) = self.responses.data().await else {
-                let trailers = self
-                    .responses
-                    .trailers()
-                    .await?
-                    .context("the stream ended without a status")?;
-                grpc::check_status(&trailers)?;
-                bail!("the agent ended the stream");
-            };
-            let data = data?;
-            self.buffer.extend_from_slice(&data);
-            self.responses.flow_control().release_capacity(data.len())?;
-        }
+        let response = self.responses.message().await.map_err(|status| failure(&status))?;
+        let response = response.context("the agent ended the stream")?;
+        self.send(DeltaDiscoveryRequest {
+            type_url: response.type_url.clone(),
+            response_nonce: response.nonce.clone(),
+            ..DeltaDiscoveryRequest::default()
+        })?;
+        Ok(response)
     }
 }

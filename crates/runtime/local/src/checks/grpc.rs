@@ -1,12 +1,21 @@
 //! gRPC checks: call `grpc.health.v1.Health/Check`; only SERVING passes.
 
-use bytes::{Bytes, BytesMut};
 use client::dial::{CheckTls, split};
-use h2::client::SendRequest;
-use http::{HeaderMap, Request};
+use futures::TryFutureExt as _;
+use http::header::{HeaderValue, USER_AGENT};
+use http::uri::PathAndQuery;
+use http::{Request, Response, Uri};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::client::conn::http2;
+use hyper_util::rt::TokioIo;
 use model::Status;
 use prost::Message;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::CancellationToken;
+use tonic::Streaming;
+use tonic::body::Body;
+use tonic::client::Grpc;
+use tonic_prost::ProstCodec;
 
 use super::outcome::Outcome;
 use crate::GrpcProbe;
@@ -15,28 +24,10 @@ use crate::GrpcProbe;
 const RESPONSE_BYTES_MAX: usize = 4096;
 /// Maximum size of the response headers in bytes.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// Maximum number of bytes that a server can send before they are read.
+const WINDOW_BYTES: u32 = 65_535;
 /// Serving states by number.
 const STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
-/// gRPC status codes by number.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 
 /// `grpc.health.v1.HealthCheckRequest`.
 #[derive(Message)]
@@ -68,101 +59,92 @@ pub async fn run(probe: &GrpcProbe, tls: &CheckTls) -> Outcome {
                 output: format!("gRPC {target} serving status: {state}"),
             }
         }
-        Err(output) => Outcome { status: Status::Critical, output },
+        Err(error) => Outcome {
+            status: Status::Critical,
+            output: format!("gRPC check {target}: {:?}: {}", error.code(), error.message()),
+        },
     }
 }
 
-fn unavailable(reason: &str) -> String {
-    format!("rpc error: code = Unavailable desc = {reason}")
+fn unavailable(reason: impl std::fmt::Display) -> tonic::Status {
+    tonic::Status::unavailable(reason.to_string())
 }
 
-fn closed(error: impl std::fmt::Display) -> String {
-    unavailable(&format!("connection closed: {error}"))
+/// Runs the tasks of a connection until the token is canceled, so that none outlives its check.
+#[derive(Clone)]
+struct Tasks(CancellationToken);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
+    fn execute(&self, task: F) {
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
+    }
 }
 
-/// Connects and returns the serving state. Errors use the wording of Go's gRPC client.
-async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, String> {
+/// Connects and returns the serving state.
+async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, tonic::Status> {
     let (address, service) = probe.target.split_once('/').unwrap_or((&probe.target, ""));
-    let dial_error = |reason: String| {
-        let reason =
-            if reason.starts_with("address ") { format!("dial tcp: {reason}") } else { reason };
-        unavailable(&format!(
-            "connection error: desc = \"transport: Error while dialing {reason}\""
-        ))
-    };
-    let (host, port) = split(address).map_err(dial_error)?;
-    let stream = tls.connect(host, port, probe.tls.as_ref(), true).await.map_err(dial_error)?;
-    let mut builder = h2::client::Builder::new();
-    builder.max_header_list_size(HEADER_BYTES_MAX).enable_push(false);
-    let (sender, connection) = builder.handshake(stream).await.map_err(closed)?;
-    let _driver = AbortOnDropHandle::new(tokio::spawn(async move {
-        // The request reports the error.
-        let _ = connection.await;
-    }));
+    let (host, port) = split(address).map_err(unavailable)?;
+    let stream = tls.connect(host, port, probe.tls.as_ref(), true).await.map_err(unavailable)?;
+    let stop = CancellationToken::new();
+    let _stop_tasks = stop.clone().drop_guard();
+    let mut builder = http2::Builder::new(Tasks(stop.clone()));
+    builder.max_header_list_size(HEADER_BYTES_MAX).initial_stream_window_size(WINDOW_BYTES);
+    let (mut sender, connection) =
+        builder.handshake(TokioIo::new(stream)).await.map_err(unavailable)?;
+    // The request reports the error of the connection.
+    tokio::spawn(stop.run_until_cancelled_owned(connection));
+    let send = tower::service_fn(move |mut request: Request<Body>| {
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("Consul Health Check"));
+        sender.send_request(request).map_ok(without_details)
+    });
     let scheme = if probe.tls.is_some() { "https" } else { "http" };
-    let request = grpc::request(&format!("{scheme}://{address}/grpc.health.v1.Health/Check"))
-        .header("user-agent", "Consul Health Check")
-        .body(())
-        .map_err(|error| unavailable(&error.to_string()))?;
-    exchange(sender, request, &HealthCheckRequest { service: service.to_owned() }).await
+    let origin: Uri = format!("{scheme}://{address}").parse().map_err(unavailable)?;
+    let mut client = Grpc::with_origin(send, origin).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let request = tonic::Request::new(HealthCheckRequest { service: service.to_owned() });
+    let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+    // `unary` would accept any number of messages.
+    let response = client.server_streaming(request, path, ProstCodec::default()).await?;
+    serving_state(response.into_inner()).await
 }
 
-async fn exchange(
-    sender: SendRequest<Bytes>,
-    request: Request<()>,
-    message: &HealthCheckRequest,
-) -> Result<u64, String> {
-    let mut sender = sender.ready().await.map_err(closed)?;
-    let (response, mut body) = sender.send_request(request, false).map_err(closed)?;
-    body.send_data(grpc::encode(message), true).map_err(closed)?;
-    let response = response.await.map_err(closed)?;
-    if response.status() != 200 {
-        let code = response.status().as_u16();
-        return Err(format!(
-            "rpc error: code = Unknown desc = the server answered with HTTP status {code}"
-        ));
-    }
-    check_status(response.headers())?;
-    let mut body = response.into_body();
-    let mut reply = BytesMut::new();
-    while let Some(data) = body.data().await {
-        let data = data.map_err(closed)?;
-        if reply.len() + data.len() > RESPONSE_BYTES_MAX {
-            return Err(
-                "rpc error: code = ResourceExhausted desc = the response is too long".to_owned()
-            );
-        }
-        body.flow_control().release_capacity(data.len()).map_err(closed)?;
-        reply.extend_from_slice(&data);
-    }
-    if let Some(trailers) = body.trailers().await.map_err(closed)? {
-        check_status(&trailers)?;
-    }
-    let malformed = "rpc error: code = Internal desc = the answer is not a HealthCheckResponse";
-    serving_state(reply).ok_or_else(|| malformed.to_owned())
-}
-
-/// Returns the error in headers or trailers.
-fn check_status(headers: &HeaderMap) -> Result<(), String> {
-    grpc::check_status(headers).map_err(|grpc::CallError { code, message }| {
-        format!("rpc error: code = {} desc = {message}", CODES.get(code).unwrap_or(&"Unknown"))
+/// Removes the details of the status from headers and trailers. `tonic` panics if they are invalid.
+fn without_details(mut response: Response<Incoming>) -> Response<Body> {
+    response.headers_mut().remove(tonic::Status::GRPC_STATUS_DETAILS);
+    response.map(|body| {
+        Body::new(body.map_frame(|mut frame| {
+            if let Some(trailers) = frame.trailers_mut() {
+                trailers.remove(tonic::Status::GRPC_STATUS_DETAILS);
+            }
+            frame
+        }))
     })
 }
 
-/// Decodes the state in a response body. Returns `None` unless the body is exactly one valid message.
-fn serving_state(mut body: BytesMut) -> Option<u64> {
-    let message = grpc::take_message(&mut body, RESPONSE_BYTES_MAX).ok()??;
-    let response = HealthCheckResponse::decode(message).ok()?;
-    body.is_empty().then_some(response.status)
+/// Returns the state in a response, which must have exactly one valid message.
+async fn serving_state(mut messages: Streaming<HealthCheckResponse>) -> Result<u64, tonic::Status> {
+    match (messages.message().await?, messages.message().await?) {
+        (Some(response), None) => Ok(response.status),
+        _ => Err(tonic::Status::internal("the response is not one HealthCheckResponse")),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use futures::FutureExt as _;
+    use http_body_util::Full;
+    use tonic_prost::ProstDecoder;
+
     use super::*;
+
+    fn state(bytes: &[u8]) -> Option<u64> {
+        let body = Full::new(Bytes::copy_from_slice(bytes));
+        let messages = Streaming::new_empty(ProstDecoder::new(Default::default()), body);
+        serving_state(messages).now_or_never().expect("the body is complete").ok()
+    }
 
     #[test]
     fn only_a_single_valid_message_has_a_state() {
-        let state = |bytes: &[u8]| serving_state(bytes.into());
         assert_eq!(state(&[0, 0, 0, 0, 2, 8, 1]), Some(1));
         assert_eq!(state(&[0, 0, 0, 0, 0]), Some(0));
         let unknown_fields = [0, 0, 0, 0, 7, 0x12, 1, b'x', 8, 2, 0x18, 0];
@@ -174,6 +156,7 @@ mod tests {
             &[0, 0, 0, 0, 9, 8, 1],
             &[0, 0, 0, 0, 1, 8],
             &[0, 0, 0, 0, 2, 8, 1, 0],
+            &[0, 0, 0, 0, 2, 8, 1, 0, 0, 0, 0, 0],
         ] {
             assert_eq!(state(wrong), None, "{wrong:?}");
         }
@@ -182,7 +165,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_response_causes_a_panic(bytes in proptest::collection::vec(0u8.., 0..40)) {
-            let _ = serving_state(bytes[..].into());
+            let _ = state(&bytes);
         }
     }
 }

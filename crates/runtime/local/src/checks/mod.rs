@@ -134,8 +134,8 @@ async fn run_network(
             .await
         }
         Action::Grpc(probe) => {
-            let what = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";
-            within(timeout, what, grpc::run(probe, dialer)).await
+            let what = format!("gRPC check {}", probe.target);
+            within(timeout, &what, grpc::run(probe, dialer)).await
         }
         Action::H2Ping(probe) => {
             let what = format!("HTTP2 ping of {}", probe.address);

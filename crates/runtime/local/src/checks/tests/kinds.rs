@@ -139,8 +139,12 @@ async fn answer_grpc(
     let Ok(mut connection) = h2::server::handshake(stream).await else { return };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
-        let headers = HttpResponse::builder().header("content-type", "application/grpc");
+        // Details that are not Base64 must be ignored.
+        let details = "grpc-status-details-bin";
+        let headers =
+            HttpResponse::builder().header("content-type", "application/grpc").header(details, "!");
         let mut trailers = HeaderMap::new();
+        trailers.insert(details, "!".parse().expect("a header value"));
         match health {
             Health::State(state) => {
                 let response = headers.body(()).expect("valid headers");
@@ -173,11 +177,10 @@ async fn grpc_passes_only_when_serving() {
     );
     let not_serving = (Status::Critical, "gRPC TARGET serving status: NOT_SERVING".to_owned());
     assert_eq!(send_request(Health::State(2)).await, not_serving);
-    let refused = "rpc error: code = NotFound desc = unknown service".to_owned();
+    let refused = "gRPC check TARGET: NotFound: unknown service".to_owned();
     assert_eq!(send_request(Health::Code("5")).await, (Status::Critical, refused));
     let probe = GrpcProbe { target: "nohost".to_owned(), tls: None };
-    let text = "rpc error: code = Unavailable desc = connection error: desc = \"transport: Error while dialing dial tcp: \
-                address nohost: missing port in address\"";
+    let text = "gRPC check nohost: Unavailable: address nohost: missing port in address";
     assert_eq!(grpc::run(&probe, &tls()).await.output, text);
 }
 
