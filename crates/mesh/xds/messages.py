@@ -1,13 +1,13 @@
-"""Prints src/messages.txt: the messages of Envoy that resources are made of, with the numbers of their fields.
+"""Writes src/messages.binpb: a descriptor set with the messages of Envoy that resources are made of.
 
-    pip install xds-protos && python3 messages.py > src/messages.txt
+    pip install xds-protos==1.85.0 protobuf==7.37.1 && python3 messages.py
 """
 
 import importlib
+import pathlib
 import pkgutil
 
-from google.protobuf import descriptor_pool
-from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf import descriptor_pb2, descriptor_pool
 
 # Resources, and the extensions that are encoded here. Envoy converts all other extensions from JSON.
 ROOTS = """
@@ -37,7 +37,6 @@ envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
 envoy.extensions.upstreams.http.v3.HttpProtocolOptions
 xds.type.v3.TypedStruct
 """.split()
-SCALARS = {number: name[5:].lower() for name, number in vars(FieldDescriptor).items() if name.startswith("TYPE_")}
 
 
 def load(name):
@@ -48,28 +47,62 @@ def load(name):
     return descriptor_pool.Default().FindMessageTypeByName(name)
 
 
-def describe(message, found):
-    if message.full_name in found or message.full_name.startswith("google.protobuf."):
+def is_wanted(field):
+    # Expressions have many messages, which nothing here needs.
+    return not (field.message_type and ".expr." in field.message_type.full_name)
+
+
+def collect(descriptor, found):
+    """Adds a message or enum to `found`, with the message around it and the types of its fields."""
+    if descriptor is None or descriptor.full_name in found:
         return
-    lines = found[message.full_name] = []
-    for field in sorted(message.fields, key=lambda field: field.number):
-        shape, value = "repeated " if field.is_repeated else "", field
-        if field.message_type and field.message_type.GetOptions().map_entry:
-            shape, value = "map ", field.message_type.fields_by_name["value"]
-        kind = SCALARS[value.type]
-        if value.enum_type:
-            kind += "".join(f" {it.name}={it.number}" for it in value.enum_type.values)
-        if value.message_type:
-            kind = value.message_type.full_name
-            # Expressions have many messages, which nothing here needs.
-            if ".expr." in kind:
-                continue
-            describe(value.message_type, found)
-        lines.append(f"  {field.number} {field.name} {shape}{kind}")
+    found[descriptor.full_name] = descriptor
+    collect(descriptor.containing_type, found)
+    for field in filter(is_wanted, getattr(descriptor, "fields", [])):
+        collect(field.message_type or field.enum_type, found)
 
 
-messages = {}
+def describe(descriptor, file, messages, enums, found):
+    """Appends what the encoder needs of a message or enum, and adds its imports to `file`."""
+    if descriptor.full_name not in found:
+        return
+    if not hasattr(descriptor, "fields"):
+        enum = enums.add(name=descriptor.name)
+        for value in descriptor.values:
+            enum.value.add(name=value.name, number=value.number)
+        assert len({value.number for value in descriptor.values}) == len(enum.value), "aliases"
+        return
+    message = messages.add(name=descriptor.name)
+    if descriptor.GetOptions().map_entry:
+        message.options.map_entry = True
+    for field in filter(is_wanted, descriptor.fields):
+        label = "LABEL_REPEATED" if field.is_repeated else "LABEL_OPTIONAL"
+        copy = message.field.add(name=field.name, number=field.number, type=field.type, label=label)
+        if kind := field.message_type or field.enum_type:
+            copy.type_name = f".{kind.full_name}"
+            if kind.file.name not in [file.name, *file.dependency]:
+                file.dependency.append(kind.file.name)
+    for nested in [*descriptor.nested_types, *descriptor.enum_types]:
+        describe(nested, file, message.nested_type, message.enum_type, found)
+
+
+def add_file(name, files, found):
+    """Adds a file to `files`, after those that it imports."""
+    if name in files:
+        return
+    source = descriptor_pool.Default().FindFileByName(name)
+    file = descriptor_pb2.FileDescriptorProto(name=name, package=source.package, syntax="proto3")
+    for _, descriptor in sorted({**source.message_types_by_name, **source.enum_types_by_name}.items()):
+        describe(descriptor, file, file.message_type, file.enum_type, found)
+    for dependency in file.dependency:
+        add_file(dependency, files, found)
+    files[name] = file
+
+
+found, files = {}, {}
 for root in ROOTS:
-    describe(load(root), messages)
-for name, fields in sorted(messages.items()):
-    print("\n".join([name, *fields]))
+    collect(load(root), found)
+for name in sorted({descriptor.file.name for descriptor in found.values()}):
+    add_file(name, files, found)
+encoded = descriptor_pb2.FileDescriptorSet(file=files.values()).SerializeToString(deterministic=True)
+(pathlib.Path(__file__).parent / "src/messages.binpb").write_bytes(encoded)

@@ -1,14 +1,17 @@
 //! Encodes Envoy's configuration from JSON to protobuf.
 //!
-//! Resources are written as JSON in the form that Envoy's documentation uses. `messages.txt` lists
-//! their messages and fields with their numbers; `messages.py` generates it. So the crate needs no
-//! generated types, and the JSON can be shown to people as it is.
+//! Resources are written as JSON in the form that Envoy's documentation uses. `messages.binpb` is a
+//! descriptor set of their messages; `messages.py` generates it. So the crate needs no generated
+//! types, and the JSON can be shown to people as it is.
+//!
+//! The bytes are written directly, in the order of the JSON. A `DynamicMessage` would encode maps in
+//! random order, but the version of a resource is a digest of its bytes.
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use model::Json;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
 
 /// Prefix of the type in an `Any`.
 pub const TYPE_PREFIX: &str = "type.googleapis.com/";
@@ -19,41 +22,21 @@ const TYPED_STRUCT: &str = "xds.type.v3.TypedStruct";
 /// Largest nesting of messages.
 const DEPTH_MAX: usize = 64;
 
-static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> =
-    LazyLock::new(|| parse(include_str!("messages.txt")));
+/// Package of the messages that have a special JSON form.
+const WELL_KNOWN: &str = "google.protobuf";
 
-struct Field {
-    number: u32,
-    name: &'static str,
-    shape: Shape,
-    kind: Kind,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Shape {
-    One,
-    Repeated,
-    /// From text to values.
-    Map,
-}
-
-enum Kind {
-    Text,
-    Bytes,
-    Bool,
-    Integer,
-    Double,
-    Enum(Vec<(&'static str, u64)>),
-    Message(&'static str),
-}
+static MESSAGES: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(&include_bytes!("messages.binpb")[..])
+        .expect("the descriptor set is part of the program, and a test decodes it")
+});
 
 /// JSON that is not the configuration of Envoy, as far as it is known here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// A message that is not in the list.
+    /// A message that is not in the descriptor set.
     #[error("unsupported message type {0:?}")]
     Type(String),
-    /// A field that is not in the list.
+    /// A field that is not in the descriptor set.
     #[error("unsupported field {field:?} of {message}")]
     Field {
         /// Full name of the message.
@@ -69,134 +52,83 @@ pub enum EncodeError {
     Depth,
 }
 
-/// Reads the list of messages: a name, then its fields indented, each with number, name and type.
-fn parse(text: &'static str) -> HashMap<&'static str, Vec<Field>> {
-    let mut messages: HashMap<&str, Vec<Field>> = HashMap::new();
-    let mut current = "";
-    for line in text.lines() {
-        let Some(field) = line.strip_prefix("  ") else {
-            current = line;
-            messages.insert(line, Vec::new());
-            continue;
-        };
-        let mut words = field.split_whitespace().peekable();
-        let number = words.next().and_then(|number| number.parse().ok()).unwrap_or_default();
-        let name = words.next().unwrap_or_default();
-        let shape = match words.peek() {
-            Some(&"repeated") => Shape::Repeated,
-            Some(&"map") => Shape::Map,
-            _ => Shape::One,
-        };
-        let kind = match words.nth(usize::from(shape != Shape::One)).unwrap_or_default() {
-            "string" => Kind::Text,
-            "bytes" => Kind::Bytes,
-            "bool" => Kind::Bool,
-            "uint32" | "uint64" | "int32" | "int64" => Kind::Integer,
-            "double" => Kind::Double,
-            "enum" => Kind::Enum(words.filter_map(value).collect()),
-            message => Kind::Message(message),
-        };
-        messages.entry(current).or_default().push(Field { number, name, shape, kind });
-    }
-    messages
-}
-
-fn value(word: &'static str) -> Option<(&'static str, u64)> {
-    let (name, number) = word.split_once('=')?;
-    Some((name, number.parse().ok()?))
-}
-
 /// Encodes a message, given by its full name.
 ///
 /// # Errors
 /// Fails when the JSON has a message, field or value that Concord does not know.
 pub fn encode(message: &str, json: &Json) -> Result<Vec<u8>, EncodeError> {
-    encode_at(message, json, 0)
+    let unknown = || EncodeError::Type(message.to_owned());
+    encode_at(&MESSAGES.get_message_by_name(message).ok_or_else(unknown)?, json, 0)
 }
 
-fn encode_at(message: &str, json: &Json, depth: usize) -> Result<Vec<u8>, EncodeError> {
+fn encode_at(
+    message: &MessageDescriptor,
+    json: &Json,
+    depth: usize,
+) -> Result<Vec<u8>, EncodeError> {
     if depth > DEPTH_MAX {
         return Err(EncodeError::Depth);
     }
     let mut out = Vec::new();
-    if let Some(well_known) = message.strip_prefix("google.protobuf.") {
-        well_known_message(well_known, json, depth, &mut out)?;
+    if message.package_name() == WELL_KNOWN {
+        well_known_message(message.name(), json, depth, &mut out)?;
         return Ok(out);
     }
-    let fields = MESSAGES.get(message).ok_or_else(|| EncodeError::Type(message.to_owned()))?;
-    let object = json.as_object().ok_or_else(|| EncodeError::Value(message.to_owned()))?;
+    let full_name = message.full_name();
+    let object = json.as_object().ok_or_else(|| EncodeError::Value(full_name.to_owned()))?;
     for (name, value) in object.iter().filter(|(_, value)| !value.is_null()) {
-        let field = fields.iter().find(|field| field.name == name);
         let field =
-            field.or_else(|| fields.iter().find(|field| is_camel_case_of(field.name, name)));
-        let unknown = || EncodeError::Field { message: message.to_owned(), field: name.clone() };
+            message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
+        let unknown = || EncodeError::Field { message: full_name.to_owned(), field: name.clone() };
         let field = field.ok_or_else(unknown)?;
-        let wrong = || EncodeError::Value(format!("{message}.{name}"));
-        match field.shape {
-            Shape::One => encode_value(field, field.number, value, depth, &mut out)?,
-            Shape::Repeated => {
-                for value in value.as_array().ok_or_else(wrong)? {
-                    encode_value(field, field.number, value, depth, &mut out)?;
-                }
-            }
-            Shape::Map => {
+        let wrong = || EncodeError::Value(format!("{full_name}.{name}"));
+        match field.kind() {
+            Kind::Message(entry) if field.is_map() => {
                 for (key, value) in value.as_object().ok_or_else(wrong)? {
-                    let mut entry = Vec::new();
-                    put_bytes(1, key.as_bytes(), &mut entry);
-                    encode_value(field, 2, value, depth, &mut entry)?;
-                    put_bytes(field.number, &entry, &mut out);
+                    let mut bytes = Vec::new();
+                    put_bytes(1, key.as_bytes(), &mut bytes);
+                    encode_value(&entry.map_entry_value_field(), value, depth, &mut bytes)?;
+                    put_bytes(field.number(), &bytes, &mut out);
                 }
             }
+            _ if field.is_list() => {
+                for value in value.as_array().ok_or_else(wrong)? {
+                    encode_value(&field, value, depth, &mut out)?;
+                }
+            }
+            _ => encode_value(&field, value, depth, &mut out)?,
         }
     }
     Ok(out)
 }
 
-/// Returns whether `given` is the other name that the JSON of protobuf has for a field.
-fn is_camel_case_of(field: &str, given: &str) -> bool {
-    let mut words = field.split('_');
-    let first = words.next().unwrap_or_default().chars();
-    let capitalized = |word: &str| {
-        word.chars()
-            .enumerate()
-            .map(|(at, c)| if at == 0 { c.to_ascii_uppercase() } else { c })
-            .collect::<Vec<_>>()
-    };
-    first.chain(words.flat_map(capitalized)).eq(given.chars())
-}
-
 fn encode_value(
-    field: &Field,
-    number: u32,
+    field: &FieldDescriptor,
     value: &Json,
     depth: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let wrong = || EncodeError::Value(format!("{}: {value}", field.name));
-    match &field.kind {
-        Kind::Text => put_bytes(number, value.as_str().ok_or_else(wrong)?.as_bytes(), out),
+    let number = field.number();
+    let wrong = || EncodeError::Value(format!("{}: {value}", field.name()));
+    match field.kind() {
+        Kind::String => put_bytes(number, value.as_str().ok_or_else(wrong)?.as_bytes(), out),
         Kind::Bytes => {
-            put_bytes(
-                number,
-                &value
-                    .as_str()
-                    .and_then(|text| model::decode_base64(text).ok())
-                    .ok_or_else(wrong)?,
-                out,
-            );
+            let bytes = value.as_str().and_then(|text| model::decode_base64(text).ok());
+            put_bytes(number, &bytes.ok_or_else(wrong)?, out);
         }
         Kind::Bool => put_integer(number, value.as_bool().ok_or_else(wrong)?.into(), out),
-        Kind::Integer => put_integer(number, integer(value).ok_or_else(wrong)?, out),
+        Kind::Uint32 | Kind::Uint64 | Kind::Int32 | Kind::Int64 => {
+            put_integer(number, integer(value).ok_or_else(wrong)?, out);
+        }
         Kind::Double => put_double(number, value.as_f64().ok_or_else(wrong)?, out),
-        Kind::Enum(values) => {
+        Kind::Enum(names) => {
             let given = value.as_str().unwrap_or_default();
-            let known = values
-                .iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(given))
-                .map(|(_, number)| *number);
+            let known = names.values().find(|known| known.name().eq_ignore_ascii_case(given));
+            let known = known.and_then(|known| u64::try_from(known.number()).ok());
             put_integer(number, known.or_else(|| value.as_u64()).ok_or_else(wrong)?, out);
         }
-        Kind::Message(message) => put_bytes(number, &encode_at(message, value, depth + 1)?, out),
+        Kind::Message(message) => put_bytes(number, &encode_at(&message, value, depth + 1)?, out),
+        other => return Err(EncodeError::Type(format!("{other:?}"))),
     }
     Ok(())
 }
@@ -218,16 +150,17 @@ fn well_known_message(
             let fields = object.iter().filter(|(name, _)| *name != "@type");
             let fields =
                 Json::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect());
-            if !MESSAGES.contains_key(message) {
+            let known = MESSAGES.get_message_by_name(message);
+            let Some(message) = known.filter(|it| it.package_name() != WELL_KNOWN) else {
                 // Envoy converts it.
                 let wrapped = crate::envoy::any(
                     TYPED_STRUCT,
                     serde_json::json!({"type_url": url, "value": fields}),
                 );
                 return well_known_message(name, &wrapped, depth, out);
-            }
+            };
             put_bytes(1, url.as_bytes(), out);
-            put_bytes(2, &encode_at(message, &fields, depth + 1)?, out);
+            put_bytes(2, &encode_at(&message, &fields, depth + 1)?, out);
         }
         "Duration" => {
             let duration =
@@ -247,7 +180,7 @@ fn well_known_message(
                 put_bytes(1, &entry, out);
             }
         }
-        _ => return Err(EncodeError::Type(format!("google.protobuf.{name}"))),
+        _ => return Err(EncodeError::Type(format!("{WELL_KNOWN}.{name}"))),
     }
     Ok(())
 }
@@ -264,7 +197,9 @@ fn dynamic_value(json: &Json, depth: usize) -> Result<Vec<u8>, EncodeError> {
         Json::String(text) => put_bytes(3, text.as_bytes(), &mut out),
         Json::Bool(value) => put_integer(4, (*value).into(), &mut out),
         Json::Object(_) => {
-            put_bytes(5, &encode_at("google.protobuf.Struct", json, depth + 1)?, &mut out);
+            let mut fields = Vec::new();
+            well_known_message("Struct", json, depth + 1, &mut fields)?;
+            put_bytes(5, &fields, &mut out);
         }
         Json::Array(values) => {
             let mut list = Vec::new();
@@ -304,22 +239,23 @@ fn put_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]
-    fn the_list_of_messages_is_complete() {
-        for (message, fields) in MESSAGES.iter() {
-            for field in fields {
-                assert!(field.number > 0 && !field.name.is_empty(), "{message}: {}", field.name);
-                if let Kind::Message(of) = &field.kind {
-                    assert!(
-                        of.starts_with("google.protobuf.") || MESSAGES.contains_key(of),
-                        "{message}: {of}"
-                    );
-                }
+    fn all_fields_have_a_type_that_can_be_encoded() {
+        for message in MESSAGES.all_messages().filter(|it| it.package_name() != WELL_KNOWN) {
+            for field in message.fields().filter(|field| field.kind().as_message().is_none()) {
+                let encoded = encode_value(&field, &Json::Null, 0, &mut Vec::new());
+                assert!(matches!(encoded, Err(EncodeError::Value(_))), "{}", field.full_name());
             }
         }
+    }
+
+    #[test]
+    fn maps_keep_their_order() {
+        let json = json!({"filterMetadata": {"b": {}, "a": {}}});
+        let encoded = encode("envoy.config.core.v3.Metadata", &json).unwrap();
+        assert_eq!(encoded, [0x0a, 5, 0x0a, 1, b'b', 0x12, 0, 0x0a, 5, 0x0a, 1, b'a', 0x12, 0]);
     }
 
     #[test]
