@@ -6,24 +6,25 @@
 //! stored in the task ([`Span::run`]), so that it does not have to be passed through all functions.
 //! RPC requests include it (`rpc::message`).
 //!
-//! This module does not use the `opentelemetry` crates, because their exporter would add twelve
-//! dependencies, including protocol buffers, for five types of spans and one JSON body. The HTTP
-//! client is already available.
+//! Spans have the types of `opentelemetry`, and `opentelemetry-otlp` exports them. The queue is our
+//! own, because that of the SDK does not report how many spans it drops.
 
 mod context;
 mod export;
-mod otlp;
 
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
+use opentelemetry::trace::{SpanContext, SpanId, Status, TraceFlags, TraceState};
+use opentelemetry::{InstrumentationScope, KeyValue, Value};
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 use tokio::sync::mpsc;
 
 pub use context::{Parent, TraceContext};
-pub use export::Collector;
-pub use otlp::Resource;
+pub use export::{Collector, Resource};
+pub use opentelemetry::trace::SpanKind as Kind;
 
 use crate::Counter;
 
@@ -39,13 +40,13 @@ tokio::task_local! {
 }
 
 struct Recorder {
-    finished: mpsc::Sender<Finished>,
+    finished: mpsc::Sender<SpanData>,
     /// Fraction of the requests without a trace for which a new one is started.
     ratio: f64,
 }
 
 /// Receiver of finished spans for the exporter.
-pub struct Exporter(mpsc::Receiver<Finished>);
+pub struct Exporter(mpsc::Receiver<SpanData>);
 
 /// Starts recording. Returns `None` if it was already started in this process (tests).
 #[must_use]
@@ -66,60 +67,9 @@ pub fn current() -> Option<TraceContext> {
     CURRENT.try_with(|context| *context).ok().flatten()
 }
 
-/// Role of a span in a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Neither client nor server.
-    Internal,
-    /// Handles a request.
-    Server,
-    /// Sends a request.
-    Client,
-}
-
-/// Value of a span attribute.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
-    /// Text.
-    Text(Cow<'static, str>),
-    /// Integer.
-    Number(i64),
-}
-
-impl From<&'static str> for Value {
-    fn from(text: &'static str) -> Self {
-        Self::Text(text.into())
-    }
-}
-
-impl From<String> for Value {
-    fn from(text: String) -> Self {
-        Self::Text(text.into())
-    }
-}
-
-impl From<i64> for Value {
-    fn from(number: i64) -> Self {
-        Self::Number(number)
-    }
-}
-
-/// Finished span.
-#[derive(Clone, Debug)]
-struct Finished {
-    context: TraceContext,
-    parent: Option<u64>,
-    name: Cow<'static, str>,
-    kind: Kind,
-    started: SystemTime,
-    ended: SystemTime,
-    attributes: Vec<(&'static str, Value)>,
-    failure: Option<String>,
-}
-
 /// Active span, which ends when it is dropped. The overhead is negligible if it is not recorded.
 #[must_use]
-pub struct Span(Option<Box<Finished>>);
+pub struct Span(Option<Box<SpanData>>);
 
 impl Span {
     /// Starts a span for an external request, which may continue a trace of the caller.
@@ -154,38 +104,48 @@ impl Span {
     }
 
     fn begin(trace: u128, parent: Option<u64>, name: Cow<'static, str>, kind: Kind) -> Self {
-        let context = TraceContext { trace, span: rand::random::<u64>().max(1) };
+        let (trace, span) = (trace.into(), rand::random::<u64>().max(1).into());
         let now = SystemTime::now();
-        let (attributes, failure) = (Vec::new(), None);
-        Self(Some(Box::new(Finished {
-            context,
-            parent,
+        Self(Some(Box::new(SpanData {
+            span_context: SpanContext::new(
+                trace,
+                span,
+                TraceFlags::SAMPLED,
+                false,
+                TraceState::NONE,
+            ),
+            parent_span_id: parent.map_or(SpanId::INVALID, SpanId::from),
+            parent_span_is_remote: parent.is_some() && kind == Kind::Server,
+            span_kind: kind,
             name,
-            kind,
-            started: now,
-            ended: now,
-            attributes,
-            failure,
+            start_time: now,
+            end_time: now,
+            attributes: Vec::new(),
+            dropped_attributes_count: 0,
+            events: SpanEvents::default(),
+            links: SpanLinks::default(),
+            status: Status::Unset,
+            instrumentation_scope: InstrumentationScope::builder("concord").build(),
         })))
     }
 
     /// Runs a future within this span, which becomes the parent of spans started in it.
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         // An `async fn` would reserve memory for the future twice.
-        CURRENT.scope(self.0.as_ref().map(|span| span.context), work)
+        CURRENT.scope(self.0.as_ref().map(|span| context_of(span)), work)
     }
 
     /// Sets an attribute. `value` is only called if the span is recorded.
     pub fn note<V: Into<Value>>(&mut self, key: &'static str, value: impl FnOnce() -> V) {
         if let Some(span) = &mut self.0 {
-            span.attributes.push((key, value().into()));
+            span.attributes.push(KeyValue::new(key, value()));
         }
     }
 
     /// Ends the span and returns the result. An error is recorded in the span.
     pub fn end_with<T, E: fmt::Display>(mut self, result: Result<T, E>) -> Result<T, E> {
         if let (Some(span), Err(error)) = (&mut self.0, &result) {
-            span.failure = Some(error.to_string());
+            span.status = Status::error(error.to_string());
         }
         result
     }
@@ -193,7 +153,7 @@ impl Span {
     /// Ends the span with explicit start and end times.
     pub fn end_between(mut self, started: SystemTime, ended: SystemTime) {
         if let Some(mut span) = self.0.take() {
-            (span.started, span.ended) = (started, ended);
+            (span.start_time, span.end_time) = (started, ended);
             record(*span);
         }
     }
@@ -207,13 +167,20 @@ impl Span {
 impl Drop for Span {
     fn drop(&mut self) {
         if let Some(mut span) = self.0.take() {
-            span.ended = SystemTime::now();
+            span.end_time = SystemTime::now();
             record(*span);
         }
     }
 }
 
-fn record(span: Finished) {
+fn context_of(span: &SpanData) -> TraceContext {
+    TraceContext {
+        trace: u128::from_be_bytes(span.span_context.trace_id().to_bytes()),
+        span: u64::from_be_bytes(span.span_context.span_id().to_bytes()),
+    }
+}
+
+fn record(span: SpanData) {
     let Some(recorder) = RECORDER.get() else { return };
     if recorder.finished.try_send(span).is_err() {
         LOST.count();
@@ -243,12 +210,14 @@ mod tests {
         drop(request);
         assert_eq!(current(), None);
         let (part, whole) = (exporter.0.recv().await.unwrap(), exporter.0.recv().await.unwrap());
-        assert_eq!((whole.context.trace, whole.parent, whole.kind), (7, Some(8), Kind::Server));
-        assert_eq!((part.context.trace, part.parent), (7, Some(whole.context.span)));
-        assert_eq!((part.failure.as_deref(), sent), (Some("no"), Some(part.context)));
-        assert!(whole.started <= part.started && part.ended <= whole.ended);
+        let (of_part, of_whole) = (context_of(&part), context_of(&whole));
+        assert_eq!((of_whole.trace, whole.parent_span_id), (7, 8.into()));
+        assert_eq!(whole.span_kind, Kind::Server);
+        assert_eq!((of_part.trace, part.parent_span_id), (7, of_whole.span.into()));
+        assert_eq!((&part.status, sent), (&Status::error("no"), Some(of_part)));
+        assert!(whole.start_time <= part.start_time && part.end_time <= whole.end_time);
         let answered = Span::of_call(sent, "rpc");
         drop(answered);
-        assert_eq!(exporter.0.recv().await.unwrap().parent, Some(part.context.span));
+        assert_eq!(exporter.0.recv().await.unwrap().parent_span_id, of_part.span.into());
     }
 }
