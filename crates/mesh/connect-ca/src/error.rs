@@ -28,3 +28,22 @@ pub enum CaError {
     #[error("the mesh has no certificate authority yet; try again")]
     NoRoot,
 }
+
+/// Reason why a certificate and a private key cannot be used together.
+#[derive(Debug, thiserror::Error)]
+pub enum PairError {
+    /// The text has no PEM block with a certificate.
+    #[error("failed to parse certificate PEM: Certificate must hold one")]
+    NoCertificate,
+    /// The certificate is invalid.
+    #[error("failed to parse certificate: {0}")]
+    Certificate(#[from] x509_parser::nom::Err<x509_parser::error::X509Error>),
+    /// The key is invalid, or of an unsupported type.
+    #[error(
+        "failed to parse private key PEM: it must be an RSA key, or an EC key on P-256 or P-384"
+    )]
+    Key,
+    /// The certificate is for another key.
+    #[error("the Certificate is of another key than the PrivateKey")]
+    Mismatch,
+}

@@ -20,7 +20,7 @@ mod root;
 mod settings;
 
 pub use commands::{change, first_state, initialize, needs_vault, prune, put, reconfigured};
-pub use error::{CaError, DISABLED};
+pub use error::{CaError, DISABLED, PairError};
 pub use external::{LeafNames, SignedLeaf};
 pub use identity::Identity;
 pub use intermediate::{

@@ -16,7 +16,7 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
 use x509_parser::public_key::PublicKey;
 
-use super::error::CaError;
+use super::error::{CaError, PairError};
 use super::fields::{BACKDATE, domain_name, hex_with_colons, rfc3339, seconds, set_validity};
 use super::keys;
 use super::settings::CaSettings;
@@ -153,16 +153,15 @@ fn public_kind(certificate: &X509Certificate<'_>) -> (&'static str, u32) {
 }
 
 /// Checks that a certificate and a private key, both in PEM format, match.
-pub fn check_pair(certificate: &str, private_key: &str) -> Result<(), String> {
-    let block = certificate_block(certificate)
-        .ok_or("failed to parse certificate PEM: Certificate must hold one")?;
-    let parsed =
-        block.parse_x509().map_err(|error| format!("failed to parse certificate: {error}"))?;
-    let unreadable =
-        "failed to parse private key PEM: it must be an RSA key, or an EC key on P-256 or P-384";
-    let key = keys::read(private_key).map_err(|_| unreadable)?;
+///
+/// # Errors
+/// Fails when one of them cannot be parsed, or the certificate is for another key.
+pub fn check_pair(certificate: &str, private_key: &str) -> Result<(), PairError> {
+    let block = certificate_block(certificate).ok_or(PairError::NoCertificate)?;
+    let parsed = block.parse_x509()?;
+    let key = keys::read(private_key).map_err(|_| PairError::Key)?;
     if parsed.public_key().raw != key.subject_public_key_info() {
-        return Err("the Certificate is of another key than the PrivateKey".to_owned());
+        return Err(PairError::Mismatch);
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::shared::NodeProxy;
 pub(crate) async fn follow_entry(node: &NodeProxy) {
     let resource =
         Resource { path: "/v1/config/mesh", name: "mesh", parameters: &[], datacenter: "" };
-    follow(&node.client, resource, |entry| {
+    follow(&node.client, resource, |entry: model::Json| {
         let allows =
             model::protection::Destinations::of(&entry) == model::protection::Destinations::Any;
         node.destinations.send_if_modified(|known| {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use proxy::follow::pause;
 use proxy::limits::TRIES_MAX;
 use proxy::metrics::Purpose;
-use proxy::{AccessLog, Candidates, Identity, Monitor, inbound, outbound, tunnel};
+use proxy::{AccessLog, Candidates, ConnectionError, Identity, Monitor, inbound, outbound, tunnel};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -170,11 +170,11 @@ impl PodProxy {
         };
         let handled = match self.node.pods().find(&self.uid, destination) {
             Some(instances) => self.call(stream, address, instances).await,
-            None => self.pass(stream, destination).await.map_err(|error| error.to_string()),
+            None => self.pass(stream, destination).await,
         };
         if let Err(cause) = handled {
             let service = &self.service;
-            tracing::info!(target: "agent::proxy", service, %destination, cause, "cannot connect a pod");
+            tracing::info!(target: "agent::proxy", service, %destination, %cause, "cannot connect a pod");
         }
     }
 
@@ -184,7 +184,7 @@ impl PodProxy {
         stream: TcpStream,
         address: SocketAddr,
         mut instances: Vec<proxy::Instance>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ConnectionError> {
         let ejected = || self.node.ejected.lock().unwrap_or_else(PoisonError::into_inner);
         {
             let mut ejected = ejected();
@@ -209,12 +209,16 @@ impl PodProxy {
     }
 
     /// Connects to a destination outside of the mesh, without TLS.
-    async fn pass(&self, mut stream: TcpStream, destination: SocketAddr) -> io::Result<()> {
+    async fn pass(
+        &self,
+        mut stream: TcpStream,
+        destination: SocketAddr,
+    ) -> Result<(), ConnectionError> {
         let has_envoy =
             self.pod.read().unwrap_or_else(PoisonError::into_inner).ports.envoy.is_some();
         // Envoy gets its configuration from an agent, which is outside of the mesh.
         if !(has_envoy && AGENT_PORTS.contains(&destination.port())) {
-            self.identity.protections().check_outside().await.map_err(io::Error::other)?;
+            self.identity.protections().check_outside().await?;
         }
         let mut connected = self.connect(None, destination).await?;
         stream.set_nodelay(true)?;
@@ -228,10 +232,11 @@ impl PodProxy {
         tunnel::reset_on_close(&stream, true);
         let (monitor, served) = (self.monitor(Purpose::Public), &self);
         let connect = |server_name: String| async move {
-            let target = served.target(address.ip(), &server_name)?;
+            let target = served.target(address.ip(), &server_name).map_err(io::Error::other)?;
             let connected = served.connect(Some(address.ip()), target).await;
-            let connected = connected
-                .map_err(|error| format!("cannot connect to the pod at {target}: {error}"))?;
+            let connected = connected.map_err(|error| {
+                io::Error::other(format!("cannot connect to the pod at {target}: {error}"))
+            })?;
             Ok((connected, target.to_string()))
         };
         inbound::log_refusal(

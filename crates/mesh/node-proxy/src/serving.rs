@@ -2,6 +2,7 @@
 //! have a network.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -157,7 +158,7 @@ impl Serving {
         uid: &str,
         namespace: &str,
         network: OwnedFd,
-    ) -> Result<(), String> {
+    ) -> io::Result<()> {
         tracing::debug!(target: "agent::proxy", pod = uid, "a pod waits for the mesh");
         let former = {
             let mut state = self.state();
@@ -194,7 +195,7 @@ impl Serving {
             let _ = self.node.sockets.leave(uid).await;
         }
         self.update();
-        let is_refusing = entered.map_err(|error| error.to_string())?;
+        let is_refusing = entered?;
         if is_served {
             return Ok(());
         }
@@ -204,8 +205,9 @@ impl Serving {
             && self.node.pods().holds_back(namespace)
             && (is_refusing || self.held_for(uid) < UNREGISTERED_MAX)
         {
-            return Err("it is not registered; check the operator, and that the ConsulCluster is ready and not paused"
-                .to_owned());
+            return Err(io::Error::other(
+                "it is not registered; check the operator, and that the ConsulCluster is ready and not paused",
+            ));
         }
         tracing::warn!(target: "agent::proxy", pod = uid, "a pod starts without the mesh, and joins later");
         Ok(())

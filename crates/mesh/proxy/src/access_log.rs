@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use model::{ACCESS_LOG_FIELDS, Json};
+use model::{ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs};
 use serde_json::{Map, Value};
 use stored_file::LogFile;
 
@@ -49,21 +49,19 @@ impl AccessLogSettings {
     ///
     /// # Errors
     /// Fails when the format is not JSON.
-    pub fn read(settings: &Json) -> Result<Self, String> {
-        let text = |name: &str| settings[name].as_str().unwrap_or_default();
-        if settings["Enabled"] != true || settings["DisableListenerLogs"] == true {
+    pub fn read(settings: &AccessLogs) -> serde_json::Result<Self> {
+        if !settings.enabled || settings.disable_listener_logs {
             return Ok(Self::default());
         }
-        let target = match text("Type") {
-            "file" => Target::File(text("Path").to_owned()),
-            "stderr" => Target::Stderr,
-            _ => Target::Stdout,
+        let target = match settings.kind.known() {
+            Some(AccessLogKind::File) => Target::File(settings.path.clone()),
+            Some(AccessLogKind::Stderr) => Target::Stderr,
+            Some(AccessLogKind::Stdout) | None => Target::Stdout,
         };
-        let format = match (text("TextFormat"), text("JSONFormat")) {
+        let format = match (settings.text_format.as_str(), settings.json_format.as_str()) {
             ("", "") => Format::default(),
             ("", format) => {
-                let fields: Map<String, Value> = serde_json::from_str(format)
-                    .map_err(|error| format!("AccessLogs.JSONFormat: {error}"))?;
+                let fields: Map<String, Value> = serde_json::from_str(format)?;
                 let field = |(name, command): (String, Value)| {
                     (name, command.as_str().unwrap_or_default().to_owned())
                 };
@@ -184,9 +182,14 @@ impl AccessLog {
 
 #[cfg(test)]
 mod tests {
+    use model::Json;
     use serde_json::json;
 
     use super::*;
+
+    fn read(settings: Json) -> serde_json::Result<AccessLogSettings> {
+        AccessLogSettings::read(&serde_json::from_value(settings).expect("valid fields"))
+    }
 
     fn entry() -> Entry {
         Entry {
@@ -205,9 +208,7 @@ mod tests {
 
     #[test]
     fn the_same_settings_give_the_same_lines_as_with_envoy() {
-        let line = |settings: Json| {
-            entry().line(&AccessLogSettings::read(&settings).expect("settings").format)
-        };
+        let line = |settings: Json| entry().line(&read(settings).expect("settings").format);
         let text =
             json!({"Enabled": true, "TextFormat": "%DURATION% ms %BYTES_SENT% %REQ(:METHOD)%"});
         assert_eq!(line(text), "1500 ms 9 -");
@@ -220,10 +221,9 @@ mod tests {
 
     #[test]
     fn a_log_is_off_unless_enabled() {
-        let off =
-            AccessLogSettings::read(&json!({"Type": "file", "Path": "/x"})).expect("settings");
+        let off = read(json!({"Type": "file", "Path": "/x"})).expect("settings");
         assert_eq!(off, AccessLogSettings::default());
         AccessLog::open(&off).write(|| panic!("nobody reads it"));
-        assert!(AccessLogSettings::read(&json!({"Enabled": true, "JSONFormat": "x"})).is_err());
+        assert!(read(json!({"Enabled": true, "JSONFormat": "x"})).is_err());
     }
 }

@@ -5,26 +5,29 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use client::Client;
 use client::tls::{Authorities, Names, ServerTrust, provider};
-use connect_ca::Identity;
-use model::Json;
+use connect_ca::{Identity, IssuedCertificate};
+use model::CaRoots;
+use model::entry::{MeshTls, TlsParameters, TlsVersion};
 use rustls::crypto::CryptoProvider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
+use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 
 use crate::central::CentralConfig;
+use crate::error::ConnectionError;
 use crate::follow::{Resource, follow};
 
 /// TLS settings for both directions. A direction has an error if the `mesh` entry allows nothing
 /// that this proxy supports.
 pub(crate) struct Tls {
     /// For connections of other proxies.
-    pub server: Result<Arc<ServerConfig>, String>,
+    pub server: Result<Arc<ServerConfig>, rustls::Error>,
     /// For connections to other proxies.
-    pub client: Result<Arc<ClientConfig>, String>,
+    pub client: Result<Arc<ClientConfig>, rustls::Error>,
     /// Trust domain of the mesh.
     pub trust_domain: String,
 }
@@ -53,21 +56,18 @@ impl Certificates {
     ) -> (Self, impl Future<Output = ()>) {
         let (sender, current) = watch::channel(None);
         let task = async move {
-            let state = Mutex::new((Json::Null, Json::Null, None));
+            let state = Mutex::new((None::<CaRoots>, None::<IssuedCertificate>, None));
             let lock = || state.lock().unwrap_or_else(PoisonError::into_inner);
             let publish = || {
-                let (roots, leaf, Some(settings)) = &*lock() else { return };
-                if roots.is_null() || leaf.is_null() {
-                    return;
-                }
+                let (Some(roots), Some(leaf), Some(settings)) = &*lock() else { return };
                 match build(roots, leaf, settings) {
                     Ok(tls) => {
-                        let valid_until = leaf["ValidBefore"].as_str().unwrap_or_default();
-                        tracing::info!(target: "agent::proxy", valid_until, "using a new certificate");
+                        let valid_until = &leaf.valid_before;
+                        tracing::info!(target: "agent::proxy", %valid_until, "using a new certificate");
                         sender.send_replace(Some(Arc::new(tls)));
                     }
                     Err(cause) => {
-                        tracing::error!(target: "agent::proxy", cause, "cannot use the new certificate");
+                        tracing::error!(target: "agent::proxy", %cause, "cannot use the new certificate");
                     }
                 }
             };
@@ -110,70 +110,62 @@ impl Certificates {
 }
 
 /// Returns the algorithms and versions that a direction of the `mesh` entry's `TLS` allows.
-fn allowed(settings: &Json) -> (Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>) {
-    let allows = |field: &str, name: &str| {
-        settings[field]
-            .as_array()
-            .is_none_or(|names| names.is_empty() || names.iter().any(|it| it == name))
-    };
+fn allowed(
+    settings: Option<&TlsParameters>,
+) -> (Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>) {
+    let TlsParameters { tls_min_version, tls_max_version, cipher_suites, ecdh_curves } =
+        settings.cloned().unwrap_or_default();
+    let allows =
+        |names: &[String], name: &str| names.is_empty() || names.iter().any(|it| it == name);
     let mut provider = provider();
     let algorithms = Arc::make_mut(&mut provider);
     // As in Envoy, the list does not apply to TLS 1.3.
     algorithms
         .cipher_suites
-        .retain(|it| it.tls13().is_some() || allows("CipherSuites", &format!("{:?}", it.suite())));
+        .retain(|it| it.tls13().is_some() || allows(&cipher_suites, &format!("{:?}", it.suite())));
     algorithms.kx_groups.retain(|group| match group.name() {
-        NamedGroup::secp256r1 => allows("ECDHCurves", "P-256"),
-        NamedGroup::secp384r1 => allows("ECDHCurves", "P-384"),
-        other => allows("ECDHCurves", &format!("{other:?}")),
+        NamedGroup::secp256r1 => allows(&ecdh_curves, "P-256"),
+        NamedGroup::secp384r1 => allows(&ecdh_curves, "P-384"),
+        other => allows(&ecdh_curves, &format!("{other:?}")),
     });
-    let limit =
-        |field: &str| settings[field].as_str().filter(|version| version.starts_with("TLSv"));
+    let limit = |version: Option<TlsVersion>, default: TlsVersion| {
+        version.filter(|version| *version != TlsVersion::Auto).unwrap_or(default).as_str()
+    };
     let range =
-        limit("TLSMinVersion").unwrap_or("TLSv1_2")..=limit("TLSMaxVersion").unwrap_or("TLSv1_3");
-    let versions = [("TLSv1_3", &TLS13), ("TLSv1_2", &TLS12)]
+        limit(tls_min_version, TlsVersion::Tls12)..=limit(tls_max_version, TlsVersion::Tls13);
+    let versions = [(TlsVersion::Tls13, &TLS13), (TlsVersion::Tls12, &TLS12)]
         .into_iter()
-        .filter(|(name, _)| range.contains(name));
+        .filter(|(name, _)| range.contains(&name.as_str()));
     (provider, versions.map(|(_, version)| version).collect())
 }
 
-fn build(roots: &Json, leaf: &Json, settings: &Json) -> Result<Tls, String> {
-    let unusable = |error: &dyn std::fmt::Display| format!("unusable certificate: {error}");
+fn build(
+    roots: &CaRoots,
+    leaf: &IssuedCertificate,
+    settings: &MeshTls,
+) -> Result<Tls, Box<dyn std::error::Error>> {
     let mut authorities = Authorities::default();
-    for root in roots["Roots"].as_array().into_iter().flatten() {
-        let pem = root["RootCert"].as_str().unwrap_or_default();
-        let certificate =
-            CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| unusable(&error))?;
-        authorities.add(certificate).map_err(|error| unusable(&error))?;
+    for root in &roots.roots {
+        authorities.add(CertificateDer::from_pem_slice(root.root_cert.as_bytes())?)?;
     }
-    let text = |name: &str| leaf[name].as_str().unwrap_or_default().as_bytes();
-    let identity = || -> Result<_, String> {
-        let chain = CertificateDer::pem_slice_iter(text("CertPEM")).collect::<Result<Vec<_>, _>>();
-        let key = PrivateKeyDer::from_pem_slice(text("PrivateKeyPEM"));
-        Ok((chain.map_err(|error| unusable(&error))?, key.map_err(|error| unusable(&error))?))
-    };
-    let clients =
-        authorities.clone().of_clients(provider(), false).map_err(|error| unusable(&error))?;
-    let (chain, key) = identity()?;
-    let unsupported = |error| {
-        format!(
-            "this proxy supports nothing that TLS of the mesh entry allows ({error}); use Envoy"
-        )
-    };
-    let (algorithms, versions) = allowed(&settings["Incoming"]);
-    let server = match ServerConfig::builder_with_provider(algorithms)
-        .with_protocol_versions(&versions)
-    {
-        Ok(builder) => {
-            let config = builder.with_client_cert_verifier(clients).with_single_cert(chain, key);
-            Ok(Arc::new(config.map_err(|error| unusable(&error))?))
-        }
-        Err(error) => Err(unsupported(error)),
-    };
+    let chain: Vec<_> =
+        CertificateDer::pem_slice_iter(leaf.cert_pem.as_bytes()).collect::<Result<_, _>>()?;
+    let key = PrivateKeyDer::from_pem_slice(leaf.private_key_pem.as_bytes())?;
+    let clients = authorities.clone().of_clients(provider(), false)?;
+    let (algorithms, versions) = allowed(settings.incoming.as_ref());
+    let server =
+        match ServerConfig::builder_with_provider(algorithms).with_protocol_versions(&versions) {
+            Ok(builder) => {
+                let config = builder
+                    .with_client_cert_verifier(clients)
+                    .with_single_cert(chain.clone(), key.clone_key());
+                Ok(Arc::new(config?))
+            }
+            Err(error) => Err(error),
+        };
     // Certificates of the mesh name a service in their URI, which is compared after the handshake.
     let servers = Arc::new(ServerTrust::new(provider(), authorities, Names::Any));
-    let (chain, key) = identity()?;
-    let (algorithms, versions) = allowed(&settings["Outgoing"]);
+    let (algorithms, versions) = allowed(settings.outgoing.as_ref());
     let client =
         match ClientConfig::builder_with_provider(algorithms).with_protocol_versions(&versions) {
             Ok(builder) => {
@@ -181,31 +173,31 @@ fn build(roots: &Json, leaf: &Json, settings: &Json) -> Result<Tls, String> {
                     .dangerous()
                     .with_custom_certificate_verifier(servers)
                     .with_client_auth_cert(chain, key);
-                Ok(Arc::new(config.map_err(|error| unusable(&error))?))
+                Ok(Arc::new(config?))
             }
-            Err(error) => Err(unsupported(error)),
+            Err(error) => Err(error),
         };
-    let trust_domain = roots["TrustDomain"].as_str().unwrap_or_default().to_lowercase();
+    let trust_domain = roots.trust_domain.to_lowercase();
     Ok(Tls { server, client, trust_domain })
 }
 
 /// Returns the service that a certificate belongs to. The handshake has verified the certificate.
-pub(crate) fn peer(certificates: Option<&[CertificateDer<'_>]>) -> Result<Peer, String> {
-    let leaf = certificates.and_then(<[_]>::first).ok_or("it has no certificate")?;
-    let (_, leaf) = x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
-    let names = leaf.subject_alternative_name().map_err(|error| error.to_string())?;
+pub(crate) fn peer(certificates: Option<&[CertificateDer<'_>]>) -> Result<Peer, ConnectionError> {
+    let leaf = certificates.and_then(<[_]>::first).ok_or(ConnectionError::NoCertificate)?;
+    let (_, leaf) = x509_parser::parse_x509_certificate(leaf).map_err(X509Error::from)?;
+    let names = leaf.subject_alternative_name()?;
     let uris: Vec<&str> = names
         .iter()
         .flat_map(|names| &names.value.general_names)
         .filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None })
         .collect();
     let [uri] = uris.as_slice() else {
-        return Err("its certificate does not have exactly one URI".to_owned());
+        return Err(ConnectionError::AmbiguousCertificate);
     };
     match Identity::parse(uri) {
         Ok(Identity::Service { trust_domain, name, .. }) => {
             Ok(Peer { uri: (*uri).to_owned(), trust_domain, service: name })
         }
-        _ => Err(format!("its certificate is not that of a service: {uri}")),
+        _ => Err(ConnectionError::NotAService((*uri).to_owned())),
     }
 }

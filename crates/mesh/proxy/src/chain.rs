@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use model::{ChainResolver, ChainSplit, DiscoveryChain, Json, parse_duration};
-use serde::Deserialize as _;
+use model::{ChainResolver, ChainSplit, DiscoveryChain, parse_duration};
+use serde::Deserialize;
 
 /// Nodes that are followed from the start of a chain.
 const DEPTH_MAX: usize = 16;
@@ -19,10 +19,11 @@ pub(crate) struct Route<'a> {
     pub connect_timeout: Duration,
 }
 
-/// Reads the response of `/v1/discovery-chain/:service`.
-pub(crate) fn parse(response: &Json) -> Result<DiscoveryChain, String> {
-    DiscoveryChain::deserialize(&response["Chain"])
-        .map_err(|error| format!("unreadable discovery chain: {error}"))
+/// Response of `/v1/discovery-chain/:service`.
+#[derive(Deserialize)]
+pub(crate) struct ChainResponse {
+    #[serde(rename = "Chain")]
+    pub chain: DiscoveryChain,
 }
 
 /// Chooses the targets of a connection. `chance` is a random number from 0 to 1 for weighted
@@ -67,6 +68,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn parse(response: &model::Json) -> serde_json::Result<DiscoveryChain> {
+        ChainResponse::deserialize(response).map(|response| response.chain)
+    }
 
     #[test]
     fn connections_follow_routes_splits_and_failover() {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use client::{Client, QueryOptions};
-use model::{CheckServiceNode, Json};
+use model::CheckServiceNode;
+use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use crate::limits::{RETRY_FIRST, RETRY_MAX};
@@ -28,11 +29,18 @@ pub fn pause(failures: u32) -> Duration {
 }
 
 /// Passes each new state of a resource to `take`, and never returns. While the agent is
-/// unreachable, the last state remains.
-pub async fn follow(client: &Client, resource: Resource<'_>, mut take: impl FnMut(Json)) {
+/// unreachable, the last state remains. A resource that does not exist is decoded from `null`.
+pub async fn follow<T: DeserializeOwned>(
+    client: &Client,
+    resource: Resource<'_>,
+    mut take: impl FnMut(T),
+) {
+    let (path, name) = (resource.path, resource.name);
     follow_text(client, resource, |json| match serde_json::from_slice(json) {
         Ok(value) => take(value),
-        Err(error) => tracing::warn!(target: "agent::proxy", %error, "cannot decode a response"),
+        Err(error) => {
+            tracing::warn!(target: "agent::proxy", path, name, %error, "cannot decode a response");
+        }
     })
     .await;
 }

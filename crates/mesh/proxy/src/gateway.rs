@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::accept::accept;
+use crate::error::ConnectionError;
 use crate::identity::HANDSHAKES;
 use crate::instances::Instances;
 use crate::limits::{DESTINATION_IDLE, DESTINATIONS_MAX, HELLO_BYTES_MAX};
@@ -37,7 +38,7 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, stop: Cancella
         let (destinations, monitor) = (Arc::clone(&destinations), monitor.clone());
         async move {
             if let Err(cause) = handle(&destinations, &monitor, stream, address).await {
-                tracing::info!(target: "agent::proxy", %address, cause, "cannot pass a connection on");
+                tracing::info!(target: "agent::proxy", %address, %cause, "cannot pass a connection on");
             }
         }
     };
@@ -49,19 +50,17 @@ async fn handle(
     monitor: &Monitor,
     mut caller: TcpStream,
     address: SocketAddr,
-) -> Result<(), String> {
+) -> Result<(), ConnectionError> {
     let mut record = monitor.begin(address);
-    tune(&caller).map_err(|error| error.to_string())?;
+    tune(&caller)?;
     let newcomer = HANDSHAKES.admit(address.ip());
-    let dismissed = || "the TLS handshake timed out, or too many are pending".to_owned();
     let hello = tokio::select! {
         hello = read_hello(&mut caller) => hello?,
-        () = newcomer.dismissed() => return Err(dismissed()),
+        () = newcomer.dismissed() => return Err(ConnectionError::Dismissed),
     };
     let Some(hello) = hello else { return Ok(()) };
-    let destination = Destination::parse(&hello.server_name).ok_or_else(|| {
-        format!("{:?} is not the name of a service in the mesh", hello.server_name)
-    })?;
+    let destination = Destination::parse(&hello.server_name)
+        .ok_or_else(|| ConnectionError::ServerName(hello.server_name.clone()))?;
     record.entry.server_name = hello.server_name;
     let instances = destinations.find(&destination);
     let candidates = tokio::select! {
@@ -69,18 +68,19 @@ async fn handle(
         candidates = instances.candidates() => candidates,
         () = newcomer.dismissed() => {
             destinations.forget(&destination);
-            return Err(dismissed());
+            return Err(ConnectionError::Dismissed);
         }
     };
     drop(newcomer);
     if candidates.instances.is_empty() {
         destinations.forget(&destination);
-        let Destination { service, datacenter, .. } = &destination;
-        return Err(match *datacenter == destinations.datacenter {
-            true => format!("{service} has no healthy instance in the mesh"),
-            false => format!("datacenter {datacenter} has no healthy mesh gateway"),
+        return Err(if destination.datacenter == destinations.datacenter {
+            ConnectionError::NoInstanceOf(destination.service)
+        } else {
+            ConnectionError::NoGateway(destination.datacenter)
         });
     }
+    let mut cause = ConnectionError::NoInstance;
     for instance in &candidates.instances {
         match timeout(candidates.connect_timeout, connect(&instance.address, &hello.bytes)).await {
             Ok(Ok(mut stream)) => {
@@ -91,12 +91,16 @@ async fn handle(
                 record.add_bytes(sent, splice(&mut caller, &mut stream).await);
                 return Ok(());
             }
-            Ok(Err(error)) => record.failed(&error.to_string()),
-            Err(_) => record.failed("timed out"),
+            Ok(Err(error)) => cause = error.into(),
+            Err(_) => cause = ConnectionError::Timeout,
         }
+        record.failed(&cause);
         instances.eject(&instance.address);
     }
-    Err(format!("{} cannot be reached: {}", destination.service, record.entry.details))
+    Err(ConnectionError::ServiceUnreachable {
+        service: destination.service,
+        cause: Box::new(cause),
+    })
 }
 
 /// Connects to an address and sends the first bytes.
@@ -115,21 +119,17 @@ struct ClientHelloBytes {
 }
 
 /// Reads the first message; `None` if the connection is closed before it, as by health checks.
-async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, String> {
+async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, ConnectionError> {
     let (mut acceptor, mut bytes, mut chunk) = (Acceptor::default(), Vec::new(), vec![0; 4096]);
     while bytes.len() < HELLO_BYTES_MAX {
-        let count = stream.read(&mut chunk).await.map_err(|error| error.to_string())?;
+        let count = stream.read(&mut chunk).await?;
         if count == 0 {
-            return if bytes.is_empty() {
-                Ok(None)
-            } else {
-                Err("the TLS handshake is incomplete".to_owned())
-            };
+            return if bytes.is_empty() { Ok(None) } else { Err(ConnectionError::IncompleteHello) };
         }
         bytes.extend_from_slice(&chunk[..count]);
         let mut rest = &chunk[..count];
         while !rest.is_empty() {
-            acceptor.read_tls(&mut rest).map_err(|error| error.to_string())?;
+            acceptor.read_tls(&mut rest)?;
         }
         match acceptor.accept() {
             Ok(Some(accepted)) => {
@@ -138,10 +138,10 @@ async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, 
                 return Ok(Some(ClientHelloBytes { server_name, bytes }));
             }
             Ok(None) => {}
-            Err((error, _)) => return Err(format!("TLS: {error}")),
+            Err((error, _)) => return Err(ConnectionError::Tls(io::Error::other(error))),
         }
     }
-    Err(format!("the first TLS message is longer than {HELLO_BYTES_MAX} bytes"))
+    Err(ConnectionError::LongHello(HELLO_BYTES_MAX))
 }
 
 /// Instances of recently requested services.

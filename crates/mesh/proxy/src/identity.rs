@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::central::CentralConfig;
 use crate::certificates::{Certificates, Tls, peer};
+use crate::error::ConnectionError;
 use crate::instances::Instance;
 use crate::intentions::{Admission, Intentions};
 use crate::limits::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX};
@@ -69,9 +70,9 @@ pub enum Refusal {
         /// Name of the called service.
         service: String,
     },
-    /// The caller is not verified.
-    #[error("{0}")]
-    Failed(String),
+    /// The caller is not verified, or the service cannot take the connection.
+    #[error(transparent)]
+    Failed(#[from] ConnectionError),
 }
 
 impl Identity {
@@ -105,8 +106,8 @@ impl Identity {
         &self.protections
     }
 
-    async fn tls(&self) -> Result<Arc<Tls>, String> {
-        self.certificates.current().await.ok_or_else(|| "the proxy is stopping".to_owned())
+    async fn tls(&self) -> Result<Arc<Tls>, ConnectionError> {
+        self.certificates.current().await.ok_or(ConnectionError::Stopping)
     }
 
     /// Accepts a connection of another proxy for the service.
@@ -114,34 +115,35 @@ impl Identity {
     /// # Errors
     /// Fails when the caller is not verified, or no intention allows the connection.
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, Refusal> {
-        tune(&stream).map_err(|error| Refusal::Failed(error.to_string()))?;
+        tune(&stream).map_err(ConnectionError::Io)?;
         let address = stream.peer_addr().map_err(|_| Refusal::Closed)?;
         let newcomer = HANDSHAKES.admit(address.ip());
         let handshake = async {
             let tls = self.tls().await?;
-            let accepted = TlsAcceptor::from(tls.server.clone()?).accept(stream).await;
+            let config = tls.server.clone().map_err(ConnectionError::UnsupportedTls)?;
+            let accepted = TlsAcceptor::from(config).accept(stream).await;
             Ok((tls, accepted))
         };
         let (tls, accepted) = tokio::select! {
             done = handshake => done.map_err(Refusal::Failed)?,
-            () = newcomer.dismissed() => return Err(Refusal::Failed("the TLS handshake timed out, or too many are pending".to_owned())),
+            () = newcomer.dismissed() => return Err(ConnectionError::Dismissed.into()),
         };
         drop(newcomer);
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(Refusal::Closed),
-            Err(error) => return Err(Refusal::Failed(format!("TLS: {error}"))),
+            Err(error) => return Err(ConnectionError::Tls(error).into()),
         };
         let connection = stream.get_ref().1;
-        let caller = peer(connection.peer_certificates()).map_err(Refusal::Failed)?;
+        let caller = peer(connection.peer_certificates())?;
         if caller.trust_domain != tls.trust_domain {
-            return Err(Refusal::Failed(format!("{} belongs to another mesh", caller.uri)));
+            return Err(ConnectionError::OtherMesh(caller.uri).into());
         }
         let server_name = connection.server_name().unwrap_or_default().to_owned();
         let service = &self.service;
         match self.intentions.admit(&caller.service).await {
             Ok(Some(admission)) => {
-                let permit = self.protections.admit_caller().await.map_err(Refusal::Failed)?;
+                let permit = self.protections.admit_caller().await?;
                 Ok(Accepted {
                     stream,
                     caller: caller.uri,
@@ -165,20 +167,22 @@ impl Identity {
         &self,
         stream: TcpStream,
         instance: &Instance,
-    ) -> Result<ClientStream<TcpStream>, String> {
-        tune(&stream).map_err(|error| error.to_string())?;
+    ) -> Result<ClientStream<TcpStream>, ConnectionError> {
+        tune(&stream)?;
         let tls = self.tls().await?;
         let name = server_name(&instance.server_name, &tls.trust_domain)?;
-        let connecting = TlsConnector::from(tls.client.clone()?).connect(name, stream);
+        let config = tls.client.clone().map_err(ConnectionError::UnsupportedTls)?;
+        let connecting = TlsConnector::from(config).connect(name, stream);
         let connected = timeout(HANDSHAKE_TIMEOUT, connecting).await;
         let stream = connected
-            .map_err(|_| "the TLS handshake timed out")?
-            .map_err(|error| format!("TLS: {error}"))?;
+            .map_err(|_| ConnectionError::HandshakeTimeout)?
+            .map_err(ConnectionError::Tls)?;
         let presented = peer(stream.get_ref().1.peer_certificates())?;
         if presented.trust_domain != tls.trust_domain
             || !model::same_name(&presented.service, &instance.service)
         {
-            return Err(format!("it is {}, not {}", presented.uri, instance.service));
+            let (presented, wanted) = (presented.uri, instance.service.clone());
+            return Err(ConnectionError::OtherService { presented, wanted });
         }
         Ok(stream)
     }
@@ -193,7 +197,7 @@ impl Accepted {
 }
 
 /// Returns the name by which mesh gateways and other proxies choose a service.
-fn server_name(prefix: &str, trust_domain: &str) -> Result<ServerName<'static>, String> {
+fn server_name(prefix: &str, trust_domain: &str) -> Result<ServerName<'static>, ConnectionError> {
     let name = if prefix.ends_with(trust_domain) {
         prefix.to_owned()
     } else {
@@ -201,5 +205,7 @@ fn server_name(prefix: &str, trust_domain: &str) -> Result<ServerName<'static>, 
     };
     // A service may have a name that DNS does not allow. Only gateways need the right one.
     let fallback = |_| ServerName::try_from(format!("service.{trust_domain}"));
-    ServerName::try_from(name).or_else(fallback).map_err(|error| error.to_string())
+    ServerName::try_from(name.clone())
+        .or_else(fallback)
+        .map_err(|_| ConnectionError::ServerName(name))
 }

@@ -1,5 +1,6 @@
 //! Connections of other proxies to the service.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -52,7 +53,7 @@ pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
 ///
 /// # Errors
 /// Fails when the connection is refused, or the service cannot be reached.
-pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Send>(
+pub async fn handle<C: Future<Output = io::Result<(TcpStream, String)>> + Send>(
     identity: &Identity,
     monitor: &Monitor,
     stream: TcpStream,
@@ -68,7 +69,7 @@ pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Se
     let connected = connect(record.entry.server_name.clone()).await;
     let (mut local, target) = connected.map_err(|cause| {
         record.failed(&cause);
-        Refusal::Failed(cause)
+        Refusal::Failed(cause.into())
     })?;
     record.connected(&target);
     let denied = accepted.denied();
@@ -79,11 +80,15 @@ pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Se
     Ok(())
 }
 
-async fn connect(target: &str) -> Result<TcpStream, String> {
+async fn connect(target: &str) -> io::Result<TcpStream> {
     let connected = timeout(LOCAL_CONNECT_TIMEOUT, TcpStream::connect(target)).await;
     let local = connected
-        .map_err(|_| format!("the local service at {target} did not answer in time"))?
-        .map_err(|error| format!("cannot connect to the local service at {target}: {error}"))?;
-    local.set_nodelay(true).map_err(|error| error.to_string())?;
+        .map_err(|_| {
+            io::Error::other(format!("the local service at {target} did not answer in time"))
+        })?
+        .map_err(|error| {
+            io::Error::other(format!("cannot connect to the local service at {target}: {error}"))
+        })?;
+    local.set_nodelay(true)?;
     Ok(local)
 }

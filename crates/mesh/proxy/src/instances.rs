@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::{Client, QueryOptions};
+use model::entry::ServiceResolver;
 use model::{ChainTarget, CheckServiceNode, DiscoveryChain};
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
@@ -14,7 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::chain;
+use crate::central::decode_text;
+use crate::chain::{self, ChainResponse};
 use crate::follow::{Resource, follow, follow_text, pause, rows};
 use crate::limits::{EJECTION, LOCAL_CONNECT_TIMEOUT, QUERY_INTERVAL, TRIES_MAX};
 use crate::server_name::Destination;
@@ -129,19 +131,10 @@ impl Instances {
         let parameters = if upstream.datacenter.is_empty() { &[][..] } else { &parameters[..] };
         let path = "/v1/discovery-chain";
         let resource = Resource { path, name: &upstream.name, parameters, datacenter: "" };
-        follow(&self.client, resource, |response| {
-            let chain = match chain::parse(&response) {
-                Ok(mut chain) => {
-                    for target in chain.targets.values_mut().filter(|_| !upstream.mesh_gateway.is_empty()) {
-                        target.mesh_gateway.mode.clone_from(&upstream.mesh_gateway);
-                    }
-                    chain
-                }
-                Err(cause) => {
-                    tracing::error!(target: "agent::proxy", upstream = upstream.name, cause, "keeping the previous chain");
-                    return;
-                }
-            };
+        follow(&self.client, resource, |ChainResponse { mut chain }| {
+            for target in chain.targets.values_mut().filter(|_| !upstream.mesh_gateway.is_empty()) {
+                target.mesh_gateway.mode.clone_from(&upstream.mesh_gateway);
+            }
             watched.retain(|id, (target, _)| chain.targets.get(id) == Some(target));
             for (id, target) in &chain.targets {
                 watched.entry(id.clone()).or_insert_with(|| {
@@ -208,14 +201,15 @@ impl Instances {
         let mut _followed = None;
         let path = "/v1/config/service-resolver";
         let resource = Resource { path, name: &target.service, parameters: &[], datacenter: "" };
-        follow(&self.client, resource, |entry| {
-            let Some(filter) = entry["Subsets"][&subset]["Filter"].as_str() else {
+        follow_text(&self.client, resource, |json| {
+            let entry = decode_text::<ServiceResolver>(json).ok();
+            let Some(subset) = entry.and_then(|mut entry| entry.subsets.remove(&subset)) else {
                 _followed = None;
                 self.set(ONLY, Vec::new());
                 return;
             };
             let mut target = target.clone();
-            filter.clone_into(&mut target.subset.filter);
+            target.subset.filter = subset.filter;
             let task = Arc::clone(&self).follow_instances(ONLY.to_owned(), target);
             _followed = Some(AbortOnDropHandle::new(tokio::spawn(task)));
         })
@@ -363,7 +357,8 @@ mod tests {
             .iter()
             .map(|(target, all)| ((*target).to_owned(), all.iter().map(of).collect()))
             .collect();
-        let state = State { chain: chain::parse(&chain).unwrap(), found, ejected: HashMap::new() };
+        let ChainResponse { chain } = serde_json::from_value(chain).unwrap();
+        let state = State { chain, found, ejected: HashMap::new() };
         let client = Client::new("127.0.0.1:1").unwrap();
         Instances {
             client,

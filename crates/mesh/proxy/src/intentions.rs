@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use client::{Client, Method, QueryOptions};
 use model::{ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD};
-use serde::Deserialize as _;
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::error::ConnectionError;
 use crate::follow::pause;
 use crate::limits::{HANDSHAKE_TIMEOUT, RETRY_FIRST};
 
@@ -99,7 +99,10 @@ impl Intentions {
     ///
     /// # Errors
     /// Fails when the intentions are unknown, so that no caller is admitted unchecked.
-    pub(crate) async fn admit(self: &Arc<Self>, caller: &str) -> Result<Option<Admission>, String> {
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        caller: &str,
+    ) -> Result<Option<Admission>, ConnectionError> {
         loop {
             let loaded = self.loaded.notified();
             if let State { policy: Some(policy), open } = &mut *self.lock() {
@@ -113,12 +116,7 @@ impl Intentions {
                     }
                 }));
             }
-            let unknown = |_| {
-                format!(
-                    "cannot read the intentions of {}; check the agent and the token",
-                    self.service
-                )
-            };
+            let unknown = |_| ConnectionError::UnknownIntentions(self.service.clone());
             timeout(HANDSHAKE_TIMEOUT, loaded).await.map_err(unknown)?;
         }
     }
@@ -155,11 +153,12 @@ impl Intentions {
         let name = model::qualified_name(&self.service);
         let parameters = [("by", "destination"), ("name", name.as_str())];
         let options = QueryOptions { index, ..QueryOptions::default() };
-        let found =
-            self.client.read("/v1/connect/intentions/match", "", &parameters, &options).await?;
-        let list = found.rows.as_ref().and_then(|rows| rows.get(&name));
-        let Some(matching) = list.and_then(|list| Option::<Vec<Intention>>::deserialize(list).ok())
-        else {
+        let found = self
+            .client
+            .read_text("/v1/connect/intentions/match", "", &parameters, &options)
+            .await?;
+        let lists = serde_json::from_slice::<HashMap<String, Option<Vec<Intention>>>>(&found.rows);
+        let Some(matching) = lists.ok().and_then(|mut lists| lists.remove(&name)) else {
             tracing::error!(target: "agent::proxy", service = self.service, "the intentions are malformed, denying all callers");
             self.apply(Policy::new(Vec::new(), false));
             return Ok(found.index);

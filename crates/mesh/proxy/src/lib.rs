@@ -13,6 +13,7 @@ mod access_log;
 mod central;
 mod certificates;
 mod chain;
+mod error;
 pub mod follow;
 mod gateway;
 mod identity;
@@ -32,7 +33,6 @@ mod shared;
 pub mod tunnel;
 
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +46,7 @@ use tokio_util::task::TaskTracker;
 pub use accept::accept;
 pub use access_log::{AccessLog, AccessLogSettings};
 pub use central::CentralConfig;
+pub use error::{ConnectionError, DecodeError, LoginError, ProxyError};
 pub use identity::{Identity, Refusal};
 pub use instances::{Candidates, Instance};
 pub use monitor::Monitor;
@@ -53,19 +54,6 @@ pub use protections::{Permit, Protections};
 pub use settings::{Inbound, Listener, ProxyConfig, Upstream, UpstreamKind, join};
 
 use shared::Proxy;
-
-/// Why the proxy cannot run.
-#[derive(Debug, thiserror::Error)]
-pub enum ProxyError {
-    /// A local address cannot be used.
-    #[error("cannot listen on {address}: {cause}")]
-    Bind {
-        /// The address.
-        address: String,
-        /// System error.
-        cause: io::Error,
-    },
-}
 
 /// Runs the proxy until `stop` is cancelled, then lets open connections end within `grace`. Changed
 /// settings start and stop listeners; connections of stopped listeners stay open.

@@ -5,11 +5,13 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::{Client, QueryOptions, SharedToken, os_error_text};
-use model::{Json, Timestamp, Token};
+use client::{Client, Method, QueryOptions, SharedToken};
+use model::AclToken;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::error::LoginError;
 use crate::follow::pause;
 use crate::limits::{LOGOUT_TIMEOUT, TOKEN_KNOWN_PAUSE, TOKEN_KNOWN_TIMEOUT};
 
@@ -25,12 +27,11 @@ pub struct Login {
 ///
 /// # Errors
 /// Fails when the file cannot be read or is empty.
-pub fn bearer(path: &Path) -> Result<String, String> {
-    let path_text = path.display();
+pub fn bearer(path: &Path) -> Result<String, LoginError> {
     let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("open {path_text}: {}", os_error_text(&error)))?;
+        .map_err(|error| LoginError::Unreadable(path.into(), error))?;
     match text.trim() {
-        "" => Err(format!("No bearer token found in {path_text}")),
+        "" => Err(LoginError::Empty(path.into())),
         token => Ok(token.to_owned()),
     }
 }
@@ -100,26 +101,23 @@ impl Login {
                 Err(error) => {
                     failures += 1;
                     let (method, retry_in) = (&self.method, pause(failures));
-                    tracing::warn!(target: "agent::proxy", method, error, ?retry_in, "cannot log in, will retry");
+                    tracing::warn!(target: "agent::proxy", method, %error, ?retry_in, "cannot log in, will retry");
                     sleep(retry_in).await;
                 }
             }
         }
     }
 
-    async fn try_enter(&self) -> Result<Json, String> {
-        let bearer = bearer(&self.bearer_file)?;
-        let token = self
-            .client
-            .login(&self.method, &bearer, &Json::Null, "")
-            .await
-            .map_err(|error| error.to_string())?;
-        let secret = Token::new(token["SecretID"].as_str().unwrap_or_default());
-        let client = self.client.clone().with_token(&secret).map_err(|error| error.to_string())?;
+    async fn try_enter(&self) -> Result<AclToken, LoginError> {
+        let body = json!({"AuthMethod": self.method, "BearerToken": bearer(&self.bearer_file)?});
+        let reply =
+            self.client.send(Method::Post, "/v1/acl/login", body.to_string()).await?.ok()?;
+        let token: AclToken = serde_json::from_slice(&reply.body)?;
+        let client = self.client.clone().with_token(&token.secret_id)?;
         timeout(TOKEN_KNOWN_TIMEOUT, until_known(&client))
             .await
-            .map_err(|_| "the servers do not know the new token")?;
-        self.token.replace(&secret).map_err(|error| error.to_string())?;
+            .map_err(|_| LoginError::UnknownToken)?;
+        self.token.replace(&token.secret_id)?;
         Ok(token)
     }
 }
@@ -127,30 +125,29 @@ impl Login {
 /// Waits until the agent's server knows a new token, because it may lag behind the leader.
 async fn until_known(client: &Client) {
     let options = QueryOptions { stale: true, ..QueryOptions::default() };
-    while client.acl_read(&["token", "self"], &[], &options).await.is_err() {
+    let read = || client.read_text("/v1/acl/token/self", "", &[], &options);
+    while !read().await.is_ok_and(|found| found.rows != "null") {
         sleep(TOKEN_KNOWN_PAUSE).await;
     }
 }
 
 /// Returns the time until a new token must be replaced: two thirds of its lifetime. `None` if it
 /// does not expire.
-fn renewal(token: &Json) -> Option<Duration> {
-    let time = |name: &str| Timestamp::parse(token[name].as_str()?);
-    let lifetime = time("ExpirationTime")?.0.checked_sub(time("CreateTime")?.0)?;
+fn renewal(token: &AclToken) -> Option<Duration> {
+    let lifetime = token.expiration_time?.0.checked_sub(token.create_time.0)?;
     Some(Duration::from_nanos(lifetime / 3 * 2))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn a_token_is_replaced_before_it_expires() {
+        let renewal = |json| renewal(&serde_json::from_value(json).expect("a token"));
         let token =
             json!({"CreateTime": "2026-01-01T00:00:00Z", "ExpirationTime": "2026-01-01T03:00:00Z"});
-        assert_eq!(renewal(&token), Some(Duration::from_hours(2)));
-        assert_eq!(renewal(&json!({"CreateTime": "2026-01-01T00:00:00Z"})), None);
+        assert_eq!(renewal(token), Some(Duration::from_hours(2)));
+        assert_eq!(renewal(json!({"CreateTime": "2026-01-01T00:00:00Z"})), None);
     }
 }

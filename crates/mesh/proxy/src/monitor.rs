@@ -1,5 +1,6 @@
 //! Observes the connections of a listener for metrics and the access log.
 
+use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -96,9 +97,9 @@ impl Record {
     }
 
     /// Notes that a destination was not reached.
-    pub(crate) fn failed(&mut self, cause: &str) {
+    pub(crate) fn failed(&mut self, cause: &impl Error) {
         self.monitor.counters.failed.fetch_add(1, Relaxed);
-        cause.clone_into(&mut self.entry.details);
+        self.entry.details = cause.to_string();
     }
 
     /// Counts the bytes of a connection that was copied elsewhere: its first ones, and those of

@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::Upstream;
 use crate::accept::accept;
+use crate::error::ConnectionError;
 use crate::identity::Identity;
 use crate::instances::{Candidates, Instances};
 use crate::metrics::Purpose;
@@ -41,7 +42,7 @@ pub(crate) async fn serve(
             let _permit = match identity.protections().admit_call(&name).await {
                 Ok(permit) => permit,
                 Err(cause) => {
-                    return tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "refused a call");
+                    return tracing::warn!(target: "agent::proxy", upstream = &*name, %cause, "refused a call");
                 }
             };
             let candidates = instances.candidates().await;
@@ -50,7 +51,7 @@ pub(crate) async fn serve(
             if let Err(cause) =
                 handle(&identity, &monitor, (stream, address), &candidates, dial, eject).await
             {
-                tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "cannot connect to an upstream");
+                tracing::warn!(target: "agent::proxy", upstream = &*name, %cause, "cannot connect to an upstream");
             }
         }
     };
@@ -69,11 +70,11 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
     candidates: &Candidates,
     dial: impl Fn(String) -> D,
     eject: impl Fn(&str),
-) -> Result<(), String> {
+) -> Result<(), ConnectionError> {
     let mut record = monitor.begin(address);
-    tune(&application).map_err(|error| error.to_string())?;
+    tune(&application)?;
     if candidates.instances.is_empty() {
-        let cause = "it has no healthy instance in the mesh".to_owned();
+        let cause = ConnectionError::NoInstance;
         record.failed(&cause);
         return Err(cause);
     }
@@ -82,8 +83,8 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
         let connected =
             match timeout(candidates.connect_timeout, dial(instance.address.clone())).await {
                 Ok(Ok(stream)) => identity.connect(stream, instance).await,
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err("timed out".to_owned()),
+                Ok(Err(error)) => Err(error.into()),
+                Err(_) => Err(ConnectionError::Timeout),
             };
         match connected {
             Ok(mut stream) => {
@@ -95,9 +96,9 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
             Err(cause) => {
                 eject(&instance.address);
                 record.failed(&cause);
-                failures.push(format!("{}: {cause}", instance.address));
+                failures.push((instance.address.clone(), cause));
             }
         }
     }
-    Err(failures.join("; "))
+    Err(ConnectionError::Unreachable(failures))
 }

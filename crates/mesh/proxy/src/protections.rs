@@ -4,22 +4,52 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use model::entry::{Mesh, Protocol};
-use model::protection::{Enforcer, Program, decode, limit, setting};
-use model::{FreeForm, Json, MergedProxy, ServiceKind, merge_central_config, upstream_config};
+use model::entry::{Mesh, Protocol, ServiceDefaults};
+use model::protection::{Enforcer, Program, limit, setting};
+use model::{MergedProxy, Open, ProxySettings, ServiceKind, merge_central_config, upstream_config};
 use tokio::time::timeout;
 
-use crate::central::CentralConfig;
+use crate::central::{CentralConfig, Decoded, Entries};
+use crate::error::ConnectionError;
 use crate::limits::HANDSHAKE_TIMEOUT;
 
 /// The settings of a service, and its open connections.
 pub struct Protections {
     service: String,
     central: CentralConfig,
-    /// `Proxy` of the registration, without central configuration.
-    registered: Mutex<Arc<Json>>,
+    state: Mutex<State>,
     /// Counts the connections of callers (`None`) and to each upstream: each holds a reference.
     open: Mutex<HashMap<Option<String>, Arc<()>>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `Proxy` of the registration, without central configuration.
+    registered: Arc<ProxySettings>,
+    /// Settings for that registration, with the version of their config entries.
+    effective: Option<(u64, Decoded<Effective>)>,
+}
+
+/// Settings of a service from all sources.
+struct Effective {
+    registered: Arc<ProxySettings>,
+    defaults: ServiceDefaults,
+    merged: MergedProxy,
+    mesh: Arc<Mesh>,
+}
+
+impl Effective {
+    fn new(service: &str, registered: &Arc<ProxySettings>, entries: Entries) -> Decoded<Self> {
+        let defaults = entries.of_service(service)?;
+        let merged = merge_central_config(registered, &defaults, &*entries.proxy_defaults?);
+        let registered = Arc::clone(registered);
+        Ok(Arc::new(Self { registered, defaults, merged, mesh: entries.mesh? }))
+    }
+
+    fn enforcer(&self) -> Enforcer<'_> {
+        let (program, kind) = (Program::BuiltIn, ServiceKind::ConnectProxy);
+        Enforcer { program, kind, settings: &self.merged, mesh: &self.mesh }
+    }
 }
 
 /// A connection that counts toward a limit until this is dropped.
@@ -32,45 +62,50 @@ impl Protections {
         Self {
             service: service.to_owned(),
             central,
-            registered: Mutex::default(),
+            state: Mutex::default(),
             open: Mutex::default(),
         }
     }
 
     /// Replaces the settings of the proxy's registration.
-    pub(crate) fn set_registered(&self, settings: Arc<Json>) {
-        *self.registered.lock().unwrap_or_else(PoisonError::into_inner) = settings;
+    pub(crate) fn set_registered(&self, registered: Arc<ProxySettings>) {
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner) =
+            State { registered, effective: None };
     }
 
-    /// Returns the `mesh` entry, the merged settings, and the `Config` of an upstream. Settings
-    /// that cannot be decoded refuse all connections.
-    async fn current(&self, upstream: &str) -> Result<(Mesh, MergedProxy, FreeForm), String> {
+    /// Returns the settings, which are decoded and merged once after each change. Settings that
+    /// cannot be decoded refuse all connections.
+    async fn current(&self) -> Result<Arc<Effective>, ConnectionError> {
         let entries = timeout(HANDSHAKE_TIMEOUT, self.central.current()).await.ok().flatten();
-        let entries = entries.ok_or("the config entries of the service have not been read yet")?;
-        let registered =
-            Arc::clone(&self.registered.lock().unwrap_or_else(PoisonError::into_inner));
-        let (registered, own) = (read(&registered)?, read(&entries.of_service(&self.service)?)?);
-        let settings = merge_central_config(&registered, &own, &read(&entries.proxy_defaults)?);
-        Ok((read(&entries.mesh)?, settings, upstream_config(&registered, &own, upstream)))
+        let entries = entries.ok_or(ConnectionError::UnknownEntries)?;
+        let State { registered, effective } =
+            &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        effective.take_if(|(version, _)| *version < entries.version);
+        let (_, settings) = effective.get_or_insert_with(|| {
+            (entries.version, Effective::new(&self.service, registered, entries))
+        });
+        Ok(settings.clone()?)
     }
 
     /// Admits a connection of a caller.
-    pub(crate) async fn admit_caller(&self) -> Result<Permit, String> {
-        let (mesh, settings, _) = self.current("").await?;
-        let is_http = setting(&settings.proxy.config, "protocol")
+    pub(crate) async fn admit_caller(&self) -> Result<Permit, ConnectionError> {
+        let settings = self.current().await?;
+        let config = &settings.merged.proxy.config;
+        let is_http = setting(config, "protocol")
             .as_str()
-            .is_some_and(|it| model::Open::<Protocol>::from(it).is_http());
-        refuse(enforcer(&settings, &mesh).blocks_callers(is_http))?;
-        self.count(None, limit(&settings.proxy.config, "max_inbound_connections"))
+            .is_some_and(|it| Open::<Protocol>::from(it).is_http());
+        refuse(settings.enforcer().blocks_callers(is_http))?;
+        self.count(None, limit(config, "max_inbound_connections"))
     }
 
     /// Admits a connection to an upstream.
     ///
     /// # Errors
     /// Fails when a limit is reached, or a setting cannot be enforced.
-    pub async fn admit_call(&self, upstream: &str) -> Result<Permit, String> {
-        let (mesh, settings, config) = self.current(upstream).await?;
-        refuse(enforcer(&settings, &mesh).blocks_upstream(&config, false))?;
+    pub async fn admit_call(&self, upstream: &str) -> Result<Permit, ConnectionError> {
+        let settings = self.current().await?;
+        let config = upstream_config(&settings.registered, &settings.defaults, upstream);
+        refuse(settings.enforcer().blocks_upstream(&config, false))?;
         // The proxy does not see requests, so each connection counts as one.
         let limits = ["max_connections", "max_concurrent_requests"]
             .map(|name| limit(&setting(&config, "limits"), name));
@@ -81,39 +116,30 @@ impl Protections {
     ///
     /// # Errors
     /// Fails when the `mesh` entry forbids it.
-    pub async fn check_outside(&self) -> Result<(), String> {
-        match self.current("").await?.0.transparent_proxy.mesh_destinations_only {
-            true => {
-                Err("the destination is outside of the mesh, and the mesh entry has MeshDestinationsOnly".to_owned())
-            }
-            false => Ok(()),
+    pub async fn check_outside(&self) -> Result<(), ConnectionError> {
+        if self.current().await?.mesh.transparent_proxy.mesh_destinations_only {
+            return Err(ConnectionError::OutsideOfMesh);
         }
+        Ok(())
     }
 
-    fn count(&self, upstream: Option<String>, limit: Option<u64>) -> Result<Permit, String> {
+    fn count(
+        &self,
+        upstream: Option<String>,
+        limit: Option<u64>,
+    ) -> Result<Permit, ConnectionError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|_, counter| Arc::strong_count(counter) > 1);
         let counter = open.entry(upstream).or_default();
         match limit {
             Some(limit) if Arc::strong_count(counter) as u64 > limit => {
-                Err(format!("the limit of {limit} connections is reached"))
+                Err(ConnectionError::Limit(limit))
             }
             _ => Ok(Permit { _counted: Arc::clone(counter) }),
         }
     }
 }
 
-/// Decodes settings or a config entry; null is the default.
-pub(crate) fn read<T: serde::de::DeserializeOwned>(document: &Json) -> Result<T, String> {
-    decode(document).map_err(|error| format!("cannot decode the settings of the proxy: {error}"))
-}
-
-fn enforcer<'a>(settings: &'a MergedProxy, mesh: &'a Mesh) -> Enforcer<'a> {
-    Enforcer { program: Program::BuiltIn, kind: ServiceKind::ConnectProxy, settings, mesh }
-}
-
-fn refuse(setting: Option<String>) -> Result<(), String> {
-    setting.map_or(Ok(()), |setting| {
-        Err(format!("this proxy cannot enforce {setting}; remove it, or use Envoy"))
-    })
+fn refuse(setting: Option<String>) -> Result<(), ConnectionError> {
+    setting.map_or(Ok(()), |setting| Err(ConnectionError::Unenforceable(setting)))
 }

@@ -1,67 +1,99 @@
 //! The registration of a proxy with its agent.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, Method};
-use model::Json;
+use client::{Client, Method, QueryOptions};
+use model::{Json, Open, ProxySettings, ServiceKind};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::central::{decode, decode_text};
 use crate::follow::pause;
-use crate::{ProxyConfig, protections};
+use crate::{DecodeError, ProxyConfig, ProxyError};
 
 /// Interval after which a proxy that registers itself does so again, for agents that have lost it.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Returns the IDs of the agent's services that `is_wanted` accepts.
+/// Fields of `/v1/agent/service/:id` that a proxy needs.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct Registration {
+    pub kind: Open<ServiceKind>,
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub service: String,
+    pub address: String,
+    pub port: i64,
+    pub proxy: ProxySettings,
+    pub content_hash: String,
+}
+
+/// Fields of `/v1/agent/services` that identify a proxy.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ListedService {
+    kind: Open<ServiceKind>,
+    service: String,
+    proxy: Option<ProxyDestination>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ProxyDestination {
+    #[serde(rename = "DestinationServiceName")]
+    name: String,
+    #[serde(rename = "DestinationServiceID")]
+    id: String,
+}
+
+/// Returns the IDs of the agent's services of a kind, such as `mesh-gateway`.
 ///
 /// # Errors
 /// Fails when the agent is unreachable.
-pub async fn services(
-    client: &Client,
-    is_wanted: impl Fn(&Json) -> bool,
-) -> Result<Vec<String>, String> {
-    Ok(ids(&registered(client).await?, is_wanted))
+pub async fn services(client: &Client, kind: &str) -> Result<Vec<String>, ProxyError> {
+    Ok(ids(&registered(client).await?, |service| service.kind.as_str() == kind))
 }
 
 /// Returns the services of the agent by their IDs.
-async fn registered(client: &Client) -> Result<Json, String> {
-    let found = client.read("/v1/agent/services", "", &[], &client::QueryOptions::default()).await;
-    let found = found.map_err(|error| format!("cannot list the services of the agent: {error}"))?;
-    Ok(found.rows.unwrap_or_default())
+async fn registered(client: &Client) -> Result<BTreeMap<String, ListedService>, ProxyError> {
+    let found = client.read_text("/v1/agent/services", "", &[], &QueryOptions::default()).await;
+    let services: Option<_> = serde_json::from_slice(&found.map_err(ProxyError::Services)?.rows)
+        .map_err(DecodeError::new)?;
+    Ok(services.unwrap_or_default())
 }
 
-fn ids(services: &Json, is_wanted: impl Fn(&Json) -> bool) -> Vec<String> {
-    let all = services.as_object().into_iter().flatten();
-    all.filter(|(_, service)| is_wanted(service)).map(|(id, _)| id.clone()).collect()
+fn ids(
+    services: &BTreeMap<String, ListedService>,
+    is_wanted: impl Fn(&ListedService) -> bool,
+) -> Vec<String> {
+    services.iter().filter(|(_, service)| is_wanted(service)).map(|(id, _)| id.clone()).collect()
 }
 
 /// Finds the proxy that is registered as the sidecar of a service instance. Returns its ID.
 ///
 /// # Errors
 /// Fails unless the service has exactly one sidecar.
-pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, String> {
+pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, ProxyError> {
     let services = registered(client).await?;
     // A proxy that was registered before the instance could name any ID.
-    let name = services[instance]["Service"].as_str();
-    let is_sidecar = |service: &Json| {
-        let destination = service["Proxy"]["DestinationServiceName"].as_str().unwrap_or_default();
-        service["Kind"] == model::ServiceKind::ConnectProxy.as_str()
-            && service["Proxy"]["DestinationServiceID"] == instance
-            && name.is_none_or(|name| model::same_name(name, destination))
+    let name = services.get(instance).map(|instance| instance.service.as_str());
+    let is_for_instance = |destination: &ProxyDestination| {
+        destination.id == instance
+            && name.is_none_or(|name| model::same_name(name, &destination.name))
     };
-    match ids(&services, is_sidecar).as_slice() {
-        [] => Err(format!(
-            "no sidecar proxy registered for {instance}: register the service with Connect.SidecarService, or with \
-             `connect {{ sidecar_service {{}} }}`"
-        )),
+    let sidecars = ids(&services, |service| {
+        service.kind == ServiceKind::ConnectProxy
+            && service.proxy.as_ref().is_some_and(is_for_instance)
+    });
+    match sidecars.as_slice() {
+        [] => Err(ProxyError::NoSidecar(instance.to_owned())),
         [sidecar] => Ok(sidecar.clone()),
-        several => Err(format!(
-            "more than one sidecar proxy registered for {instance}: start the proxy with -proxy-id and one of {}",
-            several.join(", ")
-        )),
+        _ => Err(ProxyError::SeveralSidecars { instance: instance.to_owned(), sidecars }),
     }
 }
 
@@ -69,10 +101,8 @@ pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, Strin
 pub(crate) async fn datacenter(client: &Client) -> String {
     let mut failures = 0;
     loop {
-        match client.agent_self().await {
-            Ok(agent) => {
-                return agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned();
-            }
+        match read_datacenter(client).await {
+            Ok(datacenter) => return datacenter,
             Err(error) => {
                 failures += 1;
                 tracing::warn!(target: "agent::proxy", %error, "cannot ask the agent for its datacenter, will retry");
@@ -82,28 +112,46 @@ pub(crate) async fn datacenter(client: &Client) -> String {
     }
 }
 
+async fn read_datacenter(client: &Client) -> Result<String, ProxyError> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Agent {
+        config: Config,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Config {
+        datacenter: String,
+    }
+    let found = client.read_text("/v1/agent/self", "", &[], &QueryOptions::default()).await?;
+    let agent: Agent = serde_json::from_slice(&found.rows).map_err(DecodeError::new)?;
+    Ok(agent.config.datacenter)
+}
+
 /// Merges the entries `service-defaults` and `proxy-defaults` into a registration.
 ///
 /// # Errors
 /// Fails when the entries cannot be read.
-pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Json, String> {
-    let service = match registration["Proxy"]["DestinationServiceName"].as_str() {
-        Some(service) if !service.is_empty() => service,
-        _ => registration["Service"].as_str().unwrap_or_default(),
-    };
-    let read = async |kind: &str, name: &str| {
-        let found = client
-            .read("/v1/config", &format!("{kind}/{name}"), &[], &client::QueryOptions::default())
-            .await;
-        found.map(|found| found.rows.unwrap_or_default()).map_err(|error| error.to_string())
-    };
-    let (own, all) =
-        (read("service-defaults", service).await?, read("proxy-defaults", "global").await?);
-    let (own, all) = (protections::read(&own)?, protections::read(&all)?);
-    let merged =
-        model::merge_central_config(&protections::read(&registration["Proxy"])?, &own, &all);
-    registration["Proxy"] = model::to_value(&merged.proxy);
+pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Json, ProxyError> {
+    registration["Proxy"] = model::to_value(&merged(client, &decode(&registration)?).await?);
     Ok(registration)
+}
+
+/// Returns the settings of a proxy with its central configuration.
+async fn merged(client: &Client, registration: &Registration) -> Result<ProxySettings, ProxyError> {
+    let service = match registration.proxy.destination_service_name.as_str() {
+        "" => &registration.service,
+        destination => destination,
+    };
+    let own = entry(client, &format!("service-defaults/{service}")).await?;
+    let all = entry(client, "proxy-defaults/global").await?;
+    Ok(model::merge_central_config(&registration.proxy, &own, &all).proxy)
+}
+
+/// Reads the config entry `kind/name`; one with default values if it does not exist.
+async fn entry<T: DeserializeOwned>(client: &Client, name: &str) -> Result<T, ProxyError> {
+    let found = client.read_text("/v1/config", name, &[], &QueryOptions::default()).await?;
+    Ok(decode_text(&found.rows)?)
 }
 
 /// Reads the settings of a registered proxy, and follows them until the receiver is dropped.
@@ -114,21 +162,21 @@ pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Js
 pub async fn settings_of(
     client: &Client,
     id: &str,
-) -> Result<watch::Receiver<ProxyConfig>, String> {
+) -> Result<watch::Receiver<ProxyConfig>, ProxyError> {
     let (registration, registered) = read(client, id, "").await?;
+    let mut hash = registration.content_hash.clone();
     let (sender, receiver) =
-        watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(&registration)? });
+        watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(registration)? });
     let (client, id) = (client.clone(), id.to_owned());
     tokio::spawn(async move {
-        let mut hash = registration["ContentHash"].as_str().unwrap_or_default().to_owned();
         let mut failures = 0;
         while !sender.is_closed() {
             match read(&client, &id, &hash).await {
                 Ok((registration, registered)) => {
                     failures = 0;
-                    registration["ContentHash"].as_str().unwrap_or_default().clone_into(&mut hash);
-                    let settings = ProxyConfig::of_registration(&registration).unwrap_or_else(|cause| {
-                        tracing::error!(target: "agent::proxy", cause, "keeping the previous listeners");
+                    hash.clone_from(&registration.content_hash);
+                    let settings = ProxyConfig::of_registration(registration).unwrap_or_else(|cause| {
+                        tracing::error!(target: "agent::proxy", %cause, "keeping the previous listeners");
                         sender.borrow().clone()
                     });
                     let settings = ProxyConfig { registered, ..settings };
@@ -140,7 +188,7 @@ pub async fn settings_of(
                 }
                 Err(cause) => {
                     failures += 1;
-                    tracing::warn!(target: "agent::proxy", cause, "cannot follow the registration of this proxy, will retry");
+                    tracing::warn!(target: "agent::proxy", %cause, "cannot follow the registration of this proxy, will retry");
                     sleep(pause(failures)).await;
                 }
             }
@@ -151,17 +199,24 @@ pub async fn settings_of(
 
 /// Reads a registration; waits for another one than that with this hash. Returns it with central
 /// configuration, and its `Proxy` without.
-async fn read(client: &Client, id: &str, hash: &str) -> Result<(Json, Arc<Json>), String> {
+async fn read(
+    client: &Client,
+    id: &str,
+    hash: &str,
+) -> Result<(Registration, Arc<ProxySettings>), ProxyError> {
     let parameters = [("hash", hash), ("wait", "60s")];
     let parameters = if hash.is_empty() { &[][..] } else { &parameters[..] };
     // The agent answers within the wait.
     let client = client.clone().with_timeout(Duration::from_secs(90));
     let found =
-        client.read("/v1/agent/service", id, parameters, &client::QueryOptions::default()).await;
-    let found = found.map_err(|error| error.to_string())?.rows;
-    let found = found.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))?;
-    let registered = Arc::new(found["Proxy"].clone());
-    Ok((with_defaults(&client, found).await?, registered))
+        client.read_text("/v1/agent/service", id, parameters, &QueryOptions::default()).await?;
+    if found.rows == "null" {
+        return Err(ProxyError::UnknownService(id.to_owned()));
+    }
+    let mut registration: Registration = decode_text(&found.rows)?;
+    let merged = merged(&client, &registration).await?;
+    let registered = std::mem::replace(&mut registration.proxy, merged);
+    Ok((registration, Arc::new(registered)))
 }
 
 /// A proxy that registers itself.
@@ -180,7 +235,7 @@ impl SelfRegistration {
             suffix => format!("{service}-proxy-{suffix}"),
         };
         let body = json!({
-            "Kind": model::ServiceKind::ConnectProxy.as_str(),
+            "Kind": ServiceKind::ConnectProxy.as_str(),
             "ID": id,
             "Name": format!("{service}-proxy"),
             "Address": host,

@@ -4,10 +4,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::{Json, ProxySettings};
-use serde::Deserialize as _;
+use model::{ProxySettings, ServiceKind};
 
-use crate::AccessLogSettings;
+use crate::registration::Registration;
+use crate::{AccessLogSettings, ProxyError};
 
 /// Address of the public listener unless the registration names one.
 const BIND_ADDRESS: &str = "0.0.0.0";
@@ -15,7 +15,7 @@ const BIND_ADDRESS: &str = "0.0.0.0";
 const LOCAL_ADDRESS: &str = "127.0.0.1";
 
 /// Everything that a proxy does.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxyConfig {
     /// Service that it represents.
     pub service: String,
@@ -30,7 +30,7 @@ pub struct ProxyConfig {
     /// Access log. It does not change while the proxy runs.
     pub access_logs: AccessLogSettings,
     /// `Proxy` of its registration, without central configuration.
-    pub registered: Arc<Json>,
+    pub registered: Arc<ProxySettings>,
 }
 
 /// Listener for connections of other proxies.
@@ -124,40 +124,30 @@ impl ProxyConfig {
     ///
     /// # Errors
     /// Fails when it is not a proxy, or has settings that only Envoy supports.
-    pub fn of_registration(service: &Json) -> Result<Self, String> {
-        let id = service["ID"].as_str().unwrap_or_default();
-        let is_gateway = service["Kind"] == model::ServiceKind::MeshGateway.as_str();
-        if !is_gateway && service["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
-            return Err(format!(
-                "service {id:?} is neither a sidecar proxy nor a mesh gateway; others need Envoy"
-            ));
+    pub(crate) fn of_registration(registration: Registration) -> Result<Self, ProxyError> {
+        let Registration { kind, id, service, address, port, proxy, .. } = registration;
+        let is_gateway = kind == ServiceKind::MeshGateway;
+        if !is_gateway && kind != ServiceKind::ConnectProxy {
+            return Err(ProxyError::UnsupportedKind(id));
         }
-        let proxy = ProxySettings::deserialize(&service["Proxy"])
-            .map_err(|error| format!("service {id:?}: {error}"))?;
         if proxy.mode == model::ProxyMode::Transparent {
-            return Err(format!(
-                "service {id:?} needs transparent mode, which this proxy does not support: use Envoy"
-            ));
+            return Err(ProxyError::TransparentMode(id));
         }
-        let config = &service["Proxy"]["Config"];
+        let config = &proxy.config;
         let bind =
             config["bind_address"].as_str().filter(|bind| !bind.is_empty()).unwrap_or(BIND_ADDRESS);
-        let port =
-            config["bind_port"].as_i64().or_else(|| service["Port"].as_i64()).unwrap_or_default();
-        let (metrics, access_logs) =
-            (config["envoy_prometheus_bind_addr"].as_str(), &service["Proxy"]["AccessLogs"]);
+        let port = config["bind_port"].as_i64().unwrap_or(port);
+        let metrics = config["envoy_prometheus_bind_addr"].as_str();
         let common = Self {
             metrics: metrics.filter(|address| !address.is_empty()).map(str::to_owned),
-            access_logs: AccessLogSettings::read(access_logs)
-                .map_err(|error| format!("service {id:?}: {error}"))?,
+            access_logs: AccessLogSettings::read(&proxy.access_logs)
+                .map_err(|cause| ProxyError::AccessLogFormat { id, cause })?,
             ..Self::default()
         };
         if is_gateway {
             // Several gateways can run on one host, each on the address that it is registered with.
-            let own =
-                service["Address"].as_str().filter(|address| address.parse::<IpAddr>().is_ok());
-            let bind = if bind == BIND_ADDRESS { own.unwrap_or(bind) } else { bind };
-            let service = service["Service"].as_str().unwrap_or_default().to_owned();
+            let is_own = bind == BIND_ADDRESS && address.parse::<IpAddr>().is_ok();
+            let bind = if is_own { &address } else { bind };
             return Ok(Self { service, gateway: Some(join(bind, port)), ..common });
         }
         let inbound = (proxy.local_service_port != 0).then(|| Inbound {
@@ -173,17 +163,13 @@ impl ProxyConfig {
     }
 }
 
-fn upstream(upstream: &model::Upstream, gateway_default: &str) -> Result<Upstream, String> {
+fn upstream(upstream: &model::Upstream, gateway_default: &str) -> Result<Upstream, ProxyError> {
     let name = upstream.destination_name.clone();
     if !upstream.destination_peer.is_empty() {
-        return Err(format!(
-            "upstream {name:?} is in another cluster, which needs a mesh gateway: use Envoy"
-        ));
+        return Err(ProxyError::PeerUpstream(name));
     }
     if !upstream.local_bind_socket_path.is_empty() {
-        return Err(format!(
-            "upstream {name:?} has a Unix socket, which this proxy does not support: set LocalBindPort"
-        ));
+        return Err(ProxyError::SocketUpstream(name));
     }
     let kind = match upstream.destination_type.as_str() {
         "prepared_query" => UpstreamKind::PreparedQuery,
@@ -208,9 +194,14 @@ pub fn join(host: &str, port: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::Json;
     use serde_json::json;
 
     use super::*;
+
+    fn read(registration: &Json) -> Result<ProxyConfig, ProxyError> {
+        ProxyConfig::of_registration(crate::central::decode(registration)?)
+    }
 
     #[test]
     fn a_registration_says_what_a_proxy_does() {
@@ -224,7 +215,7 @@ mod tests {
                 ],
             },
         });
-        let settings = ProxyConfig::of_registration(&registration).unwrap();
+        let settings = read(&registration).unwrap();
         let rendered: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
         assert_eq!(
             rendered,
@@ -242,28 +233,23 @@ mod tests {
         let registration = json!({
             "Kind": "mesh-gateway", "ID": "gateway", "Service": "gateway", "Port": 8443, "Proxy": {"Config": config},
         });
-        let rendered: Vec<String> = ProxyConfig::of_registration(&registration)
-            .unwrap()
-            .listeners()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let rendered: Vec<String> =
+            read(&registration).unwrap().listeners().iter().map(ToString::to_string).collect();
         assert_eq!(rendered, ["0.0.0.0:8443 => mesh gateway", "127.0.0.1:9102 => metrics"]);
     }
 
     #[test]
     fn what_only_envoy_can_do_is_refused() {
         let refused = |proxy: Json| {
-            ProxyConfig::of_registration(
-                &json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy}),
-            )
-            .unwrap_err()
+            read(&json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy}))
+                .unwrap_err()
+                .to_string()
         };
         assert!(refused(json!({"Mode": "transparent"})).contains("use Envoy"));
         let peer = json!({"Upstreams": [{"DestinationName": "db", "DestinationPeer": "west", "LocalBindPort": 1}]});
         assert!(refused(peer).contains("mesh gateway"));
         assert_eq!(
-            ProxyConfig::of_registration(&json!({"ID": "web"})).unwrap_err(),
+            read(&json!({"ID": "web"})).unwrap_err().to_string(),
             "service \"web\" is neither a sidecar proxy nor a mesh gateway; others need Envoy"
         );
     }

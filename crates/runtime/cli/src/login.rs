@@ -94,7 +94,8 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 fn credential(parsed: &Parsed) -> Result<String, Failure> {
-    bearer(Path::new(required(parsed, "bearer-token-file")?)).map_err(Failure::new)
+    bearer(Path::new(required(parsed, "bearer-token-file")?))
+        .map_err(|error| Failure::new(error.to_string()))
 }
 
 fn meta(parsed: &Parsed) -> Result<Json, Failure> {

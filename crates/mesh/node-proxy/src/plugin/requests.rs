@@ -78,7 +78,7 @@ async fn handle(mut requests: mpsc::Receiver<Request>, serving: &Arc<Serving>) {
         let serving = Arc::clone(serving);
         tokio::spawn(async move {
             let result = serving.admit(&uid, &namespace, network).await;
-            let response = result.as_ref().err().map_or(DONE, String::as_str);
+            let response = result.map_or_else(|error| error.to_string(), |()| DONE.to_owned());
             // A runtime that has given up starts the pod again.
             let _ = send(&connection, response.as_bytes(), &[]);
         });

@@ -226,7 +226,9 @@ async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
         }
         (_, Some(id)) => Ok(id),
         (_, None) => match given(parsed, "sidecar-for", "CONNECT_SIDECAR_FOR") {
-            Some(instance) => sidecar_of(client, &instance).await,
+            Some(instance) => {
+                sidecar_of(client, &instance).await.map_err(|error| error.to_string())
+            }
             None => Err("name the proxy with -sidecar-for, -proxy-id or -gateway".to_owned()),
         },
     }
@@ -250,7 +252,8 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     let proxy_id = proxy_id(parsed, client).await?;
     let mut registration = registration(parsed, client, &proxy_id).await?;
     if !parsed.is_set("no-central-config") {
-        registration = with_defaults(client, registration).await?;
+        registration =
+            with_defaults(client, registration).await.map_err(|error| error.to_string())?;
     }
     let is_gateway = registration["Kind"] != model::ServiceKind::ConnectProxy.as_str();
     let service = if is_gateway {

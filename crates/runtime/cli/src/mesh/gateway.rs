@@ -113,7 +113,7 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
 
 /// Returns the ID of the only gateway of a kind that is registered with the agent.
 async fn registered(client: &Client, kind: &str) -> Result<String, String> {
-    let ids = services(client, |service| service["Kind"] == kind).await?;
+    let ids = services(client, kind).await.map_err(|error| error.to_string())?;
     match ids.as_slice() {
         [] => {
             Err(format!("no {kind} is registered with the agent: add -register, or register one"))

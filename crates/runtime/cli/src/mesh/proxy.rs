@@ -154,15 +154,16 @@ async fn run_until_stopped(
     stop: CancellationToken,
 ) -> Result<(), String> {
     let settings = match source {
-        Source::Registration(id) => settings_of(&client, &id).await?,
+        Source::Registration(id) => settings_of(&client, &id).await,
         Source::SidecarOf(instance) => {
-            settings_of(&client, &sidecar_of(&client, &instance).await?).await?
+            async { settings_of(&client, &sidecar_of(&client, &instance).await?).await }.await
         }
         Source::MeshGateway => {
-            settings_of(&client, &gateway::find(&client, parsed, "mesh").await?).await?
+            settings_of(&client, &gateway::find(&client, parsed, "mesh").await?).await
         }
-        Source::Flags(settings) => watch::channel(settings).1,
+        Source::Flags(settings) => Ok(watch::channel(settings).1),
     };
+    let settings = settings.map_err(|error| error.to_string())?;
     let run = proxy::run(client, settings, stop, GRACE);
     let Some(registration) = registration else {
         return run.await.map_err(|error| error.to_string());

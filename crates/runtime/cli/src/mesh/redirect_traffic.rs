@@ -134,7 +134,9 @@ pub(super) fn port(parsed: &Parsed, flag: &str) -> Result<Option<u16>, String> {
 }
 
 async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports, String> {
-    let registration = with_defaults(client, registration(parsed, client, id).await?).await?;
+    let registration = with_defaults(client, registration(parsed, client, id).await?)
+        .await
+        .map_err(|error| error.to_string())?;
     if registration["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
         return Err(format!("the service {id:?} is not a sidecar proxy"));
     }
