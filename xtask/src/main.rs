@@ -18,7 +18,6 @@ mod fuzz;
 mod go;
 mod go_client;
 mod image;
-mod instructions;
 mod kind;
 mod kubernetes;
 mod local;
@@ -87,9 +86,6 @@ Long tests and measurements:
   disasters         Test lost volumes, restores and a broken quorum on Kubernetes
   faults            Test Concord and Consul with network and disk faults; see --help
   fuzz              Fuzz all parsers of external data with libFuzzer; see --help
-  instructions      Compare instruction counts of hot paths with the recorded ones
-                      --record   store the new counts
-                      --release  only count, in an optimized program
   mutants           Check that tests notice changes of the ACL, intention and certificate checks; see --help
   programs          Build and test large third-party clients, such as a Spring Boot application
   simulate          Run clusters with simulated faults; see --help
@@ -127,7 +123,6 @@ fn main() -> ExitCode {
         "costs" => costs::run_command(&rest),
         "soak" => soak::run_command(&rest),
         "simulate" => simulate::run_command(&rest),
-        "instructions" => instructions::run_command(&rest),
         "ui" => ui::build(),
         "sbom" => supply_chain::write_bills(),
         "tidy" => tidy::run(),

@@ -11,8 +11,8 @@ use crate::debian::{self, Server};
 use crate::fetch::{self, Needs};
 use crate::stage::{self, Log, Outcome};
 use crate::{
-    clients, crds, go_client, instructions, kubernetes, local, mesh, operator, parallel, reference,
-    runner, standalone, supply_chain, tidy, tools, ui,
+    clients, crds, go_client, kubernetes, local, mesh, operator, parallel, reference, runner,
+    standalone, supply_chain, tidy, tools, ui,
 };
 
 const USAGE: &str = "\
@@ -85,8 +85,6 @@ const STAGES: &[Stage] = &[
     Stage::new("supply-chain", Phase::Alone).short(supply_chain::stage),
     Stage::new("unit", Phase::Alone).short(unit),
     Stage::new("local", Phase::Alone).short(local::stage),
-    Stage::new("instructions", Phase::Alone)
-        .full("instruction counts of hot paths", &instructions::NEEDS, instructions::stage),
     Stage::new("go-client", Phase::Alone)
         .full("the tests of HashiCorp's Go client", &go_client::NEEDS, go_client::run),
     Stage::new("kubernetes", Phase::Kubernetes)

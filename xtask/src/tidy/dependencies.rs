@@ -198,7 +198,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "telemetry",
         ],
     ),
-    ("bench", &["acl", "dns", "gossip", "load", "model", "server", "state", "xds"]),
+    ("bench", &["load", "model", "xds"]),
     (
         "rpc",
         &[
