@@ -60,7 +60,7 @@ Commands:
   down              Remove the cluster of `up` and the remains of an interrupted `test`
   test [STAGE...]   Run the checks and tests that need only Rust, or the named stages; see --help
                       --all      run all tests; needs root and installs packages
-  tidy              Check dependencies between crates, size limits, unused files, names and wording
+  tidy              Check dependencies between crates, size limits, unused files and links
   image             Build the container image
                       --dist-only     only build the static programs, into dist/
                       --reproducible  build the image twice and compare

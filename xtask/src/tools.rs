@@ -21,17 +21,6 @@ pub fn root() -> PathBuf {
     manifest.parent().unwrap_or(manifest).to_path_buf()
 }
 
-/// Returns the directories of the libraries, `crates/GROUP/NAME`.
-pub fn library_dirs() -> Result<Vec<PathBuf>> {
-    let mut dirs = Vec::new();
-    for group in std::fs::read_dir(root().join("crates"))? {
-        for library in std::fs::read_dir(group?.path())? {
-            dirs.push(library?.path());
-        }
-    }
-    Ok(dirs)
-}
-
 /// Returns the cache directory: `$XDG_CACHE_HOME/concord` or `~/.cache/concord`.
 pub fn cache() -> Result<PathBuf> {
     let base = match std::env::var_os("XDG_CACHE_HOME") {

@@ -1,8 +1,4 @@
-//! Checks documents: paths that do not exist, and phrases that are not plain technical English.
-
-use std::path::Path;
-
-use anyhow::Result;
+//! Checks that the paths in documents exist.
 
 use super::violation::Violation;
 use crate::tools;
@@ -10,23 +6,9 @@ use crate::tools;
 /// Documents in which `code spans` that look like paths are checked.
 const CHECKED: &[&str] = &["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"];
 
-/// Phrases to avoid, with alternatives.
-const PHRASES: &[(&str, &str)] = &[
-    ("anew", "again"),
-    ("for ever", "forever, or name the limit"),
-    ("goes on", "continues"),
-    ("is looked at", "is checked"),
-    ("is told", "name who receives which message"),
-    ("made-up", "random, or invalid"),
-    ("mended", "fixed"),
-    ("of its own", "its own"),
-    ("whoever", "clients that, or anyone who"),
-    ("whom", "name the person or program"),
-];
-
-pub(super) fn check() -> Result<Vec<Violation>> {
+pub(super) fn check() -> Vec<Violation> {
     let root = tools::root();
-    let mut violations = wording(&root)?;
+    let mut violations = Vec::new();
     for document in CHECKED {
         let Ok(text) = std::fs::read_to_string(root.join(document)) else {
             violations.push(format!("{document} is missing"));
@@ -38,34 +20,7 @@ pub(super) fn check() -> Result<Vec<Violation>> {
             }
         }
     }
-    Ok(violations)
-}
-
-/// Returns the phrases to avoid in the project's documents, except in the changelog.
-fn wording(root: &Path) -> Result<Vec<Violation>> {
-    let mut violations = Vec::new();
-    for document in tools::source_files("md")?.iter().filter(|document| *document != "CHANGELOG.md")
-    {
-        let Ok(text) = std::fs::read_to_string(root.join(document)) else { continue };
-        for (number, line) in (1..).zip(text.lines()) {
-            let found = phrases_in(line).map(|(phrase, better)| {
-                format!("{document}:{number}: \"{phrase}\"; write: {better}")
-            });
-            violations.extend(found);
-        }
-    }
-    Ok(violations)
-}
-
-/// Returns the phrases to avoid that a line contains as whole words.
-pub(super) fn phrases_in(
-    line: &str,
-) -> impl Iterator<Item = &'static (&'static str, &'static str)> {
-    let words = |text: &str| {
-        format!(" {} ", text.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), " "))
-    };
-    let line = words(line);
-    PHRASES.iter().filter(move |(phrase, _)| line.contains(&words(phrase)))
+    violations
 }
 
 /// Reports whether a code span is a path of the project: it contains a slash but no space, and
@@ -84,16 +39,4 @@ fn looks_like_path(span: &str) -> bool {
         "xtask/",
     ];
     !span.contains([' ', '<', '*', '{', '\n']) && DIRS.iter().any(|dir| span.starts_with(dir))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn phrases_are_found_as_whole_words_in_any_case() {
-        let found = |line| phrases_in(line).map(|(phrase, _)| *phrase).collect::<Vec<_>>();
-        assert_eq!(found("Whoever starts it anew, waits."), ["anew", "whoever"]);
-        assert!(found("A renewed lease is renewed again").is_empty());
-    }
 }

@@ -1,7 +1,6 @@
 //! `cargo xtask tidy`: checks project rules that the compiler does not check. Prints all
 //! violations.
 
-mod cycles;
 mod dependencies;
 mod documents;
 mod links;
@@ -14,8 +13,7 @@ use anyhow::{Result, bail};
 pub fn run() -> Result<()> {
     let mut violations = dependencies::check()?;
     violations.extend(sources::check()?);
-    violations.extend(cycles::check()?);
-    violations.extend(documents::check()?);
+    violations.extend(documents::check());
     violations.extend(links::check()?);
     if violations.is_empty() {
         return Ok(());

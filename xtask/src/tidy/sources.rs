@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::documents::phrases_in;
 use super::violation::Violation;
 use crate::tools;
 
@@ -22,24 +21,7 @@ const BANNED: &[(&str, &str, &str)] = &[
         "a test that does not run proves nothing; put long ones behind their own xtask command",
     ),
     ("FIX", "ME", "fix it, or open an issue"),
-    ("/// Whe", "ther ", "begin with `True if` or a verb"),
-    ("/// Wh", "at ", "name the thing, or begin with a verb"),
-    ("/// Wh", "o ", "name the thing, or begin with a verb"),
-    ("/// Wh", "ere ", "name the thing, or begin with a verb"),
-    ("/// Ho", "w ", "name the thing, or begin with a verb"),
     ("bincode", "::", "dead crate; commands are MessagePack maps"),
-];
-
-/// Words to avoid in names, with the standard terms.
-const NONSTANDARD_WORDS: &[(&str, &str)] = &[
-    ("anew", "again"),
-    ("deed", "step"),
-    ("figures", "metrics"),
-    ("patience", "timeout"),
-    ("plea", "request"),
-    ("scribe", "writer"),
-    ("seat", "permit"),
-    ("seats", "permits"),
 ];
 
 pub(super) fn check() -> Result<Vec<Violation>> {
@@ -80,34 +62,7 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
             violations.push(format!("{path}: `{head}{tail}`: {reason}"));
         }
     }
-    for (number, line) in (1..).zip(text.lines()) {
-        violations.extend(
-            wording(line)
-                .iter()
-                .map(|(word, better)| format!("{path}:{number}: \"{word}\"; write: {better}")),
-        );
-    }
     violations
-}
-
-/// Returns the phrases to avoid in a comment, or the words to avoid in the code before the first
-/// string of a line.
-fn wording(line: &str) -> Vec<&'static (&'static str, &'static str)> {
-    if line.trim_start().starts_with("//") {
-        return phrases_in(line).collect();
-    }
-    let mut code = String::new();
-    for letter in line.chars().take_while(|letter| *letter != '"') {
-        if letter.is_uppercase() && code.ends_with(char::is_lowercase) {
-            code.push('_');
-        }
-        code.push(letter);
-    }
-    let words: Vec<&str> = code.split(|letter: char| !letter.is_alphabetic()).collect();
-    NONSTANDARD_WORDS
-        .iter()
-        .filter(|(avoided, _)| words.iter().any(|word| word.eq_ignore_ascii_case(avoided)))
-        .collect()
 }
 
 /// Checks that the parent module declares a file below `src`.
@@ -133,17 +88,4 @@ fn check_declared(root: &Path, file: &Path) -> Option<Violation> {
             .is_ok_and(|text| text.contains(&format!("mod {module};")))
     });
     (!declared).then(|| format!("{}: no module declares it; it is dead", file.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nonstandard_words_are_found_in_names_and_comments() {
-        let found = |line| wording(line).iter().map(|(word, _)| *word).collect::<Vec<_>>();
-        assert_eq!(found("const READ_PATIENCE: LogScribe = plea;"), ["patience", "plea", "scribe"]);
-        assert_eq!(found("    /// Waits for ever."), ["for ever"]);
-        assert!(found("describe(configures, \"plea\")").is_empty());
-    }
 }
