@@ -9,7 +9,6 @@ mod floor;
 mod machine;
 mod metric;
 mod options;
-mod plot;
 mod program;
 mod report;
 mod side;
@@ -166,6 +165,5 @@ fn write(report: &Report, dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
     std::fs::write(dir.join("results.json"), serde_json::to_string_pretty(&report.json())? + "\n")?;
     std::fs::write(dir.join("table.md"), report.markdown())?;
-    std::fs::write(dir.join("ratios.svg"), plot::svg(report))?;
     Ok(())
 }

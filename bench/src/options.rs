@@ -24,7 +24,7 @@ Options:
                     agent 10000, keys 1000000, subscribers, proxy, proxies, fleet
   --agents=N        client agents of the fleet (default 1000)
   --cores=LIST      cores of the measured programs, such as 0-1 (default: all)
-  --out=FOLDER      write results.json, table.md and ratios.svg there
+  --out=FOLDER      write results.json and table.md there
 ";
 
 /// Parsed options.

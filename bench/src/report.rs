@@ -71,11 +71,6 @@ impl Report {
         }
     }
 
-    /// Returns all metrics.
-    pub fn rows(&self) -> &[Row] {
-        &self.rows
-    }
-
     /// Returns the median of a performance limit of the machine.
     fn floor(&self, of: fn(&Floors) -> f64) -> f64 {
         let values: Vec<f64> = self.floors.iter().map(of).collect();
@@ -183,7 +178,7 @@ mod tests {
                 ],
             );
         }
-        let ratios: Vec<_> = report.rows().iter().map(|row| row.ratio(Side::Consul)).collect();
+        let ratios: Vec<_> = report.rows.iter().map(|row| row.ratio(Side::Consul)).collect();
         assert_eq!(ratios, [Some(4.0), Some(5.0)]);
         let text = report.markdown();
         assert!(

@@ -13,8 +13,8 @@ use crate::architecture::Architecture;
 use crate::stage::Log;
 use crate::{debian, go, image, mesh, standalone, tools};
 
-/// Debian packages of the compared programs and of the tools that draw the chart, by program.
-const PROGRAMS: &[(&str, &str)] = &[("rsvg-convert", "librsvg2-bin"), ("taskset", "util-linux")];
+/// Debian packages that the benchmarks need, by program.
+const PROGRAMS: &[(&str, &str)] = &[("taskset", "util-linux")];
 /// Markers around the table in the page.
 const MARKS: [&str; 2] = ["<!-- results -->\n", "<!-- end of results -->\n"];
 /// Rows of the table that the page shows.
@@ -93,8 +93,6 @@ pub fn run(arguments: &[String]) -> Result<()> {
     }
     ensure!(suite.status()?.success(), "the benchmark suite failed");
     if keep {
-        let (svg, png) = (results.join("ratios.svg"), results.join("ratios.png"));
-        tools::run(Command::new("rsvg-convert").arg("--zoom=1.5").arg(&svg).arg("-o").arg(&png))?;
         publish(&results.join("table.md"), &tools::root().join("docs/performance.md"))?;
         println!("the results are in bench/results and docs/performance.md");
     }

@@ -1,15 +1,12 @@
 //! `cargo xtask mutants`: changes the code that decides about access, one operator or function at a
 //! time, and checks that a test notices each change.
 //!
-//! It works on a copy of the sources. A quick first pass (see [`combined`]) catches most mutants,
-//! and cargo-mutants builds and tests the others one by one.
-
-mod combined;
+//! It runs cargo-mutants on a copy of the sources.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 
 use crate::tools;
 
@@ -31,17 +28,14 @@ struct Area {
     target: &'static str,
     /// Parts of the names of the tests; empty for all.
     filters: &'static [&'static str],
-    /// Tests that the first pass skips.
-    slow: &'static [&'static str],
 }
 
 const UNIT_TESTS: Area =
-    Area { name: "", files: &[], package: "", target: "--lib", filters: &[], slow: &[] };
+    Area { name: "", files: &[], package: "", target: "--lib", filters: &[] };
 const ACL_TESTS: Area = Area {
     package: "server",
     target: "--test=integration",
     filters: &["acl::", "permitted_", "peering::imports"],
-    slow: &["permitted_reads::", "permitted_writes::"],
     ..UNIT_TESTS
 };
 
@@ -144,30 +138,17 @@ fn cargo_in<'a>(tree: &Path, command: &'a mut Command) -> &'a mut Command {
 /// Tests the mutants of an area. Returns those that no test noticed, without line numbers.
 fn survivors(tree: &Path, area: &Area, options: &[String]) -> Result<Vec<String>> {
     let program = tools::cargo_plugin("cargo-mutants", CARGO_MUTANTS)?;
-    let cargo_mutants = || {
-        let mut command = Command::new(&program);
-        // Removes the variables that would make build scripts run again.
-        for (name, _) in tools::cargo().get_envs() {
-            command.env_remove(name);
-        }
-        cargo_in(tree, &mut command).args(["mutants", "--workspace"]).args(options);
-        command.args(area.files.iter().flat_map(|files| ["--file", files]));
-        command
-    };
-    let listed: Vec<serde_json::Value> =
-        serde_json::from_str(&tools::run(cargo_mutants().args(["--list", "--json"]))?)?;
-    let caught = combined::caught(tree, area, &listed)?;
+    // Without this, a test that already fails would seem to notice every mutant.
+    let mut baseline = tools::cargo();
+    baseline.args(["test", "--package", area.package, area.target, "--"]).args(area.filters);
+    tools::run(cargo_in(tree, &mut baseline))?;
 
-    // With `--iterate`, cargo-mutants skips what the results of a previous run list as caught.
     let output = tree.with_file_name(area.name);
-    let results = output.join("mutants.out");
-    if results.exists() {
-        std::fs::remove_dir_all(&results)?;
-    }
-    std::fs::create_dir_all(&results)?;
-    std::fs::write(results.join("caught.txt"), caught.join("\n"))?;
-    let mut command = cargo_mutants();
-    command.args(["--iterate", "--in-place", "--baseline=skip", "--timeout=120"]);
+    std::fs::create_dir_all(&output)?;
+    let mut command = tools::like_cargo(program);
+    cargo_in(tree, &mut command).args(["mutants", "--workspace"]).args(options);
+    command.args(area.files.iter().flat_map(|files| ["--file", files]));
+    command.args(["--in-place", "--baseline=skip", "--timeout=120"]);
     command.args(["--test-package", area.package, "--output"]).arg(&output);
     command.arg(format!("--cargo-arg={}", area.target)).args(["--", "--"]).args(area.filters);
     let status = command.status().context("cannot start cargo-mutants")?;
@@ -175,17 +156,8 @@ fn survivors(tree: &Path, area: &Area, options: &[String]) -> Result<Vec<String>
     if !matches!(status.code(), Some(0 | 2 | 3)) {
         bail!("cargo-mutants ended with {status}");
     }
-    let read = |name: &str| std::fs::read_to_string(results.join(name)).unwrap_or_default();
-    let [later, unviable, timeouts, missed] =
-        ["caught.txt", "unviable.txt", "timeout.txt", "missed.txt"]
-            .map(|it| read(it).lines().count());
-    let (all, caught) = (listed.len(), caught.len() + later);
-    println!(
-        "{}: {all} mutants, {caught} caught, {unviable} do not compile, {timeouts} hang, {missed} survive",
-        area.name
-    );
-    ensure!(caught + unviable + timeouts + missed == all, "not all mutants were tested");
-    Ok(read("missed.txt").lines().map(without_position).collect())
+    let missed = std::fs::read_to_string(output.join("mutants.out/missed.txt"))?;
+    Ok(missed.lines().map(without_position).collect())
 }
 
 fn without_position(mutant: &str) -> String {
