@@ -44,6 +44,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
       - run: cargo xtask audit
+      - run: cargo xtask sbom
       - run: cargo xtask site
       - run: sudo apt-get update
       - run: cargo xtask alerts

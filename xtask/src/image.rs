@@ -186,3 +186,26 @@ pub fn context(programs: &Path) -> Result<PathBuf> {
     }
     Ok(dir)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_image_has_no_shell_and_its_agent_no_root() {
+        let text = last_stage().expect("the Dockerfile");
+        let directives: Vec<&str> =
+            text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
+        assert_eq!(directives[0], "FROM scratch");
+        let copied: Vec<&&str> = directives
+            .iter()
+            .filter(|order| order.starts_with("COPY") || order.starts_with("ADD"))
+            .collect();
+        let roots = "COPY dist/ca-certificates.crt /etc/ssl/certs/";
+        let dirs = "COPY --chown=65532:65532 dist/folders/ /consul/";
+        assert_eq!(copied, [&"COPY dist/consul dist/consul-operator /bin/", &roots, &dirs]);
+        assert!(!directives.iter().any(|order| order.starts_with("RUN")));
+        // The entrypoint switches to user 65532 before it starts the agent.
+        assert!(directives.contains(&r#"ENTRYPOINT ["/bin/consul", "docker-entrypoint"]"#));
+    }
+}

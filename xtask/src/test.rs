@@ -82,7 +82,8 @@ const STAGES: &[Stage] = &[
     Stage::new("build", Phase::Build).short(build),
     Stage::new("tidy", Phase::Alone).short(|_| tidy::run()),
     Stage::new("generated", Phase::Alone).short(generated),
-    Stage::new("supply-chain", Phase::Alone).short(supply_chain::stage),
+    Stage::new("supply-chain", Phase::Alone)
+        .full("licenses and sources of the dependencies", &supply_chain::NEEDS, supply_chain::stage),
     Stage::new("unit", Phase::Alone).short(unit),
     Stage::new("local", Phase::Alone).short(local::stage),
     Stage::new("go-client", Phase::Alone)

@@ -97,7 +97,7 @@ fn package(release: &Release) -> Result<()> {
     if release.output.exists() {
         std::fs::remove_dir_all(&release.output)?;
     }
-    supply_chain::write_bills_into(&release.output)?;
+    supply_chain::write_bills_into(&release.output, &release.time)?;
     for &architecture in &release.architectures {
         step(&format!("archives ({architecture})"), || {
             archive(release, architecture, "concord", ("consul", "consul"))?;
