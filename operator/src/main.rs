@@ -1,6 +1,5 @@
 //! The program `consul-operator`: parses its arguments and runs one command.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -77,29 +76,13 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    let mut words = std::env::args();
-    let program = words.next().unwrap_or_default();
-    let name = Path::new(&program).file_name().unwrap_or_default().to_string_lossy();
-    let result = if name.starts_with(kubectl_plugin::NAME) {
-        help_people(&words.collect::<Vec<_>>())
-    } else {
-        dispatch(words.collect())
-    };
-    match result {
+    match dispatch(std::env::args().skip(1).collect()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
         }
     }
-}
-
-/// Runs the kubectl plug-in, which is this program under another name.
-#[tokio::main]
-async fn help_people(words: &[String]) -> Result<()> {
-    std::io::stdout()
-        .write_all(Box::pin(kubectl_plugin::run(words)).await?.as_bytes())
-        .context("cannot print")
 }
 
 fn dispatch(arguments: Vec<String>) -> Result<()> {

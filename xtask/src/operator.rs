@@ -25,9 +25,10 @@ pub fn run(log: &Log) -> Result<()> {
     let etcd = kubernetes::component("etcd")?;
     let api_server = kubernetes::component("kube-apiserver")?;
     let store = clients::program("versitygw")?;
-    log.run(tools::build_agent().args(["--bin", "consul-operator"]))?;
+    log.run(tools::build_agent().args(["--bin=consul-operator", "--bin=kubectl-consul"]))?;
     let mut command = tools::test_programs(&["operator"]);
     command.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
+    command.env("CONCORD_PLUGIN", tools::target_dir().join("debug/kubectl-consul"));
     command
         .env("CONCORD_ETCD", etcd)
         .env("CONCORD_KUBE_APISERVER", api_server)

@@ -15,7 +15,7 @@ use crate::{conda, tools};
 const CARGO_DENY: &str = "0.19.0";
 const CARGO_CYCLONEDX: &str = "0.5.10";
 /// Directories of the programs' packages. Their last parts are the names of the packages.
-const PROGRAMS: &[&str] = &["agent", "operator"];
+const PROGRAMS: &[&str] = &["agent", "operator", "crates/kubernetes/kubectl-plugin"];
 /// Checks of `cargo deny` that need no database of advisories.
 const POLICY_CHECKS: [&str; 3] = ["licenses", "bans", "sources"];
 

@@ -251,7 +251,7 @@ fn clippy(log: &Log) -> Result<()> {
 
 /// Builds the programs of the short stages. The other stages add one small test program each.
 fn build(log: &Log) -> Result<()> {
-    log.run(tools::build_agent().arg("--bin=consul-operator"))?;
+    log.run(tools::build_agent().args(["--bin=consul-operator", "--bin=kubectl-consul"]))?;
     log.run(tools::test_programs(&[]).args(["--tests", "--no-run"]))?;
     log.run(tools::test_programs(&["cluster", "conformance"]).arg("--no-run"))
 }

@@ -17,6 +17,8 @@ pub struct Environment {
     pub kubeconfig: String,
     /// Path of the operator.
     pub operator: String,
+    /// Path of the kubectl plug-in.
+    pub plugin: String,
     /// Path of Prometheus.
     pub prometheus: String,
     /// Network namespace from which Services are reachable.
@@ -45,6 +47,7 @@ impl Environment {
             helm: variable("CONCORD_HELM")?.into(),
             kubeconfig: variable("CONCORD_KUBECONFIG")?,
             operator: variable("CONCORD_OPERATOR")?,
+            plugin: variable("CONCORD_PLUGIN")?,
             prometheus: variable("CONCORD_PROMETHEUS")?,
             node_namespace: variable("CONCORD_NODE_NAMESPACE")?,
             image: variable("CONCORD_IMAGE")?,

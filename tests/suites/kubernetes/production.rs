@@ -114,11 +114,8 @@ fn schedule(environment: &Environment, patch: &str) -> Result<()> {
 /// Uses the cluster with DNS, the plug-in, an HTTPS check, Prometheus and the scheduled backup.
 pub fn consumers(environment: &Environment) -> Result<()> {
     resolves(environment)?;
-    let dir = tempfile::tempdir()?;
-    let plugin = dir.path().join("kubectl-consul");
-    std::os::unix::fs::symlink(&environment.operator, &plugin)?;
     let output = on_node(environment)
-        .arg(plugin)
+        .arg(&environment.plugin)
         .arg("peers")
         .env("KUBECONFIG", &environment.kubeconfig)
         .output()?;

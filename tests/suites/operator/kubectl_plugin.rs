@@ -32,9 +32,7 @@ pub fn plugin(world: &World) {
     });
 
     let dir = tempfile::tempdir().expect("a folder");
-    let program = dir.path().join("kubectl-consul");
-    std::os::unix::fs::symlink(std::env::var_os("CONCORD_OPERATOR").expect("a program"), &program)
-        .expect("a link");
+    let program = std::env::var_os("CONCORD_PLUGIN").expect("a program");
     let file = dir.path().join("state.snap");
     let file = file.to_str().expect("text");
     let start = |words: &[&str]| {

@@ -79,7 +79,7 @@ const CASES: &[Case] = &[
     ("operations_are_done_once_and_recorded", operations::one_shots),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),
     ("of_two_operators_one_works", leader_election::one_works),
-    ("the_plug_in_helps_people", kubectl_plugin::plugin),
+    ("the_plug_in_manages_a_cluster", kubectl_plugin::plugin),
     ("the_schedule_has_made_a_backup", backups::end_schedule),
     ("a_lost_consul_holds_nobody_up", declared::end_lost),
 ];

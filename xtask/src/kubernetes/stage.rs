@@ -134,11 +134,13 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     component("helm")?;
     cluster.load_image(image)?;
     cluster.load_image(&envoy_image(log)?)?;
+    log.run(tools::build_agent().arg("--bin=kubectl-consul"))?;
     let mut cargo: Command = tools::test_programs(&["kubernetes"]);
     cargo.env("CONCORD_KUBECTL", cluster.layout.kubectl());
     cargo.env("CONCORD_HELM", cluster.layout.helm());
     cargo.env("CONCORD_KUBECONFIG", cluster.layout.kubeconfig());
     cargo.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
+    cargo.env("CONCORD_PLUGIN", tools::target_dir().join("debug/kubectl-consul"));
     cargo.env("CONCORD_NODE_NAMESPACE", cluster.first().namespace());
     cargo.env("CONCORD_PROMETHEUS", clients::program("prometheus")?);
     cargo.env("CONCORD_S3", clients::program("versitygw")?);

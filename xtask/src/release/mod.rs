@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::architecture::Architecture;
-use crate::progress::step;
+use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::{debian, image, supply_chain, tools};
 
@@ -20,11 +20,13 @@ operator.yaml, bills of materials and checksums into target/release-files. Publi
 
   --arch=LIST        architectures, separated by commas (default: amd64,arm64)
   --repository=NAME  repository of the image, for the chart and operator.yaml (default: concord)
-  --programs=DIR     use consul and consul-operator in DIR/ARCHITECTURE instead of compiling them
+  --programs=DIR     use consul, consul-operator and kubectl-consul in DIR/ARCHITECTURE instead of compiling them
   --allow-dirty      also build from a tree with uncommitted changes
 ";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHECKSUMS: &str = "SHA256SUMS";
+/// Program of the kubectl plug-in.
+const PLUGIN: &str = "kubectl-consul";
 const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
 
 /// Settings of a release.
@@ -85,8 +87,12 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         let dir = release.programs(*architecture);
         if compiles {
             image::build_programs(*architecture, &dir)?;
+            let built = long_step(&format!("{PLUGIN} (static, {architecture})"), 4, || {
+                architecture.build_static("small", &["--package=kubectl-plugin", "--bins"])
+            })?;
+            std::fs::copy(built.join(PLUGIN), dir.join(PLUGIN))?;
         }
-        for program in image::PROGRAMS {
+        for program in image::PROGRAMS.into_iter().chain([PLUGIN]) {
             ensure!(dir.join(program).is_file(), "{} is missing", dir.join(program).display());
         }
     }
@@ -100,8 +106,8 @@ fn package(release: &Release) -> Result<()> {
     supply_chain::write_bills_into(&release.output, &release.time)?;
     for &architecture in &release.architectures {
         step(&format!("archives ({architecture})"), || {
-            archive(release, architecture, "concord", ("consul", "consul"))?;
-            archive(release, architecture, "kubectl-consul", ("consul-operator", "kubectl-consul"))
+            archive(release, architecture, "concord", "consul")?;
+            archive(release, architecture, PLUGIN, PLUGIN)
         })?;
         step(&format!("deb ({architecture})"), || packages::deb(release, architecture))?;
         step(&format!("rpm ({architecture})"), || packages::rpm(release, architecture))?;
@@ -128,15 +134,10 @@ fn package(release: &Release) -> Result<()> {
     Ok(())
 }
 
-/// Writes an archive with the licenses and a program, which it renames.
-fn archive(
-    release: &Release,
-    architecture: Architecture,
-    name: &str,
-    (program, renamed): (&str, &str),
-) -> Result<()> {
+/// Writes an archive with the licenses and a program.
+fn archive(release: &Release, architecture: Architecture, name: &str, program: &str) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    install(&release.programs(architecture).join(program), &dir.path().join(renamed), "755")?;
+    install(&release.programs(architecture).join(program), &dir.path().join(program), "755")?;
     for license in LICENSES {
         install(&tools::root().join(license), &dir.path().join(license), "644")?;
     }
@@ -146,7 +147,7 @@ fn archive(
     );
     tar.arg("-czf")
         .arg(release.output.join(format!("{name}_{VERSION}_linux_{architecture}.tar.gz")));
-    run(tar.arg(renamed).args(LICENSES).current_dir(dir.path())).map(drop)
+    run(tar.arg(program).args(LICENSES).current_dir(dir.path())).map(drop)
 }
 
 /// Copies a file with an octal mode, and creates its directories.

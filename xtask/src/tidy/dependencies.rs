@@ -256,7 +256,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "consul-objects",
             "jwt",
             "kube-support",
-            "kubectl-plugin",
             "kubernetes-catalog",
             "model",
             "operator-access",

@@ -1,4 +1,4 @@
-//! `kubectl consul`: the kubectl plug-in, which is the operator's program under another name.
+//! `kubectl consul`: the kubectl plug-in.
 //!
 //! It only uses the Kubernetes API: requests to Consul go through the API server's proxy to the
 //! cluster's Service, so neither a port nor a pod has to be reachable from outside.
@@ -14,9 +14,6 @@ use anyhow::{Context as _, Result, bail};
 
 pub use arguments::{Command, USAGE, parse};
 use cluster::Cluster;
-
-/// Prefix of the file names under which `kubectl` finds the plug-in.
-pub const NAME: &str = "kubectl-consul";
 
 /// Runs one command and returns its output.
 ///
