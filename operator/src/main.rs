@@ -1,11 +1,12 @@
 //! The program `consul-operator`: parses its arguments and runs one command.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use clap::{ArgAction, Args, Parser};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
@@ -36,47 +37,77 @@ const SERVED_MAX: Duration = Duration::from_secs(30);
 /// reconciliation.
 const LOGGED: &str = "info,kube_runtime=warn";
 
-const USAGE: &str = "\
-Usage: consul-operator COMMAND [OPTION...]
+/// Reconciles the ConsulCluster resources of a Kubernetes cluster.
+#[derive(Parser)]
+#[command(name = "consul-operator", version, args_override_self = true)]
+enum Command {
+    /// Run the operator, inside a cluster or with the current kubeconfig.
+    #[command(after_help = format!("RUST_LOG sets the log filter (default: {LOGGED})."))]
+    Run(RunOptions),
+    /// Print the custom resource definitions.
+    Crds,
+    /// Print the manifest that installs the operator.
+    Manifest(Installation),
+    /// Print the operator's RBAC rules, for the Helm chart.
+    Rules,
+    /// Remove the operator's finalizers, so that its resources can be deleted after it was
+    /// uninstalled.
+    Release {
+        /// Release only the resources of this namespace.
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
+    },
+    /// Make the agents' user the owner of a directory; client agents need it for data on their
+    /// nodes.
+    // The pod templates of earlier versions use the alias.
+    #[command(alias = "give")]
+    PrepareDataDir {
+        /// Data directory of a client agent.
+        dir: PathBuf,
+        /// Creation time of the cluster.
+        #[arg(requires = "valid_since")]
+        created: Option<String>,
+        /// Delete the data if its cluster was created before this time.
+        valid_since: Option<String>,
+    },
+}
 
-Reconciles the ConsulCluster resources of a Kubernetes cluster.
-
-Commands:
-  run        Run the operator, inside a cluster or with the current kubeconfig
-  crds       Print the custom resource definitions
-  manifest   Print the manifest that installs the operator
-  rules      Print the operator's RBAC rules, for the Helm chart
-  release    Remove the operator's finalizers, so that its resources can be deleted after it was uninstalled
-  give       Make the agents' user the owner of a directory; client agents need it for data on their nodes
-
-Options:
-  --image=IMAGE          Image of the operator and its agents (run, manifest; default: $CONCORD_IMAGE)
-  --namespace=NAME       Watch only this namespace; needs no permissions outside of it (run, manifest, release)
-  --trusted-namespaces=A,B
-                         Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign addresses,
-                         in addition to that of the Lease; * for all (run, manifest; default: default)
-  --lease-namespace=NAME Namespace of the leader-election Lease (run; default: $POD_NAMESPACE, else no election)
-  --health-addr=ADDRESS  Listen address for /healthz and /metrics (run; default: 0.0.0.0:8080)
-  --pull-secrets=A,B     Secrets with registry credentials for all pods that the operator creates (run)
-  --assigned-users=BOOL  Set no user IDs in these pods, because the platform assigns them (run; default: false)
-  --help, --version
-
-RUST_LOG sets the log filter (default: info,kube_runtime=warn).
-";
-
-/// Options of the command.
-struct Options {
+/// Options that describe an installation of the operator.
+#[derive(Args)]
+struct Installation {
+    /// Image of the operator and its agents.
+    #[arg(long, env = "CONCORD_IMAGE")]
     image: Option<String>,
+    /// Watch only this namespace; needs no permissions outside of it.
+    #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    trusted: String,
+    /// Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign
+    /// addresses, in addition to that of the Lease; * for all.
+    #[arg(long, value_name = "A,B", default_value = trust::DEFAULT)]
+    trusted_namespaces: String,
+}
+
+/// Options of the command `run`.
+#[derive(Args)]
+struct RunOptions {
+    #[command(flatten)]
+    installation: Installation,
+    /// Namespace of the leader-election Lease; without one, there is no election.
+    #[arg(long, value_name = "NAME", env = "POD_NAMESPACE")]
     lease_namespace: Option<String>,
-    health_address: String,
+    /// Listen address for /healthz and /metrics.
+    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:8080")]
+    health_addr: String,
+    /// Secrets with registry credentials for all pods that the operator creates.
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
     pull_secrets: Vec<String>,
-    has_assigned_users: bool,
+    /// Set no user IDs in these pods, because the platform assigns them.
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
+    assigned_users: bool,
 }
 
 fn main() -> ExitCode {
-    match dispatch(std::env::args().skip(1).collect()) {
+    match dispatch(Command::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -85,42 +116,17 @@ fn main() -> ExitCode {
     }
 }
 
-fn dispatch(arguments: Vec<String>) -> Result<()> {
-    let mut arguments = arguments.into_iter();
-    let command = arguments.next().unwrap_or_default();
-    if ["", "help", "-h", "--help"].contains(&command.as_str()) {
-        print!("{USAGE}");
-        return Ok(());
-    }
-    if command == "--version" {
-        println!("consul-operator {}", env!("CARGO_PKG_VERSION"));
-        return Ok(());
-    }
-    if command == "give" {
-        let (path, created, valid_since) = (arguments.next(), arguments.next(), arguments.next());
-        let path = path.context("give needs a directory")?;
-        if let (Some(created), Some(valid_since)) = (created, valid_since) {
-            node_data::take_over(Path::new(&path), &created, &valid_since)
-                .with_context(|| format!("cannot prepare {path}"))?;
-        }
-        let user = u32::try_from(USER).ok();
-        return std::os::unix::fs::chown(&path, user, user)
-            .with_context(|| format!("cannot give {path} to user {USER}"));
-    }
-    let Some(options) = options(arguments)? else {
-        print!("{USAGE}");
-        return Ok(());
-    };
-    match command.as_str() {
-        "run" => run(options),
-        "release" => release(options.namespace.as_deref()),
-        "crds" => print_yaml(&crds::all()),
-        "manifest" => print_yaml(&manifest::objects(
-            &image(options.image)?,
-            options.namespace.as_deref(),
-            &options.trusted,
+fn dispatch(command: Command) -> Result<()> {
+    match command {
+        Command::Run(options) => run(options),
+        Command::Release { namespace } => release(namespace.as_deref()),
+        Command::Crds => print_yaml(&crds::all()),
+        Command::Manifest(installation) => print_yaml(&manifest::objects(
+            &image(installation.image)?,
+            installation.namespace.as_deref(),
+            &installation.trusted_namespaces,
         )?),
-        "rules" => print_yaml(&[serde_json::json!({
+        Command::Rules => print_yaml(&[serde_json::json!({
             "rules": rules::rules(),
             "cluster": rules::cluster_rules(),
             "lease": rules::lease_rules(),
@@ -128,60 +134,21 @@ fn dispatch(arguments: Vec<String>) -> Result<()> {
             "authors": authors::objects(""),
             "webhook": manifest::webhook_for_chart(),
         })]),
-        other => bail!("unknown command {other:?}\n\n{USAGE}"),
+        Command::PrepareDataDir { dir, created, valid_since } => {
+            prepare_data_dir(&dir, created.zip(valid_since))
+                .with_context(|| format!("cannot prepare {}", dir.display()))
+        }
     }
 }
 
-/// Parses the options; returns `None` if help is requested.
-fn options(arguments: impl Iterator<Item = String>) -> Result<Option<Options>> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let mut options = Options {
-        image: variable("CONCORD_IMAGE"),
-        namespace: None,
-        trusted: trust::DEFAULT.to_owned(),
-        lease_namespace: variable("POD_NAMESPACE"),
-        health_address: "0.0.0.0:8080".to_owned(),
-        pull_secrets: Vec::new(),
-        has_assigned_users: false,
-    };
-    let mut arguments = arguments.peekable();
-    while let Some(argument) = arguments.next() {
-        let (name, value) = match argument.split_once('=') {
-            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-            None => (argument, None),
-        };
-        if name == "--help" || name == "-h" {
-            return Ok(None);
-        }
-        let known = [
-            "--image",
-            "--namespace",
-            "--trusted-namespaces",
-            "--lease-namespace",
-            "--health-addr",
-            "--pull-secrets",
-            "--assigned-users",
-        ];
-        if !known.contains(&name.as_str()) {
-            bail!("unknown option {name}\n\n{USAGE}");
-        }
-        let value =
-            value.or_else(|| arguments.next()).with_context(|| format!("{name} needs a value"))?;
-        match name.as_str() {
-            "--image" => options.image = Some(value),
-            "--namespace" => options.namespace = Some(value),
-            "--trusted-namespaces" => options.trusted = value,
-            "--lease-namespace" => options.lease_namespace = Some(value),
-            "--pull-secrets" => {
-                options.pull_secrets = value.split_terminator(',').map(str::to_owned).collect();
-            }
-            "--assigned-users" => {
-                options.has_assigned_users = value.parse().context("--assigned-users")?;
-            }
-            _ => options.health_address = value,
-        }
+/// Deletes outdated data if the times are given, and changes the owner of the directory.
+fn prepare_data_dir(dir: &Path, times: Option<(String, String)>) -> Result<()> {
+    if let Some((created, valid_since)) = times {
+        node_data::take_over(dir, &created, &valid_since)?;
     }
-    Ok(Some(options))
+    let user = u32::try_from(USER).ok();
+    std::os::unix::fs::chown(dir, user, user)
+        .with_context(|| format!("cannot make user {USER} the owner"))
 }
 
 fn image(image: Option<String>) -> Result<String> {
@@ -212,29 +179,32 @@ async fn connect() -> Result<Client> {
 }
 
 #[tokio::main]
-async fn run(options: Options) -> Result<()> {
+async fn run(options: RunOptions) -> Result<()> {
     let filter =
         tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOGGED.into());
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).init();
+    let installation = options.installation;
+    // An empty variable or option means none.
+    let lease = options.lease_namespace.filter(|name| !name.is_empty());
     let defaults = Defaults {
-        image: image(options.image)?,
+        image: image(installation.image)?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        namespace: options.lease_namespace.clone(),
-        pull_secrets: options.pull_secrets,
-        has_assigned_users: options.has_assigned_users,
+        namespace: lease.clone(),
+        pull_secrets: options.pull_secrets.into_iter().filter(|name| !name.is_empty()).collect(),
+        has_assigned_users: options.assigned_users,
     };
-    let trust = Trust::parse(&options.trusted, options.lease_namespace.as_deref());
+    let trust = Trust::parse(&installation.trusted_namespaces, lease.as_deref());
     let trust = trust.map_err(anyhow::Error::msg).context("--trusted-namespaces")?;
     let client = operator::kubernetes::readable::client(connect().await?);
     shutdown::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());
-    let scope = Scope { namespace: options.namespace, defaults, trust };
+    let scope = Scope { namespace: installation.namespace, defaults, trust };
     // Its configuration applies to all namespaces.
-    let webhook = options.lease_namespace.clone().filter(|_| scope.namespace.is_none());
+    let webhook = lease.clone().filter(|_| scope.namespace.is_none());
     tokio::select! {
-        result = health::serve(&options.health_address, Arc::clone(&metrics)) => result,
+        result = health::serve(&options.health_addr, Arc::clone(&metrics)) => result,
         result = webhook::serve(client.clone(), webhook.clone(), scope.clone()) => result,
-        result = Box::pin(run_controller(client.clone(), scope.clone(), options.lease_namespace, webhook, metrics)) => result,
+        result = Box::pin(run_controller(client.clone(), scope.clone(), lease, webhook, metrics)) => result,
     }
 }
 

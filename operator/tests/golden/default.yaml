@@ -693,7 +693,7 @@ spec:
       initContainers:
       - command:
         - /bin/consul-operator
-        - give
+        - prepare-data-dir
         - /consul/data
         - ''
         - 2026-12-21T08:00:00Z
@@ -704,7 +704,7 @@ spec:
               fieldPath: spec.nodeName
         image: concord:0.1.0
         imagePullPolicy: IfNotPresent
-        name: give-data
+        name: prepare-data-dir
         resources:
           limits:
             memory: 64Mi

@@ -1023,7 +1023,7 @@ spec:
       initContainers:
       - command:
         - /bin/consul-operator
-        - give
+        - prepare-data-dir
         - /consul/data
         - ''
         - 2026-12-21T08:00:00Z
@@ -1034,7 +1034,7 @@ spec:
               fieldPath: spec.nodeName
         image: concord:0.1.0
         imagePullPolicy: Always
-        name: give-data
+        name: prepare-data-dir
         resources:
           limits:
             memory: 64Mi

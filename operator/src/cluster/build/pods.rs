@@ -86,7 +86,7 @@ pub fn client(input: &Input<'_>, settings: &Value) -> PodTemplateSpec {
         }
     }
     let mut pod = pod(input, "client", container, Some(data));
-    pod.init_containers = is_on_node.then(|| vec![give_data(input)]);
+    pod.init_containers = is_on_node.then(|| vec![prepare_data_dir(input)]);
     if let Some(security) = pod.security_context.as_mut().filter(|_| is_on_node) {
         // The directory on the node belongs to this user on all platforms.
         (security.run_as_user, security.run_as_group) = (Some(USER), Some(USER));
@@ -140,7 +140,7 @@ fn data_on_node() -> VolumeMount {
 /// Returns the init container that changes the owner of the data directory to the agent's user,
 /// because the kubelet creates such directories for root. It also deletes data of an earlier
 /// cluster, unless that cluster's other data was retained.
-fn give_data(input: &Input<'_>) -> Container {
+fn prepare_data_dir(input: &Input<'_>) -> Container {
     let created = input.cluster.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string());
     let created = created.unwrap_or_default();
     let valid_since = match input.spec().deletion_policy {
@@ -150,11 +150,17 @@ fn give_data(input: &Input<'_>) -> Container {
     Container {
         // The operator's own image, because the image of the agents may be older.
         image: Some(input.defaults.image.clone()),
-        command: Some(strings(&["/bin/consul-operator", "give", DATA_DIR, &created, valid_since])),
+        command: Some(strings(&[
+            "/bin/consul-operator",
+            "prepare-data-dir",
+            DATA_DIR,
+            &created,
+            valid_since,
+        ])),
         env: Some(vec![env_from_field("NODE_NAME", "spec.nodeName")]),
         security_context: Some(root_with(&["CHOWN", "DAC_OVERRIDE"])),
         volume_mounts: Some(vec![data_on_node()]),
-        ..base_container(input, "give-data", Resources::new("10m", "16Mi", "64Mi"))
+        ..base_container(input, "prepare-data-dir", Resources::new("10m", "16Mi", "64Mi"))
     }
 }
 
