@@ -12,18 +12,17 @@ mod show;
 
 use anyhow::{Context as _, Result, bail};
 
-pub use arguments::{Command, USAGE, parse};
+pub use arguments::Arguments;
+use arguments::Command;
 use cluster::Cluster;
 
 /// Runs one command and returns its output.
 ///
 /// # Errors
 /// Returns a message for the user, with instructions.
-pub async fn run(words: &[String]) -> Result<String> {
-    let arguments = parse(words)?;
-    let find = || Box::pin(Cluster::find(&arguments));
+pub async fn run(arguments: &Arguments) -> Result<String> {
+    let find = || Box::pin(Cluster::find(arguments));
     match &arguments.command {
-        Command::Help => Ok(USAGE.to_owned()),
         Command::Convert { files, is_partial } => {
             let files = files.iter().map(|name| read(name)).collect::<Result<Vec<_>>>()?;
             convert::convert(&files, arguments.cluster.as_deref(), *is_partial)
@@ -31,13 +30,13 @@ pub async fn run(words: &[String]) -> Result<String> {
         Command::Status => Ok(show::status(&find().await?.resource)),
         Command::Peers => Ok(show::peers(&find().await?.raft().await?)),
         Command::Calls => calls::show(&find().await?).await,
-        Command::Snapshot(file) => {
+        Command::Snapshot { file } => {
             let bytes = find().await?.save(file).await?;
             Ok(format!("Saved {bytes} bytes to {}\n", file.display()))
         }
-        Command::Restore(file, confirm) => {
+        Command::Restore { file, confirm } => {
             let cluster = find().await?;
-            if *confirm != cluster.name {
+            if confirm.as_ref() != Some(&cluster.name) {
                 bail!(
                     "this replaces the complete state of {0}; to continue, add --confirm={0}",
                     cluster.name
@@ -49,11 +48,11 @@ pub async fn run(words: &[String]) -> Result<String> {
             cluster.restore(archive).await?;
             Ok(format!("Restored {} from {}\n", cluster.name, file.display()))
         }
-        Command::Restart(target) => find().await?.operate("Restart", target.as_deref()).await,
-        Command::TransferLeader(target) => {
-            find().await?.operate("TransferLeader", target.as_deref()).await
+        Command::Restart { server } => find().await?.operate("Restart", server.as_deref()).await,
+        Command::TransferLeader { server } => {
+            find().await?.operate("TransferLeader", server.as_deref()).await
         }
-        Command::Report(dir) => report::write(&find().await?, dir).await,
+        Command::Report { folder } => report::write(&find().await?, folder).await,
     }
 }
 

@@ -4,6 +4,8 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
+use clap::Parser as _;
+use kubectl_plugin::Arguments;
 
 fn main() -> ExitCode {
     match run_plugin() {
@@ -18,7 +20,6 @@ fn main() -> ExitCode {
 /// Runs the command in the arguments and prints its output.
 #[tokio::main]
 async fn run_plugin() -> Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let output = Box::pin(kubectl_plugin::run(&words)).await?;
+    let output = Box::pin(kubectl_plugin::run(&Arguments::parse())).await?;
     std::io::stdout().write_all(output.as_bytes()).context("cannot print")
 }
