@@ -20,10 +20,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use clap::Parser as _;
 
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Unit};
-use crate::options::{Options, USAGE};
+use crate::options::Options;
 use crate::report::Report;
 use crate::side::Side;
 use crate::workloads::{GROUPS, Group, WorkloadSettings, other_programs};
@@ -33,16 +34,12 @@ const IDLE: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    if std::env::args().skip(1).any(|argument| argument == "--help" || argument == "-h") {
-        print!("{USAGE}");
-        return Ok(());
-    }
     if let [command, ip, dir] = &std::env::args().skip(1).collect::<Vec<_>>()[..]
         && command == floor::COMMAND
     {
         return floor::serve(ip.parse()?, Path::new(dir)).await;
     }
-    let options = Options::read(std::env::args().skip(1))?;
+    let options = Options::parse();
     let mut report = Report::new(setting(&options));
     for (side, path) in options.programs.consuls() {
         let size = std::fs::metadata(path).with_context(|| path.display().to_string())?.len();

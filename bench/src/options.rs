@@ -3,91 +3,41 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, ensure};
+use clap::{Parser, value_parser};
 
 use crate::side::Programs;
 
-/// Help text.
-pub const USAGE: &str = "\
-Usage: bench --concord=PATH [OPTIONS]
-
-Runs the same workloads with Concord and Consul in alternating rounds, and prints the ratios.
-
-Options:
-  --consul=PATH     compare with Consul
-  --before=PATH     compare with an earlier build of Concord
-  --etcd=PATH       also compare keys with etcd
-  --unbound=PATH    also compare DNS with Unbound
-  --rounds=N        rounds (default 5); each restarts all programs
-  --seconds=N       duration of each workload (default 5)
-  --only=TEXT       only workloads whose name contains TEXT, including those that take minutes:
-                    agent 10000, keys 1000000, subscribers, proxy, proxies, fleet
-  --agents=N        client agents of the fleet (default 1000)
-  --cores=LIST      cores of the measured programs, such as 0-1 (default: all)
-  --out=FOLDER      write results.json and table.md there
-";
-
-/// Parsed options.
+/// Runs the same workloads with Concord and Consul in alternating rounds, and prints the ratios.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 pub struct Options {
     /// Programs to compare.
+    #[command(flatten)]
     pub programs: Programs,
-    /// Number of rounds.
+    /// Number of rounds; each restarts all programs.
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// Duration of each workload.
+    #[arg(long = "seconds", value_name = "N", default_value = "5", value_parser = seconds)]
     pub time: Duration,
-    /// Substring of the names of the workloads to run; empty for all.
+    /// Run only the workloads whose name contains TEXT, including those that take minutes:
+    /// agent 10000, keys 1000000, subscribers, proxy, proxies, fleet.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub only: String,
     /// Number of client agents of the fleet.
+    #[arg(long, value_name = "N", default_value_t = 1000)]
     pub agents: usize,
-    /// Cores for the measured programs; empty for all.
+    /// Cores of the measured programs, such as 0-1; default: all.
+    #[arg(long, value_name = "LIST", default_value = "", hide_default_value = true)]
     pub cores: String,
-    /// Directory for the results.
+    /// Write results.json and table.md into this folder.
+    #[arg(long, value_name = "FOLDER")]
     pub out: Option<PathBuf>,
 }
 
-impl Options {
-    /// Parses the command line.
-    ///
-    /// # Errors
-    /// Returns the help text when an argument is missing or unknown.
-    pub fn read(arguments: impl Iterator<Item = String>) -> Result<Self> {
-        let (mut concord, mut consul, mut etcd, mut unbound, mut out) =
-            (None, None, None, None, None);
-        let (mut rounds, mut seconds, mut only, mut cores) = (5, 5.0, String::new(), String::new());
-        let (mut before, mut agents) = (None, 1000);
-        for argument in arguments {
-            let (name, value) = argument.split_once('=').unwrap_or((&argument, ""));
-            let path = || Some(PathBuf::from(value));
-            match name {
-                "--concord" => concord = path(),
-                "--consul" => consul = path(),
-                "--before" => before = path(),
-                "--agents" => {
-                    agents = value.parse().with_context(|| format!("{argument}: not a number"))?;
-                }
-                "--etcd" => etcd = path(),
-                "--unbound" => unbound = path(),
-                "--out" => out = path(),
-                "--rounds" => {
-                    rounds = value.parse().with_context(|| format!("{argument}: not a number"))?;
-                }
-                "--seconds" => {
-                    seconds = value.parse().with_context(|| format!("{argument}: not a number"))?;
-                }
-                "--only" => only = value.to_owned(),
-                "--cores" => cores = value.to_owned(),
-                _ => bail!("{argument}: unknown\n\n{USAGE}"),
-            }
-        }
-        ensure!(rounds > 0 && seconds > 0.0, "--rounds and --seconds must be above 0");
-        Ok(Self {
-            programs: Programs { concord: concord.context(USAGE)?, consul, before, etcd, unbound },
-            rounds,
-            time: Duration::from_secs_f64(seconds),
-            only,
-            agents,
-            cores,
-            out,
-        })
-    }
+fn seconds(text: &str) -> Result<Duration> {
+    let time = Duration::try_from_secs_f64(text.parse()?)?;
+    ensure!(!time.is_zero(), "must be above 0");
+    Ok(time)
 }

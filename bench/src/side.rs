@@ -34,17 +34,22 @@ impl Side {
 }
 
 /// Paths of the programs. Missing ones are not compared.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Programs {
     /// Concord.
+    #[arg(long, value_name = "PATH")]
     pub concord: PathBuf,
     /// The real Consul, if it is compared.
+    #[arg(long, value_name = "PATH")]
     pub consul: Option<PathBuf>,
     /// An earlier build of Concord, if it is compared.
+    #[arg(long, value_name = "PATH")]
     pub before: Option<PathBuf>,
     /// etcd, if it is compared.
+    #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
     /// Unbound, if it is compared.
+    #[arg(long, value_name = "PATH")]
     pub unbound: Option<PathBuf>,
 }
 

@@ -37,7 +37,7 @@ const PUBLISHED: &[&str] = &[
     "leader killed: time until the next write, ms",
 ];
 /// Argument of partial runs, whose results are not stored.
-const PARTIAL: &str = "--only=";
+const PARTIAL: &str = "--only";
 
 /// Runs the benchmarks with these arguments; `--help` lists them.
 ///
@@ -76,7 +76,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
         .build_static("release", &["--package=agent", "--package=bench", "--bin=bench"])?;
     let keep = !arguments
         .iter()
-        .any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out="));
+        .any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out"));
     let results = tools::root().join("bench/results");
     let envoy = mesh::envoy(&Log::create("bench")?)?;
     let mut suite = Command::new(built.join("bench"));

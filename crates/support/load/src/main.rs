@@ -3,60 +3,56 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, ensure};
+use clap::{Parser, Subcommand};
 use load::{Dns, Http, HttpCall, Outcome, closed_loop, open_loop};
 
-const USAGE: &str = "\
-Usage: load http ADDRESS:PORT PATH [OPTIONS]      asks for a path
-       load put ADDRESS:PORT PATH SIZE [OPTIONS]  puts values of SIZE bytes; {n} in the path becomes a number
-       load dns ADDRESS:PORT NAME [OPTIONS]       asks for the addresses of a name
-
-Options:
-  --clients=N   requests under way at once (default 64)
-  --seconds=N   how long (default 10)
-  --rate=N      send that many requests a second at fixed times, and count from those times;
-                without it every client asks again when it was answered
-";
-
+/// Sends requests to a server, and prints their rate and latency.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Options {
-    clients: usize,
-    time: Duration,
+    #[command(subcommand)]
+    request: Request,
+    /// Number of concurrent requests.
+    #[arg(long, global = true, value_name = "N", default_value = "64")]
+    clients: NonZeroUsize,
+    /// Duration of the load.
+    #[arg(long, global = true, value_name = "N", default_value = "10", value_parser = positive)]
+    seconds: f64,
+    /// Send this many requests per second at fixed times, and measure from those times. Without
+    /// it, each client sends its next request after the response.
+    #[arg(long, global = true, value_name = "N", value_parser = positive)]
     rate: Option<f64>,
+}
+
+#[derive(Subcommand)]
+enum Request {
+    /// Get a path.
+    Http { address: SocketAddr, path: String },
+    /// Put values of SIZE bytes; an n in braces in the path becomes a number.
+    Put { address: SocketAddr, path: String, size: usize },
+    /// Look up the addresses of a name.
+    Dns { address: SocketAddr, name: String },
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let (flags, words): (Vec<String>, Vec<String>) =
-        std::env::args().skip(1).partition(|word| word.starts_with("--"));
-    if flags.iter().any(|flag| flag == "--help") {
-        print!("{USAGE}");
-        return Ok(());
-    }
-    let options = read_options(&flags)?;
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let outcome = match words.as_slice() {
-        ["http", address, path] => http(address.parse()?, path, "GET", 0, &options).await?,
-        ["put", address, path, size] => {
-            http(
-                address.parse()?,
-                path,
-                "PUT",
-                size.parse().context("SIZE is a number of bytes")?,
-                &options,
-            )
-            .await?
+    let options = Options::parse();
+    let outcome = match &options.request {
+        Request::Http { address, path } => http(*address, path, "GET", 0, &options).await?,
+        Request::Put { address, path, size } => {
+            http(*address, path, "PUT", *size, &options).await?
         }
-        ["dns", address, name] => {
-            let address: SocketAddr = address.parse()?;
+        Request::Dns { address, name } => {
             let mut clients = Vec::new();
-            for _ in 0..options.clients {
-                clients.push(Dns::open(address, name, 1).await?);
+            for _ in 0..options.clients.get() {
+                clients.push(Dns::open(*address, name, 1).await?);
             }
             run(clients, &options).await?
         }
-        _ => bail!("{USAGE}"),
     };
     let mut text = format!("{:.0} answers/s, {} in all\n", outcome.rate(), outcome.count());
     for percent in [50.0, 90.0, 99.0, 99.9] {
@@ -68,22 +64,10 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-fn read_options(flags: &[String]) -> Result<Options> {
-    let mut options = Options { clients: 64, time: Duration::from_secs(10), rate: None };
-    for flag in flags {
-        let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
-        let number =
-            || value.parse::<f64>().ok().filter(|number| *number > 0.0 && number.is_finite());
-        let number =
-            || number().with_context(|| format!("{flag} must be a number above 0\n\n{USAGE}"));
-        match name {
-            "--clients" => options.clients = number()? as usize,
-            "--seconds" => options.time = Duration::from_secs_f64(number()?),
-            "--rate" => options.rate = Some(number()?),
-            _ => bail!("{USAGE}"),
-        }
-    }
-    Ok(options)
+fn positive(text: &str) -> Result<f64> {
+    let number: f64 = text.parse()?;
+    ensure!(number > 0.0 && number.is_finite(), "must be a number above 0");
+    Ok(number)
 }
 
 async fn http(
@@ -94,8 +78,8 @@ async fn http(
     options: &Options,
 ) -> Result<Outcome> {
     let mut clients = Vec::new();
-    for client in 0..options.clients {
-        let (path, mut number, step) = (path.to_owned(), client, options.clients);
+    for client in 0..options.clients.get() {
+        let (path, mut number, step) = (path.to_owned(), client, options.clients.get());
         clients.push(
             Http::open(address, move || {
                 number += step;
@@ -112,8 +96,9 @@ async fn http(
 }
 
 async fn run<C: load::Client>(clients: Vec<C>, options: &Options) -> Result<Outcome> {
+    let time = Duration::try_from_secs_f64(options.seconds)?;
     match options.rate {
-        Some(rate) => open_loop(clients, rate, options.time).await,
-        None => closed_loop(clients, options.time).await,
+        Some(rate) => open_loop(clients, rate, time).await,
+        None => closed_loop(clients, time).await,
     }
 }
