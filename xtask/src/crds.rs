@@ -12,16 +12,8 @@ use crate::{fields, image, tools};
 const NOTE: &str =
     "# Generated from the operator's Rust types by `cargo xtask crds`. Do not edit.\n";
 
-/// Runs the command.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    match arguments {
-        [] => write(),
-        [check] if check == "--check" => compare(),
-        _ => bail!("usage: cargo xtask crds [--check]"),
-    }
-}
-
-fn write() -> Result<()> {
+/// Writes all generated files.
+pub fn write() -> Result<()> {
     for (path, text) in files()? {
         let dir = path.parent().context("a generated file has a folder")?;
         std::fs::create_dir_all(dir)?;

@@ -1,6 +1,7 @@
 //! `cargo xtask faults`: runs servers of Concord and of the real Consul in a network with faults
 //! and compares the results.
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
@@ -9,26 +10,24 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{debian, parallel, stage::Log, tools};
 
-const USAGE: &str = "\
-Usage: cargo xtask faults [OPTIONS]
-
-  --runs=N       Number of runs with Concord (10)
-  --of-consul=N  Number of runs with Consul 1.8.7 (the same)
-  --from=N       First seed (1)
-  --jobs=N       Concurrent runs (1); each has five servers
-
-If a run violates a guarantee, its directory with the server logs is preserved.
-";
-
 /// Test that executes one run.
 const TEST: &str = "what_is_promised_holds_in_a_network_that_fails";
 
-/// Parsed arguments.
-struct Plan {
-    first: u64,
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Plan {
+    /// Number of runs with Concord.
+    #[arg(long, value_name = "N", default_value_t = 10)]
     runs: u64,
-    of_consul: u64,
-    jobs: usize,
+    /// Number of runs with Consul 1.8.7; default: the same.
+    #[arg(long, value_name = "N")]
+    of_consul: Option<u64>,
+    /// First seed.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    from: u64,
+    /// Concurrent runs; each has five servers.
+    #[arg(long, value_name = "N", default_value = "1")]
+    jobs: NonZeroUsize,
 }
 
 /// Summary of all runs of a program.
@@ -43,44 +42,21 @@ struct Sum {
 }
 
 impl Plan {
-    fn parse(arguments: &[String]) -> Result<Self> {
-        let (mut plan, mut of_consul) = (Self { first: 1, runs: 10, of_consul: 0, jobs: 1 }, None);
-        for argument in arguments {
-            let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let number = value
-                .parse::<u64>()
-                .with_context(|| format!("{argument}: not a number\n\n{USAGE}"))?;
-            match name {
-                "--runs" => plan.runs = number,
-                "--of-consul" => of_consul = Some(number),
-                "--from" => plan.first = number,
-                "--jobs" => plan.jobs = usize::try_from(number)?.max(1),
-                _ => bail!("unknown option {argument:?}\n\n{USAGE}"),
-            }
-        }
-        plan.of_consul = of_consul.unwrap_or(plan.runs);
-        Ok(plan)
-    }
-
     /// Returns the seeds, alternating between Concord and the real Consul.
     fn runs(&self) -> Vec<(u64, bool)> {
-        let all = (0..self.runs.max(self.of_consul)).flat_map(|at| [(at, false), (at, true)]);
+        let of_consul = self.of_consul.unwrap_or(self.runs);
+        let all = (0..self.runs.max(of_consul)).flat_map(|at| [(at, false), (at, true)]);
         let wanted =
-            all.filter(|(at, is_consul)| *at < if *is_consul { self.of_consul } else { self.runs });
-        wanted.map(|(at, is_consul)| (self.first + at, is_consul)).collect()
+            all.filter(|(at, is_consul)| *at < if *is_consul { of_consul } else { self.runs });
+        wanted.map(|(at, is_consul)| (self.from + at, is_consul)).collect()
     }
 }
 
 /// Executes the runs. Prints one line for each and a summary.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    if arguments.iter().any(|argument| argument == "--help") {
-        print!("{USAGE}");
-        return Ok(());
-    }
-    let plan = Plan::parse(arguments)?;
+pub fn run_command(plan: &Plan) -> Result<()> {
     let test = build("faults")?;
     let sums = Mutex::new([Sum::default(), Sum::default()]);
-    parallel::for_each(plan.jobs, plan.runs().into_iter(), |(seed, is_consul)| {
+    parallel::for_each(plan.jobs.get(), plan.runs().into_iter(), |(seed, is_consul)| {
         let text = one_run(&test, seed, is_consul)?;
         sums.lock().expect("no worker panics")[usize::from(is_consul)].add(seed, &text);
         Ok(())

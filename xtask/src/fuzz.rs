@@ -1,6 +1,7 @@
 //! `cargo xtask fuzz`: runs libFuzzer on all decoders of external input and keeps the inputs that
 //! reach new code.
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,51 +10,26 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{debian, parallel, tools};
 
-const USAGE: &str = "\
-Usage: cargo xtask fuzz [OPTIONS] [PARSER...]
-
-  --seconds=N    Duration for each parser (60)
-  --jobs=N       Concurrent parsers (1)
-
-Without a name, all parsers are fuzzed. Inputs that add coverage are stored in the target directory for the next run.
-";
 const CARGO_FUZZ: &str = "0.13.2";
 /// Limits of time and memory for each input.
 const LIMITS: [&str; 2] = ["-timeout=10", "-rss_limit_mb=2048"];
 
-/// Parsed arguments.
-struct Plan {
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Plan {
+    /// Duration for each parser.
+    #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
-    jobs: usize,
+    /// Concurrent parsers.
+    #[arg(long, value_name = "N", default_value = "1")]
+    jobs: NonZeroUsize,
+    /// Parsers to fuzz; default: all.
+    #[arg(value_name = "PARSER")]
     readers: Vec<String>,
 }
 
-impl Plan {
-    fn parse(arguments: &[String]) -> Result<Self> {
-        let mut plan = Self { seconds: 60, jobs: 1, readers: Vec::new() };
-        for argument in arguments {
-            let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let number = || {
-                value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"))
-            };
-            match name {
-                "--seconds" => plan.seconds = number()?,
-                "--jobs" => plan.jobs = usize::try_from(number()?)?.max(1),
-                reader if !reader.starts_with('-') => plan.readers.push(argument.clone()),
-                _ => bail!("unknown option {argument:?}\n\n{USAGE}"),
-            }
-        }
-        Ok(plan)
-    }
-}
-
 /// Fuzzes the decoders and prints one line for each.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    if arguments.iter().any(|argument| argument == "--help") {
-        print!("{USAGE}");
-        return Ok(());
-    }
-    let mut plan = Plan::parse(arguments)?;
+pub fn run_command(mut plan: Plan) -> Result<()> {
     let program = build()?;
     let known = tools::run(&mut Command::new(&program))?;
     let known: Vec<String> = known.lines().map(str::to_owned).collect();
@@ -64,7 +40,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         plan.readers = known;
     }
     let is_broken = AtomicBool::new(false);
-    parallel::for_each(plan.jobs, plan.readers.iter(), |reader| {
+    parallel::for_each(plan.jobs.get(), plan.readers.iter(), |reader| {
         is_broken.fetch_or(!is_sound(&program, reader, plan.seconds)?, Ordering::Relaxed);
         Ok(())
     })?;

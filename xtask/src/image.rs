@@ -32,13 +32,23 @@ pub fn archive() -> PathBuf {
     tools::target_dir().join("image").join("concord.tar")
 }
 
-/// Runs the command. With `--dist-only`, it only builds the programs.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    match arguments {
-        [] => build(),
-        [only] if only == "--dist-only" => dist(),
-        [only] if only == "--reproducible" => compare(),
-        _ => bail!("usage: cargo xtask image [--dist-only | --reproducible]"),
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Only build the static programs, into dist/.
+    #[arg(long, conflicts_with = "reproducible")]
+    dist_only: bool,
+    /// Build the image twice and compare.
+    #[arg(long)]
+    reproducible: bool,
+}
+
+/// Runs the command.
+pub fn run_command(options: &Options) -> Result<()> {
+    match options {
+        Options { dist_only: true, .. } => dist(),
+        Options { reproducible: true, .. } => compare(),
+        _ => build(),
     }
 }
 

@@ -210,9 +210,8 @@ fn resolve(port: u16, name: &str) -> Result<String> {
     Ok(response.answers.first().context("the response has no record")?.data.to_string())
 }
 
-/// Runs the web service, and writes its port to the file in the arguments.
-pub fn serve(arguments: &[String]) -> Result<()> {
-    let [file] = arguments else { bail!("usage: cargo xtask {SERVICE_COMMAND} PORT_FILE") };
+/// Runs the web service, and writes its port to a file.
+pub fn serve(file: &Path) -> Result<()> {
     let listener = TcpListener::bind((HOST, 0))?;
     std::fs::write(file, listener.local_addr()?.port().to_string())?;
     for mut stream in listener.incoming().flatten() {

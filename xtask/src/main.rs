@@ -45,98 +45,185 @@ mod ui;
 mod up;
 mod wait;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-const USAGE: &str = "\
-Usage: cargo xtask COMMAND
+use anyhow::Result;
+use clap::Parser;
 
-Commands:
-  up                Start a cluster and demonstrate it: on Kubernetes if possible, or else as local processes
-                      --local    always use local processes
-                      --kubeconfig FILE --image REPOSITORY:TAG  use an existing cluster
-                      --release  use the optimized programs of `image`, which take much longer to build
-                      --no-kind  do not use kind, even if it is installed and Docker runs
-                      --bare     only start Kubernetes
-  down              Remove the cluster of `up` and the remains of an interrupted `test`
-  test [STAGE...]   Run the checks and tests that need only Rust, or the named stages; see --help
-                      --all      run all tests; needs root and installs packages
-  tidy              Check dependencies between crates, size limits, unused files and links
-  image             Build the container image
-                      --dist-only     only build the static programs, into dist/
-                      --reproducible  build the image twice and compare
-  release           Build all artifacts of a release into target/release-files; see --help
-  site              Build the documentation as a site with search into target/site
-  audit             Check dependencies for advisories, and the workflows for mistakes
+/// Development commands of the project.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask", args_override_self = true)]
+enum Command {
+    /// Start a cluster and demonstrate it: on Kubernetes if possible, or else as local processes.
+    Up(up::Options),
+    /// Remove the cluster of `up` and the remains of an interrupted `test`.
+    Down,
+    /// Run the checks and tests that need only Rust, or the named stages.
+    #[command(disable_help_flag = true)]
+    Test(test::Options),
+    /// Check dependencies between crates, size limits, unused files and links.
+    Tidy,
+    /// Build the container image.
+    Image(image::Options),
+    /// Build all artifacts of a release into target/release-files.
+    ///
+    /// These are static programs, the kubectl plug-in, deb and rpm packages, an image for all
+    /// architectures, the chart, operator.yaml, bills of materials and checksums. Publishes nothing.
+    Release(release::Options),
+    /// Build the documentation as a site with search into target/site.
+    Site,
+    /// Check dependencies for advisories, and the workflows for mistakes.
+    Audit,
 
-Generated files:
-  costs             Measure what requests with large strings and lists cost, and fill a cluster up to its quota
-  crds              Generate the resource definitions, their reference and operator.yaml; --check only compares
-  reference         Generate docs/configuration.md from the schema; --check only compares
-  ui                Build the web UI into ui/dist and its screenshots into docs/ui
-  sbom              Write a software bill of materials (CycloneDX) into target/sbom
+    /// Generate the resource definitions, their reference and operator.yaml.
+    Crds {
+        /// Only compare.
+        #[arg(long)]
+        check: bool,
+    },
+    /// Generate docs/configuration.md from the schema.
+    Reference {
+        /// Only compare.
+        #[arg(long)]
+        check: bool,
+    },
+    /// Build the web UI into ui/dist and its screenshots into docs/ui.
+    Ui,
+    /// Write a software bill of materials (CycloneDX) into target/sbom.
+    Sbom,
 
-Long tests and measurements:
-  alerts            Test the alerting rules with promtool, and with a real Prometheus and three servers
-  attacks           Measure what callers without credentials can cause on each port, or on --ports=N,N
-  bench             Compare performance with Consul, etcd and Unbound; see --help
-  campaign          Change each field of a ConsulCluster and back, under load; --seed=N --cases=N --only=TEXT
-  compare           Compare server failures on Kubernetes with Consul
-                      mesh       compare the node proxies with Envoy
-                      migration  move a StatefulSet of Consul to a ConsulCluster
-  disasters         Test lost volumes, restores and a broken quorum on Kubernetes
-  faults            Test Concord and Consul with network and disk faults; see --help
-  fuzz              Fuzz all parsers of external data with libFuzzer; see --help
-  mutants           Check that tests notice changes of the ACL, intention and certificate checks; see --help
-  programs          Build and test large third-party clients, such as a Spring Boot application
-  simulate          Run clusters with simulated faults; see --help
-  soak              Test for leaks under load and faults for an hour, or for --minutes=N
-";
+    /// Test the alerting rules with promtool, and with a real Prometheus and three servers.
+    Alerts,
+    /// Measure what callers without credentials can cause on each port.
+    Attacks {
+        /// Attack only these ports.
+        #[arg(long, value_name = "N,N")]
+        ports: Option<String>,
+    },
+    /// Compare performance with Consul, etcd and Unbound.
+    #[command(disable_help_flag = true)]
+    Bench {
+        /// Options of the benchmarks; --help lists them.
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Change each field of a ConsulCluster and back, under load.
+    Campaign(kubernetes::stage::Campaign),
+    /// Compare server failures on Kubernetes with Consul.
+    Compare {
+        /// Run another comparison instead.
+        subject: Option<kubernetes::stage::Comparison>,
+    },
+    /// Measure what requests with large strings and lists cost, and fill a cluster up to its quota.
+    Costs {
+        /// Parts of the names of the tests, and options of the test program.
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Test lost volumes, restores and a broken quorum on Kubernetes.
+    Disasters,
+    /// Test Concord and Consul with network and disk faults.
+    ///
+    /// If a run violates a guarantee, its directory with the server logs is preserved.
+    Faults(faults::Plan),
+    /// Fuzz all parsers of external data with libFuzzer.
+    ///
+    /// Inputs that add coverage are stored in the target directory for the next run.
+    Fuzz(fuzz::Plan),
+    /// Check that tests notice changes of the ACL, intention and certificate checks.
+    ///
+    /// Fails if a mutant survives that has no reason in xtask/surviving-mutants.txt.
+    Mutants(mutants::Options),
+    /// Build and test large third-party clients, such as a Spring Boot application.
+    Programs,
+    /// Run clusters with simulated faults.
+    ///
+    /// SIMULATION_TRACE=1 prints all events, SIMULATION_LOG=debug the server logs.
+    Simulate(simulate::Plan),
+    /// Test for leaks under load and faults.
+    Soak {
+        /// Duration of the test.
+        #[arg(long, value_name = "N", default_value_t = 60)]
+        minutes: u64,
+    },
+
+    /// Run the web service of `up --local`.
+    #[command(name = local::SERVICE_COMMAND, hide = true)]
+    Service { port_file: PathBuf },
+}
 
 fn main() -> ExitCode {
-    let mut arguments = std::env::args().skip(1);
-    let command = arguments.next().unwrap_or_default();
-    let rest: Vec<String> = arguments.collect();
-    let result = match command.as_str() {
-        "up" => up::run_command(&rest),
-        "down" => down::run(),
-        local::SERVICE_COMMAND => local::serve(&rest),
-        "image" => image::run_command(&rest),
-        "release" => release::run_command(&rest),
-        "site" => site::build().map(|dir| println!("  {}", dir.join("index.html").display())),
-        "audit" => supply_chain::audit(),
-        "alerts" => alerts::run_command(),
-        "crds" => crds::run_command(&rest),
-        "programs" => programs::run_command(&rest),
-        "reference" => reference::run_command(&rest),
-        "test" => match test::run(&rest) {
-            Ok(code) => return code,
-            Err(error) => Err(error),
-        },
-        "bench" => bench::run(&rest),
-        "campaign" => kubernetes::stage::campaign(&rest),
-        "compare" => kubernetes::stage::compare(&rest),
-        "disasters" => kubernetes::stage::disasters(&rest),
-        "faults" => faults::run_command(&rest),
-        "fuzz" => fuzz::run_command(&rest),
-        "mutants" => mutants::run_command(&rest),
-        "attacks" => attacks::run_command(&rest),
-        "costs" => costs::run_command(&rest),
-        "soak" => soak::run_command(&rest),
-        "simulate" => simulate::run_command(&rest),
-        "ui" => ui::build(),
-        "sbom" => supply_chain::write_bills(),
-        "tidy" => tidy::run(),
-        "" | "help" | "--help" | "-h" => {
-            print!("{USAGE}");
-            Ok(())
+    run(Command::parse()).unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+fn run(command: Command) -> Result<ExitCode> {
+    let result = match command {
+        Command::Up(options) => up::run_command(&options),
+        Command::Down => down::run(),
+        Command::Test(options) => return test::run(&options),
+        Command::Tidy => tidy::run(),
+        Command::Image(options) => image::run_command(&options),
+        Command::Release(options) => release::run_command(options),
+        Command::Site => {
+            site::build().map(|dir| println!("  {}", dir.join("index.html").display()))
         }
-        other => Err(anyhow::anyhow!("unknown command {other:?}\n\n{USAGE}")),
+        Command::Audit => supply_chain::audit(),
+        Command::Crds { check: true } => crds::compare(),
+        Command::Crds { check: false } => crds::write(),
+        Command::Reference { check: true } => reference::compare(),
+        Command::Reference { check: false } => reference::write(),
+        Command::Ui => ui::build(),
+        Command::Sbom => supply_chain::write_bills(),
+        Command::Alerts => alerts::run_command(),
+        Command::Attacks { ports } => attacks::run_command(&ports.unwrap_or_default()),
+        Command::Bench { arguments } => bench::run(&arguments),
+        Command::Campaign(campaign) => kubernetes::stage::campaign(&campaign),
+        Command::Compare { subject } => kubernetes::stage::compare(subject),
+        Command::Costs { arguments } => costs::run_command(&arguments),
+        Command::Disasters => kubernetes::stage::disasters(),
+        Command::Faults(plan) => faults::run_command(&plan),
+        Command::Fuzz(plan) => fuzz::run_command(plan),
+        Command::Mutants(options) => mutants::run_command(&options),
+        Command::Programs => programs::run_command(),
+        Command::Simulate(plan) => simulate::run_command(&plan),
+        Command::Soak { minutes } => soak::run_command(minutes),
+        Command::Service { port_file } => local::serve(&port_file),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
+    result.map(|()| ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documented_commands_are_accepted() {
+        for line in [
+            "test",
+            "test --all conformance",
+            "test --help",
+            "test help",
+            "up --release --no-kind",
+            "up --kubeconfig config --image concord:1",
+            "image --reproducible",
+            "release --arch=amd64,arm64 --repository=example.com/concord",
+            "bench --only=health --rounds=3",
+            "bench --help",
+            "campaign --seed=2 --only=a,b",
+            "compare mesh",
+            "costs shared_instances",
+            "faults --runs=1 --from=7",
+            "fuzz --seconds=5 hcl",
+            "mutants rules -- --shard 1/2",
+            "simulate --liveness --seed=7 --broken=kept-voter",
+            "example-service web.port",
+        ] {
+            let parsed = Command::try_parse_from(["xtask"].into_iter().chain(line.split(' ')));
+            assert_eq!(parsed.err().map(|error| error.to_string()), None, "{line}");
         }
     }
 }

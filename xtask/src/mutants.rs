@@ -7,16 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
+use clap::builder::PossibleValuesParser;
 
 use crate::tools;
 
-const USAGE: &str = "\
-Usage: cargo xtask mutants [AREA...] [-- OPTIONS OF CARGO-MUTANTS]
-
-Areas (default: all): rules, writes, requests, intentions, certificates
-
-Fails if a mutant survives that has no reason in xtask/surviving-mutants.txt.
-";
 const CARGO_MUTANTS: &str = "27.1.0";
 
 /// Code that is mutated, with the tests that must notice it.
@@ -30,8 +24,7 @@ struct Area {
     filters: &'static [&'static str],
 }
 
-const UNIT_TESTS: Area =
-    Area { name: "", files: &[], package: "", target: "--lib", filters: &[] };
+const UNIT_TESTS: Area = Area { name: "", files: &[], package: "", target: "--lib", filters: &[] };
 const ACL_TESTS: Area = Area {
     package: "server",
     target: "--test=integration",
@@ -73,24 +66,26 @@ const AREAS: &[Area] = &[
     },
 ];
 
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Areas to test; default: all.
+    #[arg(value_name = "AREA", value_parser = PossibleValuesParser::new(AREAS.iter().map(|it| it.name)))]
+    names: Vec<String>,
+    /// Options of cargo-mutants.
+    #[arg(last = true)]
+    arguments: Vec<String>,
+}
+
 /// Tests the mutants of the named areas, and prints the survivors.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    let mut parts = arguments.splitn(2, |argument| argument == "--");
-    let (names, options) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    if names.iter().any(|name| name == "--help") {
-        print!("{USAGE}");
-        return Ok(());
-    }
-    if let Some(unknown) = names.iter().find(|name| !AREAS.iter().any(|area| area.name == *name)) {
-        bail!("unknown area {unknown:?}\n\n{USAGE}");
-    }
+pub fn run_command(Options { names, arguments }: &Options) -> Result<()> {
     let known = std::fs::read_to_string(tools::root().join("xtask/surviving-mutants.txt"))?;
     let tree = copy_sources()?;
     let mut unexplained = 0;
     for area in
         AREAS.iter().filter(|area| names.is_empty() || names.iter().any(|name| name == area.name))
     {
-        for survivor in survivors(&tree, area, options)? {
+        for survivor in survivors(&tree, area, arguments)? {
             let reason = reason_of(&known, &survivor);
             unexplained += usize::from(reason.is_none());
             println!("{survivor}\n    {}", reason.unwrap_or("NO REASON"));

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::stage::{self, Log};
 use crate::{conda, debian, go, mesh, tools};
@@ -41,10 +41,7 @@ const GO_PROGRAMS: &[(&str, &str)] = &[
 ];
 
 /// Runs the command.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    if !arguments.is_empty() {
-        bail!("usage: cargo xtask programs");
-    }
+pub fn run_command() -> Result<()> {
     stage::run_alone("programs", run)
 }
 

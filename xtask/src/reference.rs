@@ -62,17 +62,11 @@ const OLD: &str = "
 |---|---|
 ";
 
-/// Runs the command.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    match arguments {
-        [] => {
-            std::fs::write(path(), page())?;
-            println!("  wrote {}", path().display());
-            Ok(())
-        }
-        [check] if check == "--check" => compare(),
-        _ => bail!("usage: cargo xtask reference [--check]"),
-    }
+/// Writes the page.
+pub fn write() -> Result<()> {
+    std::fs::write(path(), page())?;
+    println!("  wrote {}", path().display());
+    Ok(())
 }
 
 /// Fails when the page is not up to date.

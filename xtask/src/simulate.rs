@@ -1,6 +1,7 @@
 //! `cargo xtask simulate`: simulates whole clusters in virtual time, with one process per seed.
 
 use std::collections::BTreeMap;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,33 +13,36 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{parallel, tools};
 
-const USAGE: &str = "\
-Usage: cargo xtask simulate [OPTIONS]
-
-  --liveness     Heal only a majority, and check the cluster while the other faults last
-  --seeds=N      Number of fault schedules (1000)
-  --from=N       First seed (1)
-  --seed=N       Repeat one schedule and print its result
-  --jobs=N       Concurrent processes (one per core)
-  --broken=NAME  Inject a bug into the servers, and fail unless a schedule finds it:
-                 no-sync, stale-read, no-lock-delay, lost-wake-up, no-receipt or forgetful-vote;
-                 with --liveness: endless-leader, forgotten-lease, kept-voter or fixed-timeouts
-
-SIMULATION_TRACE=1 prints all events, SIMULATION_LOG=debug the server logs.
-";
-
 /// The test that runs one seed.
 const TEST: &str = "simulation::run::one_seed";
 /// Number of seeds between two progress lines.
 const PROGRESS: u64 = 100;
 
-/// Parsed arguments.
-struct Plan {
-    seeds: RangeInclusive<u64>,
-    jobs: usize,
-    /// Name of the bug to inject; empty for none.
-    bug: String,
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Plan {
+    /// Heal only a majority, and check the cluster while the other faults last.
+    #[arg(long = "liveness")]
     is_liveness: bool,
+    /// Number of fault schedules.
+    #[arg(long, value_name = "N", default_value = "1000")]
+    seeds: NonZeroU64,
+    /// First seed.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    from: u64,
+    /// Repeat one schedule instead, and print its result.
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Concurrent processes; default: one per core.
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
+    /// Inject a bug into the servers, and fail unless a schedule finds it.
+    ///
+    /// The bugs are no-sync, stale-read, no-lock-delay, lost-wake-up, no-receipt and
+    /// forgetful-vote; with --liveness, endless-leader, forgotten-lease, kept-voter and
+    /// fixed-timeouts.
+    #[arg(long = "broken", value_name = "NAME", default_value = "", hide_default_value = true)]
+    bug: String,
 }
 
 /// Summary of all seeds.
@@ -51,40 +55,20 @@ struct Sum {
 }
 
 impl Plan {
-    fn parse(arguments: &[String]) -> Result<Self> {
-        let (mut first, mut count) = (1, 1000);
-        let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let mut plan = Self { seeds: 1..=1, jobs, bug: String::new(), is_liveness: false };
-        for argument in arguments {
-            let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
-            let number = || {
-                value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"))
-            };
-            match name {
-                "--liveness" => plan.is_liveness = true,
-                "--seeds" => count = number()?,
-                "--from" => first = number()?,
-                "--seed" => (first, count) = (number()?, 1),
-                "--jobs" => plan.jobs = usize::try_from(number()?)?.max(1),
-                "--broken" => value.clone_into(&mut plan.bug),
-                _ => bail!("unknown option {argument:?}\n\n{USAGE}"),
-            }
-        }
-        plan.seeds = first..=first + count.max(1) - 1;
-        Ok(plan)
+    fn seeds(&self) -> RangeInclusive<u64> {
+        self.seed.map_or(self.from..=self.from + self.seeds.get() - 1, |seed| seed..=seed)
+    }
+
+    fn jobs(&self) -> usize {
+        self.jobs.or_else(|| std::thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get)
     }
 }
 
 /// Runs `cargo xtask simulate`.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    if arguments.iter().any(|argument| argument == "--help") {
-        print!("{USAGE}");
-        return Ok(());
-    }
-    let plan = Plan::parse(arguments)?;
+pub fn run_command(plan: &Plan) -> Result<()> {
     let started = Instant::now();
-    let is_one = plan.seeds.start() == plan.seeds.end();
-    let sum = simulate(&build()?, &plan, |line| {
+    let is_one = plan.seeds().start() == plan.seeds().end();
+    let sum = simulate(&build()?, plan, |line| {
         if is_one {
             println!("{line}");
         }
@@ -103,8 +87,8 @@ fn build() -> Result<PathBuf> {
 fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<Sum> {
     let (started, is_found) = (Instant::now(), AtomicBool::new(false));
     let sum = Mutex::new(Sum::default());
-    let seeds = plan.seeds.clone().take_while(|_| !is_found.load(Ordering::Relaxed));
-    parallel::for_each(plan.jobs, seeds, |seed| {
+    let seeds = plan.seeds().take_while(|_| !is_found.load(Ordering::Relaxed));
+    parallel::for_each(plan.jobs(), seeds, |seed| {
         let text = one_seed(program, seed, plan)?;
         show(&text);
         let mut sum = sum.lock().expect("no worker panics");

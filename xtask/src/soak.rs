@@ -8,18 +8,8 @@ use crate::{faults, tools};
 /// Test that executes the run.
 const TEST: &str = "nothing_grows_in_the_long_run";
 
-/// Runs for `--minutes=N`, by default an hour. Prints one line per minute.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    let minutes = match arguments {
-        [] => 60,
-        [argument] => {
-            let digits = argument
-                .strip_prefix("--minutes=")
-                .context("usage: cargo xtask soak [--minutes=N]")?;
-            digits.parse::<u64>().with_context(|| format!("{digits:?} is not a number"))?
-        }
-        _ => bail!("usage: cargo xtask soak [--minutes=N]"),
-    };
+/// Runs the test. Prints one line per minute.
+pub fn run_command(minutes: u64) -> Result<()> {
     let program = faults::build("soak")?;
     let dir = tools::target_dir().join("xtask/soak");
     let mut command = faults::command(&program, TEST, &dir)?;

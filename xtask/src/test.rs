@@ -195,19 +195,30 @@ impl Plan {
     }
 }
 
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Run all tests; needs root and installs packages.
+    #[arg(long)]
+    all: bool,
+    /// List the stages, and the programs that they need.
+    #[arg(long, short)]
+    help: bool,
+    /// Stages to run.
+    stages: Vec<String>,
+}
+
 /// Runs the command. Its last line has the numbers of passed and failed tests.
-pub fn run(arguments: &[String]) -> Result<ExitCode> {
-    let (flags, names): (Vec<&str>, Vec<&str>) =
-        arguments.iter().map(String::as_str).partition(|argument| *argument == "--all");
-    if names.iter().any(|name| ["help", "--help", "-h"].contains(name)) {
+pub fn run(options: &Options) -> Result<ExitCode> {
+    let names: Vec<&str> = options.stages.iter().map(String::as_str).collect();
+    if options.help || names.contains(&"help") {
         return help().map(|()| ExitCode::SUCCESS);
     }
-    let is_all = !flags.is_empty();
     ensure!(
-        !is_all || !names.is_empty() || tools::is_root(),
+        !options.all || !names.is_empty() || tools::is_root(),
         "--all needs root; run it in a virtual machine, or run `cargo xtask test` without it"
     );
-    let plan = Plan::new(is_all, &names)?;
+    let plan = Plan::new(options.all, &names)?;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, soft.max(OPEN_FILES.min(hard)), hard)?;
     let started = Instant::now();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 
 use crate::image;
 use crate::kubernetes::{self, Cluster, images};
@@ -18,7 +18,6 @@ use crate::{debian, kind, local, parallel, tools};
 /// delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
 
-const USAGE: &str = "usage: cargo xtask up [--bare | [--release] [--local | --no-kind] | --kubeconfig FILE --image REPOSITORY:TAG]";
 /// Program that builds the image for kind.
 const BUILDAH: &[debian::Tool] = &[("buildah", "buildah")];
 
@@ -30,26 +29,42 @@ enum Target {
     Given { kubeconfig: PathBuf, image: String },
 }
 
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Always use local processes.
+    #[arg(long, conflicts_with_all = ["kubeconfig", "image"])]
+    local: bool,
+    /// Use an existing cluster.
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Image that this cluster can pull; default: $CONCORD_IMAGE.
+    #[arg(long, value_name = "REPOSITORY:TAG", requires = "kubeconfig")]
+    image: Option<String>,
+    /// Use the optimized programs of `image`, which take much longer to build.
+    #[arg(long)]
+    release: bool,
+    /// Do not use kind, even if it is installed and Docker runs.
+    #[arg(long)]
+    no_kind: bool,
+    /// Only start Kubernetes.
+    #[arg(long, exclusive = true)]
+    bare: bool,
+}
+
 /// Runs the command.
-pub fn run_command(arguments: &[String]) -> Result<()> {
-    if arguments == ["--bare"] {
+pub fn run_command(options: &Options) -> Result<()> {
+    if options.bare {
         return Cluster::up().map(drop);
     }
-    let start = Instant::now();
-    let (flags, options): (Vec<&str>, Vec<&str>) = arguments
-        .iter()
-        .map(String::as_str)
-        .partition(|argument| ["--release", "--no-kind", "--local"].contains(argument));
-    let is_release = flags.contains(&"--release");
-    if flags.contains(&"--local") {
-        ensure!(options.is_empty(), "--local cannot be combined with {}; {USAGE}", options[0]);
+    let (start, is_release) = (Instant::now(), options.release);
+    if options.local {
         println!("Starting local processes, without Kubernetes.");
         return local::up(is_release);
     }
-    let target = if let Some(target) = given(&options)? {
+    let target = if let Some(target) = given(options)? {
         target
-    } else if !flags.contains(&"--no-kind") && kind::is_available() && debian::can_install(BUILDAH)
-    {
+    } else if !options.no_kind && kind::is_available() && debian::can_install(BUILDAH) {
         start_kind(is_release)?
     } else if let Err(reason) = kubernetes::check_machine() {
         println!("Starting local processes instead of Kubernetes: {reason}.");
@@ -92,25 +107,14 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 
 /// Returns the user's cluster, if the arguments name one. `KUBECONFIG` is ignored, because it
 /// often names a cluster that must not be changed.
-fn given(arguments: &[&str]) -> Result<Option<Target>> {
-    let (mut kubeconfig, mut image) = (None, None);
-    let mut arguments = arguments.iter().copied();
-    while let Some(argument) = arguments.next() {
-        let value = arguments.next().with_context(|| format!("{argument} needs a value"));
-        match argument {
-            "--kubeconfig" => kubeconfig = Some(PathBuf::from(value?)),
-            "--image" => image = Some(value?.to_owned()),
-            other => bail!("unknown option {other}; {USAGE}"),
-        }
-    }
-    let Some(kubeconfig) = kubeconfig else {
-        ensure!(image.is_none(), "--image needs --kubeconfig; {USAGE}");
+fn given(options: &Options) -> Result<Option<Target>> {
+    let Some(kubeconfig) = options.kubeconfig.clone() else {
         if std::env::var_os("KUBECONFIG").is_some() {
             println!("KUBECONFIG is ignored; pass --kubeconfig to install into that cluster.");
         }
         return Ok(None);
     };
-    let image = image.or_else(|| std::env::var("CONCORD_IMAGE").ok()).context(
+    let image = options.image.clone().or_else(|| std::env::var("CONCORD_IMAGE").ok()).context(
         "your cluster must be able to pull the image: build it with `cargo xtask image`, push it, and give it with --image",
     )?;
     if !tools::has_program("kubectl") {

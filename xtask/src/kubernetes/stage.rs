@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use super::cluster::Cluster;
 use super::layout::{Layout, Purpose};
@@ -62,14 +62,22 @@ pub fn run(log: &Log) -> Result<()> {
     on_new_cluster(|cluster| test(cluster, log, &image::build_for_tests(log)?, &cases))
 }
 
-/// Runs `cargo xtask compare`: the same server failures with Concord and with the real Consul, or
-/// with `mesh` the costs of the node proxies and of Envoy.
-pub fn compare(arguments: &[String]) -> Result<()> {
-    let cases = match arguments {
-        [] => COMPARED,
-        [only] if only == "mesh" => MESH,
-        [only] if only == "migration" => MIGRATION,
-        _ => bail!("usage: cargo xtask compare [mesh|migration]"),
+/// Subject of `cargo xtask compare`, other than server failures.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub enum Comparison {
+    /// Compare the node proxies with Envoy.
+    Mesh,
+    /// Move a StatefulSet of Consul to a ConsulCluster.
+    Migration,
+}
+
+/// Runs `cargo xtask compare`: by default, the same server failures with Concord and with the real
+/// Consul.
+pub fn compare(subject: Option<Comparison>) -> Result<()> {
+    let cases = match subject {
+        None => COMPARED,
+        Some(Comparison::Mesh) => MESH,
+        Some(Comparison::Migration) => MIGRATION,
     };
     stage::run_alone("compare", |log| {
         if cases == MESH {
@@ -84,25 +92,36 @@ pub fn compare(arguments: &[String]) -> Result<()> {
 }
 
 /// Runs `cargo xtask disasters`: failures that need a decision of a user, and the advice for them.
-pub fn disasters(arguments: &[String]) -> Result<()> {
-    if !arguments.is_empty() {
-        bail!("usage: cargo xtask disasters");
-    }
+pub fn disasters() -> Result<()> {
     stage::run_alone("disasters", |log| {
         let image = image::build_for_tests(log)?;
         on_new_cluster(|cluster| test(cluster, log, &image, &["disaster_of"]))
     })
 }
 
+/// Options of `cargo xtask campaign`.
+#[derive(clap::Args)]
+pub struct Campaign {
+    /// Seed for the order of the changes, and for the times at which the operator is killed.
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Maximum number of changes.
+    #[arg(long, value_name = "N")]
+    cases: Option<usize>,
+    /// Apply only the changes that contain one of these texts.
+    #[arg(long, value_name = "TEXT,TEXT")]
+    only: Option<String>,
+}
+
 /// Runs `cargo xtask campaign`: changes of all fields of the production example.
-pub fn campaign(arguments: &[String]) -> Result<()> {
-    let is_known =
-        |it: &String| ["--seed=", "--cases=", "--only="].iter().any(|flag| it.starts_with(flag));
-    if !arguments.iter().all(is_known) {
-        bail!("usage: cargo xtask campaign [--seed=N] [--cases=N] [--only=TEXT,TEXT]");
-    }
+pub fn campaign(Campaign { seed, cases, only }: &Campaign) -> Result<()> {
+    let flags = [
+        seed.map(|seed| format!("--seed={seed}")),
+        cases.map(|cases| format!("--cases={cases}")),
+        only.as_ref().map(|only| format!("--only={only}")),
+    ];
     let words: Vec<&str> =
-        arguments.iter().map(String::as_str).chain(["campaign_of_changes"]).collect();
+        flags.iter().flatten().map(String::as_str).chain(["campaign_of_changes"]).collect();
     stage::run_alone("campaign", |log| {
         let image = image::build_for_tests(log)?;
         on_new_cluster(|cluster| test(cluster, log, &image, &words))

@@ -5,29 +5,37 @@ mod packages;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::architecture::Architecture;
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::{debian, image, supply_chain, tools};
 
-const USAGE: &str = "\
-Usage: cargo xtask release [OPTION...]
-
-Builds static programs, the kubectl plug-in, deb and rpm packages, an image for all architectures, the chart,
-operator.yaml, bills of materials and checksums into target/release-files. Publishes nothing.
-
-  --arch=LIST        architectures, separated by commas (default: amd64,arm64)
-  --repository=NAME  repository of the image, for the chart and operator.yaml (default: concord)
-  --programs=DIR     use consul, consul-operator and kubectl-consul in DIR/ARCHITECTURE instead of compiling them
-  --allow-dirty      also build from a tree with uncommitted changes
-";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHECKSUMS: &str = "SHA256SUMS";
 /// Program of the kubectl plug-in.
 const PLUGIN: &str = "kubectl-consul";
 const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
+
+/// Options of the command.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Architectures, separated by commas.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = Architecture::parse)]
+    #[arg(default_values_t = Architecture::ALL)]
+    arch: Vec<Architecture>,
+    /// Repository of the image, for the chart and operator.yaml.
+    #[arg(long, value_name = "NAME", default_value = image::REPOSITORY)]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    repository: String,
+    /// Use consul, consul-operator and kubectl-consul in DIR/ARCHITECTURE instead of compiling them.
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Also build from a tree with uncommitted changes.
+    #[arg(long)]
+    allow_dirty: bool,
+}
 
 /// Settings of a release.
 struct Release {
@@ -49,37 +57,20 @@ impl Release {
 }
 
 /// Runs the command.
-pub fn run_command(arguments: &[String]) -> Result<()> {
+pub fn run_command(options: Options) -> Result<()> {
     let git = |arguments: &[&str]| run(command("git", arguments).current_dir(tools::root()));
-    let mut release = Release {
-        architectures: Architecture::ALL.to_vec(),
-        repository: image::REPOSITORY.to_owned(),
-        programs: tools::target_dir().join("release-programs"),
+    let compiles = options.programs.is_none();
+    let programs = options.programs.unwrap_or_else(|| tools::target_dir().join("release-programs"));
+    let release = Release {
+        architectures: options.arch,
+        repository: options.repository,
+        programs: std::path::absolute(programs)?,
         output: tools::target_dir().join("release-files"),
         time: git(&["log", "-1", "--format=%ct"])?.trim().to_owned(),
     };
-    let (mut compiles, mut allows_dirty) = (true, false);
-    for argument in arguments {
-        match argument.split_once('=').unwrap_or((argument, "")) {
-            ("--arch", list) => {
-                release.architectures =
-                    list.split(',').map(Architecture::parse).collect::<Result<_>>()?;
-            }
-            ("--repository", name) if !name.is_empty() => name.clone_into(&mut release.repository),
-            ("--programs", dir) if !dir.is_empty() => {
-                (release.programs, compiles) = (std::path::absolute(dir)?, false);
-            }
-            ("--allow-dirty", "") => allows_dirty = true,
-            ("--help" | "-h", "") => {
-                print!("{USAGE}");
-                return Ok(());
-            }
-            _ => bail!("unexpected argument {argument:?}\n\n{USAGE}"),
-        }
-    }
     let changes = git(&["status", "--porcelain"])?;
     ensure!(
-        allows_dirty || changes.is_empty(),
+        options.allow_dirty || changes.is_empty(),
         "commit these changes, or pass --allow-dirty:\n{changes}"
     );
     debian::install(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("buildah", "buildah")])?;
