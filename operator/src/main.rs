@@ -194,7 +194,7 @@ async fn run(options: RunOptions) -> Result<()> {
         has_assigned_users: options.assigned_users,
     };
     let trust = Trust::parse(&installation.trusted_namespaces, lease.as_deref());
-    let trust = trust.map_err(anyhow::Error::msg).context("--trusted-namespaces")?;
+    let trust = trust.context("--trusted-namespaces")?;
     let client = operator::kubernetes::readable::client(connect().await?);
     shutdown::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());

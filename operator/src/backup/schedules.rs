@@ -75,7 +75,7 @@ async fn reconcile(
                 None => tidy(&resources, &schedule, &backups, &old).await?,
             }
         }
-        Err(error) => ConditionUpdate::no("InvalidSchedule", error),
+        Err(error) => ConditionUpdate::no("InvalidSchedule", error.to_string()),
     };
     let generation = schedule.metadata.generation.unwrap_or_default();
     new.conditions =

@@ -12,21 +12,20 @@ use operator_api::names::{CLUSTER_META, Names};
 /// Returns the failed client agents that have no pod.
 ///
 /// # Errors
-/// Returns a message when the servers or the API server refuse the request.
+/// Fails when the servers or the API server refuse the request.
 pub async fn find_departed(
     kube: &kube::Client,
     names: &Names,
     consul: &Client,
-) -> Result<Vec<String>, String> {
-    let members = consul.members(false).await.map_err(|error| error.to_string())?;
+) -> anyhow::Result<Vec<String>> {
+    let members = consul.members(false).await?;
     let has_failed = |status: i32| status == MemberStatus::Failed.number();
     let failed: Vec<&str> =
         members.iter().filter(|it| has_failed(it.status)).map(|it| &*it.name).collect();
     if failed.is_empty() {
         return Ok(Vec::new());
     }
-    let nodes =
-        consul.nodes(&QueryOptions::default()).await.map_err(|error| error.to_string())?.rows;
+    let nodes = consul.nodes(&QueryOptions::default()).await?.rows;
     let mark = names.mark();
     let is_ours = |node: &&model::Node| {
         node.meta.as_ref().is_some_and(|it| it.get(CLUSTER_META) == Some(&mark))
@@ -35,7 +34,7 @@ pub async fn find_departed(
     // Pods are listed after the members, so that an agent that has just started already has a pod.
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
     let query = ListParams::default().labels(&names.client_query());
-    let pods = pods.list(&query).await.map_err(|error| error.to_string())?.items;
+    let pods = pods.list(&query).await?.items;
     let with_pod: BTreeSet<&str> =
         pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).collect();
     Ok(departed(&failed, &ours, &with_pod))

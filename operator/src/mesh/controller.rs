@@ -55,7 +55,7 @@ enum MeshError {
     #[error("cannot change the access of the node proxies: {0}")]
     Access(#[from] AccessError),
     #[error("{0}")]
-    Tokens(String),
+    Tokens(tokens::TokenError),
     #[error("cannot store the owners of the services: {0}")]
     Claims(#[from] kube::Error),
     /// Only some pods are affected, which have events.

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::Secret;
@@ -107,7 +107,7 @@ impl Certificate {
         let Some(leaf) = leaf else { return Ok(None) };
         let config = sidecar_injector::certificate(&leaf.pair.certificate, &leaf.pair.key);
         self.leaf = Some(leaf);
-        config.map(Some).map_err(|cause| anyhow!(cause))
+        Ok(Some(config?))
     }
 }
 

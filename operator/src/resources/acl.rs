@@ -9,7 +9,7 @@ use operator_api::{
 };
 use serde_json::{Value, json};
 
-use super::desired::{DesiredObject, common_parts};
+use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::{Input, Prerequisite};
 
 /// Returns the common fields of roles and tokens in Consul's API.
@@ -39,7 +39,7 @@ fn links(names: &[String]) -> Value {
 impl DesiredObject for ConsulACLPolicy {
     common_parts!();
 
-    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         let body = json!({
@@ -55,7 +55,7 @@ impl DesiredObject for ConsulACLPolicy {
 impl DesiredObject for ConsulACLRole {
     common_parts!();
 
-    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         let mut body = acl_fields(
@@ -76,10 +76,10 @@ impl DesiredObject for ConsulACLToken {
         Prerequisite::Pair(self.spec.secret_name.clone().unwrap_or_else(|| self.name_any()))
     }
 
-    fn desired(&self, input: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, input: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         let Input::Pair { accessor, secret } = input else {
-            return Err("the IDs of the token are missing".to_owned());
+            return Err(SpecError::MissingTokenIds);
         };
         let mut body = acl_fields(
             &spec.description,
@@ -96,13 +96,8 @@ impl DesiredObject for ConsulACLToken {
 }
 
 /// Refuses the auth method that the operator keeps for the node proxies.
-fn check_method(name: &str) -> Result<(), String> {
-    match name.eq_ignore_ascii_case(METHOD) {
-        true => Err(format!(
-            "the auth method {METHOD} belongs to the service mesh; choose another name"
-        )),
-        false => Ok(()),
-    }
+fn check_method(name: &str) -> Result<(), SpecError> {
+    if name.eq_ignore_ascii_case(METHOD) { Err(SpecError::ReservedMethod) } else { Ok(()) }
 }
 
 impl DesiredObject for ConsulACLAuthMethod {
@@ -112,22 +107,16 @@ impl DesiredObject for ConsulACLAuthMethod {
         self.spec.value_from.clone().map_or(Prerequisite::Nothing, Prerequisite::Value)
     }
 
-    fn desired(&self, input: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, input: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         check_method(&name)?;
         let mut config = spec.config.0.clone();
         if let Input::Value(bytes) = input {
-            let field = spec
-                .kind
-                .credential()
-                .ok_or("spec.valueFrom must not be set: this type has no credential")?;
-            let text = str::from_utf8(bytes)
-                .map_err(|_| "the value that spec.valueFrom names is not text")?;
+            let field = spec.kind.credential().ok_or(SpecError::UnexpectedCredential)?;
+            let text = str::from_utf8(bytes).map_err(|_| SpecError::BinaryCredential)?;
             if config.keys().any(|key| key.eq_ignore_ascii_case(field)) {
-                return Err(format!(
-                    "spec.config.{field} must not be set together with spec.valueFrom"
-                ));
+                return Err(SpecError::RepeatedCredential(field));
             }
             config.insert(field.to_owned(), text.trim().into());
         }
@@ -147,7 +136,7 @@ impl DesiredObject for ConsulACLAuthMethod {
 impl DesiredObject for ConsulACLBindingRule {
     common_parts!();
 
-    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         check_method(&spec.auth_method)?;
         let mark = format!(

@@ -4,7 +4,7 @@ use consul_objects::{DesiredState, ObjectLocation};
 use operator_api::ConsulConfigEntry;
 use serde_json::Value;
 
-use super::desired::{DesiredObject, common_parts};
+use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::Input;
 
 impl DesiredObject for ConsulConfigEntry {
@@ -14,15 +14,12 @@ impl DesiredObject for ConsulConfigEntry {
         self.spec.cluster.namespace.as_deref()
     }
 
-    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         let mut body = spec.entry.0.clone();
         for (field, value) in [("Kind", &spec.kind), ("Name", &spec.name)] {
             if body.keys().any(|key| key.eq_ignore_ascii_case(field)) {
-                return Err(format!(
-                    "spec.entry.{field} must not be set: use spec.{} instead",
-                    field.to_lowercase()
-                ));
+                return Err(SpecError::RepeatedField { field });
             }
             body.insert(field.to_owned(), value.as_str().into());
         }

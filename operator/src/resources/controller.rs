@@ -17,7 +17,7 @@ use thiserror::Error;
 use super::access::{AccessError, connect};
 use super::conditions::{ConditionUpdate, condition};
 use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, run_controller};
-use super::desired::DesiredObject;
+use super::desired::{DesiredObject, SpecError};
 use super::revocation::Issuance;
 use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
 use crate::kubernetes::lookup::Lookup as _;
@@ -32,7 +32,7 @@ const CLEAN_UP_MAX: SignedDuration = SignedDuration::from_secs(60);
 enum SyncError {
     /// The spec is invalid; a retry does not help.
     #[error("{0}")]
-    Spec(String),
+    Spec(SpecError),
     /// Another resource manages the same object.
     #[error("{0} already manages this object in Consul; delete one of the two resources")]
     Conflict(String),

@@ -1,10 +1,37 @@
 //! Common parts of all resources for data in Consul.
 
 use consul_objects::DesiredState;
+use kubernetes_catalog::node_access::METHOD;
 use operator_api::{ClusterRef, DeclaredStatus, SyncOptions};
 
 use super::context::NamespacedResource;
 use super::secrets::{Input, Prerequisite};
+
+/// Reason why a spec declares no valid object.
+#[derive(Debug, thiserror::Error)]
+pub enum SpecError {
+    /// The entry has a field that the spec sets.
+    #[error("spec.entry.{field} must not be set: use spec.{} instead", .field.to_lowercase())]
+    RepeatedField {
+        /// Name of the field in Consul.
+        field: &'static str,
+    },
+    /// The Secret of a token was not read.
+    #[error("the IDs of the token are missing")]
+    MissingTokenIds,
+    /// The spec names the auth method of the node proxies.
+    #[error("the auth method {METHOD} belongs to the service mesh; choose another name")]
+    ReservedMethod,
+    /// The type of the auth method has no credential.
+    #[error("spec.valueFrom must not be set: this type has no credential")]
+    UnexpectedCredential,
+    /// The credential is not UTF-8.
+    #[error("the value that spec.valueFrom names is not text")]
+    BinaryCredential,
+    /// This field of the configuration also has the credential.
+    #[error("spec.config.{0} must not be set together with spec.valueFrom")]
+    RepeatedCredential(&'static str),
+}
 
 /// A Kubernetes object that declares an object of Consul.
 pub trait DesiredObject: NamespacedResource {
@@ -23,7 +50,7 @@ pub trait DesiredObject: NamespacedResource {
         Prerequisite::Nothing
     }
     /// Returns the requested object in Consul, or an error if the spec is invalid.
-    fn desired(&self, input: &Input) -> Result<DesiredState, String>;
+    fn desired(&self, input: &Input) -> Result<DesiredState, SpecError>;
 }
 
 /// Implements the common methods of [`DesiredObject`].

@@ -6,7 +6,7 @@ use operator_api::ConsulIntention;
 use operator_api::intention::Permission;
 use serde_json::json;
 
-use super::desired::{DesiredObject, common_parts};
+use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::Input;
 
 impl DesiredObject for ConsulIntention {
@@ -16,7 +16,7 @@ impl DesiredObject for ConsulIntention {
         self.spec.cluster.namespace.as_deref()
     }
 
-    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, SpecError> {
         let spec = &self.spec;
         let location = ObjectLocation::Intention {
             source: spec.source.clone(),

@@ -3,7 +3,7 @@
 use consul_objects::DesiredState;
 use operator_api::ConsulKV;
 
-use super::desired::{DesiredObject, common_parts};
+use super::desired::{DesiredObject, SpecError, common_parts};
 use super::secrets::{Input, Prerequisite};
 
 impl DesiredObject for ConsulKV {
@@ -13,7 +13,7 @@ impl DesiredObject for ConsulKV {
         self.spec.value_from.clone().map_or(Prerequisite::Nothing, Prerequisite::Value)
     }
 
-    fn desired(&self, input: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, input: &Input) -> Result<DesiredState, SpecError> {
         let value = match input {
             Input::Value(bytes) => bytes.clone(),
             _ => self.spec.value.clone().unwrap_or_default().into_bytes(),

@@ -19,7 +19,8 @@ pub(super) async fn check(
     (namespace, name): (&str, &str),
     desired: &DesiredState,
 ) -> Result<(), AccessError> {
-    let services = teams::services(desired).map_err(AccessError::NotDelegated)?;
+    let services =
+        teams::services(desired).map_err(|error| AccessError::NotDelegated(error.to_string()))?;
     let clusters: Api<ConsulCluster> = Api::namespaced(resources.client.clone(), namespace);
     let cluster =
         if resources.trust.includes(namespace) { clusters.find(name).await? } else { None };

@@ -258,7 +258,7 @@ async fn read_services(
         let (name, rows) = response?;
         match objects(&name, &rows, &sync.spec.to_kubernetes, &sync.name_any()) {
             Ok(created) => all.extend(created),
-            Err(reason) => status.skipped.push(reason),
+            Err(reason) => status.skipped.push(format!("{name}: {reason}")),
         }
     }
     Ok(all)

@@ -43,14 +43,20 @@ const KINDS: [(&str, &[&str]); 4] = [
 /// Fields at any depth that lead to a service of the same name elsewhere.
 const ELSEWHERE: [&str; 4] = ["Namespace", "Partition", "Peer", "SamenessGroup"];
 
+/// Error for a part of a resource that can affect more than the services of its namespace.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{part} can only be used in the namespace of the ConsulCluster")]
+pub struct NotForTeams {
+    part: String,
+}
+
 /// Returns the services that the namespace must own: the one that the object is about, and all to
 /// which it sends calls.
 ///
 /// # Errors
 /// Fails when the object can affect more than these services.
-pub fn services(desired: &DesiredState) -> Result<Vec<&str>, String> {
-    let only_there =
-        |what: &str| format!("{what} can only be used in the namespace of the ConsulCluster");
+pub fn services(desired: &DesiredState) -> Result<Vec<&str>, NotForTeams> {
+    let only_there = |part: &str| NotForTeams { part: part.to_owned() };
     let (kind, name, fields) = match (&desired.location, &desired.body) {
         (ObjectLocation::Intention { destination, .. }, _) => return Ok(vec![destination]),
         (ObjectLocation::Entry { kind, name }, Body::Document(Json::Object(fields))) => {

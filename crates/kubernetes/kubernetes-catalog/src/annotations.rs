@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
 use model::mesh_pod;
 
+use crate::annotation_error::{AnnotationError, Problem};
 use crate::envoy::{self, REQUESTS, RESOURCES, SERVICE_PORT, UPSTREAMS, runs_envoy};
 use crate::identity::SERVICE_NAMES;
 
@@ -55,7 +56,7 @@ pub fn inherit(pod: &mut Arc<Pod>, namespace: &Namespace) {
 ///
 /// # Errors
 /// Fails when the annotation is malformed.
-pub fn plaintext_ports(pod: &Pod) -> Result<PlaintextPorts, String> {
+pub fn plaintext_ports(pod: &Pod) -> Result<PlaintextPorts, AnnotationError> {
     if pod.annotations().get(PLAINTEXT_PORTS).is_some_and(|text| text.trim() == mesh_pod::ALL_PORTS)
     {
         return Ok(PlaintextPorts::All);
@@ -67,11 +68,11 @@ pub fn plaintext_ports(pod: &Pod) -> Result<PlaintextPorts, String> {
 ///
 /// # Errors
 /// Fails when the annotation is malformed.
-pub fn excluded_ports(pod: &Pod) -> Result<Vec<i32>, String> {
+pub fn excluded_ports(pod: &Pod) -> Result<Vec<i32>, AnnotationError> {
     ports(pod, EXCLUDED_PORTS)
 }
 
-fn ports(pod: &Pod, annotation: &str) -> Result<Vec<i32>, String> {
+fn ports(pod: &Pod, annotation: &'static str) -> Result<Vec<i32>, AnnotationError> {
     let entries = pod.annotations().get(annotation).into_iter().flat_map(|text| text.split(','));
     let read = |entry| envoy::port(pod, annotation, entry);
     let ports: Vec<i32> = entries
@@ -80,7 +81,7 @@ fn ports(pod: &Pod, annotation: &str) -> Result<Vec<i32>, String> {
         .map(read)
         .collect::<Result<_, _>>()?;
     if ports.len() > PORTS_MAX {
-        return Err(format!("annotation {annotation}: list at most {PORTS_MAX} ports"));
+        return Err(AnnotationError { annotation, problem: Problem::TooManyPorts(PORTS_MAX) });
     }
     Ok(ports)
 }
@@ -94,7 +95,7 @@ pub fn ignored(pod: &Pod) -> Option<String> {
         envoy::service_port(pod).err(),
         envoy::upstreams(pod).err(),
     ];
-    let mut messages: Vec<String> = invalid.into_iter().flatten().collect();
+    let mut messages: Vec<String> = invalid.iter().flatten().map(ToString::to_string).collect();
     for (name, value) in pod.annotations() {
         let name = name.as_str();
         let is_for_envoy =

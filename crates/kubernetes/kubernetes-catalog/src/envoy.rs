@@ -3,6 +3,8 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
+use crate::annotation_error::{AnnotationError, Problem};
+
 /// Annotations that request Envoy, with their values. The second one is that of consul-k8s.
 pub const REQUESTS: [(&str, &str); 2] =
     [("concord.dev/proxy", "envoy"), ("consul.hashicorp.com/connect-inject", "true")];
@@ -67,15 +69,13 @@ pub fn runs_envoy(pod: &Pod) -> bool {
 ///
 /// # Errors
 /// Fails when the annotation is malformed.
-pub fn upstreams(pod: &Pod) -> Result<Vec<Upstream>, String> {
+pub fn upstreams(pod: &Pod) -> Result<Vec<Upstream>, AnnotationError> {
     let Some(text) = pod.annotations().get(UPSTREAMS) else { return Ok(Vec::new()) };
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let read = |entry: &str| {
-        upstream(entry).ok_or_else(|| {
-            format!(
-                "annotation {UPSTREAMS}: {entry:?} is not of the form SERVICE:PORT, SERVICE:PORT:DATACENTER or \
-                 prepared_query:NAME:PORT"
-            )
+        upstream(entry).ok_or_else(|| AnnotationError {
+            annotation: UPSTREAMS,
+            problem: Problem::Upstream(entry.to_owned()),
         })
     };
     entries.map(read).collect()
@@ -105,20 +105,24 @@ fn upstream(entry: &str) -> Option<Upstream> {
 ///
 /// # Errors
 /// Fails when the annotation names no port of the pod.
-pub fn service_port(pod: &Pod) -> Result<Option<i32>, String> {
+pub fn service_port(pod: &Pod) -> Result<Option<i32>, AnnotationError> {
     pod.annotations().get(SERVICE_PORT).map(|text| port(pod, SERVICE_PORT, text.trim())).transpose()
 }
 
 /// Reads the number or name of a port in an annotation.
-pub(crate) fn port(pod: &Pod, annotation: &str, text: &str) -> Result<i32, String> {
+pub(crate) fn port(
+    pod: &Pod,
+    annotation: &'static str,
+    text: &str,
+) -> Result<i32, AnnotationError> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
     let named =
         ports.find(|port| port.name.as_deref() == Some(text)).map(|port| port.container_port);
     let number = || text.parse::<u16>().ok().filter(|port| *port > 0).map(i32::from);
-    named.or_else(number).ok_or_else(|| {
-        format!("annotation {annotation}: {text:?} is neither a number nor the name of a port")
-    })
+    named
+        .or_else(number)
+        .ok_or_else(|| AnnotationError { annotation, problem: Problem::Port(text.to_owned()) })
 }
 
 #[cfg(test)]
@@ -153,7 +157,8 @@ mod tests {
         assert_eq!(upstreams(&pod("other", "")), Ok(Vec::new()));
         for wrong in ["api", "api:http", "api:0", "api:1:", ":1", "api.svc:1234", "a:1:b:c"] {
             assert!(
-                upstreams(&pod(UPSTREAMS, wrong)).is_err_and(|error| error.contains(wrong)),
+                upstreams(&pod(UPSTREAMS, wrong))
+                    .is_err_and(|error| error.to_string().contains(wrong)),
                 "{wrong}"
             );
         }

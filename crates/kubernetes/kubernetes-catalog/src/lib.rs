@@ -1,6 +1,7 @@
 //! Kubernetes Services and pods as instances in Consul's catalog, and the changes to apply. Pure
 //! functions.
 
+pub mod annotation_error;
 pub mod annotations;
 pub mod envoy;
 pub mod identity;

@@ -40,6 +40,17 @@ pub struct ServiceObjects {
     pub slices: Vec<EndpointSlice>,
 }
 
+/// Reason why a service of Consul gets no Service.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SkipReason {
+    /// Kubernetes refuses this name.
+    #[error("{0:?} cannot be the name of a Service")]
+    InvalidName(String),
+    /// No instance can be an endpoint.
+    #[error("no instance has both an IP address and a port")]
+    NoEndpoint,
+}
+
 /// Returns the objects for a service; `Ok(None)` if the service originates from Kubernetes.
 ///
 /// # Errors
@@ -49,7 +60,7 @@ pub fn objects(
     instances: &[CheckServiceNode],
     options: &ToKubernetes,
     sync: &str,
-) -> Result<Option<ServiceObjects>, String> {
+) -> Result<Option<ServiceObjects>, SkipReason> {
     let from_kubernetes = |row: &CheckServiceNode| {
         row.service
             .meta
@@ -64,7 +75,7 @@ pub fn objects(
     }
     let own = format!("{}{}", options.prefix, name.to_lowercase());
     if !is_label(&own) {
-        return Err(format!("{name}: {own:?} cannot be the name of a Service"));
+        return Err(SkipReason::InvalidName(own));
     }
     let mut groups: BTreeMap<(bool, u16), Vec<(IpAddr, bool)>> = BTreeMap::new();
     for row in rows {
@@ -80,7 +91,7 @@ pub fn objects(
         }
     }
     let Some(port) = groups.keys().map(|(_, port)| *port).min() else {
-        return Err(format!("{name}: no instance has both an IP address and a port"));
+        return Err(SkipReason::NoEndpoint);
     };
     let owner = [("app.kubernetes.io/managed-by", MANAGER), (SYNC, sync)];
     let of_slices = [
@@ -156,7 +167,7 @@ mod tests {
     fn objects_for(
         name: &str,
         rows: &[CheckServiceNode],
-    ) -> Result<Option<ServiceObjects>, String> {
+    ) -> Result<Option<ServiceObjects>, SkipReason> {
         objects(name, rows, &ToKubernetes { enabled: true, ..ToKubernetes::default() }, "sync")
     }
 

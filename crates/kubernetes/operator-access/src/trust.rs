@@ -32,20 +32,23 @@ pub struct NotPermitted {
     fields: Vec<&'static str>,
 }
 
+/// Error for an entry in the list of trusted namespaces.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{0:?} is not the name of a namespace; list names with commas, or use {ALL}")]
+pub struct InvalidNamespace(String);
+
 impl Trust {
     /// Parses names that are separated by commas; `*` stands for all. The operator's `own`
     /// namespace is always trusted, because its users can take the operator's token.
     ///
     /// # Errors
     /// Fails when an entry cannot be the name of a namespace.
-    pub fn parse(list: &str, own: Option<&str>) -> Result<Self, String> {
+    pub fn parse(list: &str, own: Option<&str>) -> Result<Self, InvalidNamespace> {
         let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         match names.clone().find(|name| *name != ALL && !name.bytes().all(is_allowed)) {
-            Some(name) => Err(format!(
-                "{name:?} is not the name of a namespace; list names with commas, or use {ALL}"
-            )),
+            Some(name) => Err(InvalidNamespace(name.to_owned())),
             None => Ok(Self {
                 namespaces: names.chain(own).map(str::to_owned).collect(),
                 own: own.unwrap_or_default().to_owned(),
@@ -182,7 +185,9 @@ mod tests {
         );
         assert!(Trust::parse("*", None).expect("all").includes("c"));
         assert!(!Trust::parse("", None).expect("none").includes(DEFAULT));
-        assert!(Trust::parse("team-*", None).is_err_and(|error| error.contains("team-*")));
+        assert!(
+            Trust::parse("team-*", None).is_err_and(|error| error.to_string().contains("team-*"))
+        );
     }
 
     #[test]

@@ -18,15 +18,14 @@ const SHORTHANDS: &[(&str, &str)] = &[
 /// Parses a schedule.
 ///
 /// # Errors
-/// Returns a message if the expression or the time zone is invalid.
-pub fn times(spec: &ConsulBackupScheduleSpec) -> Result<Crontab, String> {
+/// Fails if the expression or the time zone is invalid.
+pub fn times(spec: &ConsulBackupScheduleSpec) -> Result<Crontab, cronexpr::Error> {
     let schedule = spec.schedule.trim();
     let fields = SHORTHANDS
         .iter()
         .find(|(name, _)| *name == schedule)
         .map_or(schedule, |(_, fields)| fields);
     cronexpr::parse_crontab(&format!("{fields} {}", spec.time_zone))
-        .map_err(|error| error.to_string())
 }
 
 /// Returns the latest scheduled time after `last` that is not after `now`, and the next one.

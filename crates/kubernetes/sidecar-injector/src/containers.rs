@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
+use kubernetes_catalog::annotation_error::AnnotationError;
 use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
 use kubernetes_catalog::identity::requested;
 use kubernetes_catalog::pods::{NODE, proxy_id};
@@ -64,14 +65,38 @@ pub struct InjectorSettings {
     pub has_assigned_users: bool,
 }
 
+/// Reason why a pod cannot run Envoy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PodError {
+    #[error("cannot read the pod: {0}")]
+    Unreadable(#[from] serde_json::Error),
+    #[error("the pod has no spec")]
+    NoSpec,
+    #[error("pods with hostNetwork cannot run Envoy: remove the annotation")]
+    HostNetwork,
+    #[error("the pod names several services ({0:?}): with Envoy, name only one")]
+    SeveralServices(String),
+    #[error(
+        "annotation {PROTOCOL} has no effect: write a service-defaults entry with the protocol"
+    )]
+    Protocol,
+    #[error("the pod already has a container {0:?}: remove it or the annotation")]
+    ContainerExists(String),
+    #[error(transparent)]
+    Annotation(#[from] AnnotationError),
+}
+
 /// Returns the changes to a new pod, as a JSON patch. `object` is the pod as the API server has
 /// sent it, and `id` differs for each pod.
 ///
 /// # Errors
 /// Fails when the pod cannot run Envoy; the error names the cause and the fix.
-pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Result<Json, String> {
-    let pod: Pod = serde_json::from_value(object.clone())
-        .map_err(|error| format!("cannot read the pod: {error}"))?;
+pub(crate) fn patch(
+    object: &Json,
+    id: &str,
+    settings: &InjectorSettings,
+) -> Result<Json, PodError> {
+    let pod: Pod = serde_json::from_value(object.clone())?;
     check(&pod)?;
     // The containers and volumes of the pod stay JSON, which keeps the fields of newer versions.
     let mut init = vec![to_json(&bootstrap(&pod, settings)), to_json(&envoy(&pod, settings))];
@@ -133,33 +158,28 @@ fn resources(pod: &Pod, memory: &str) -> Resources {
     Resources { requests, limits }
 }
 
-fn check(pod: &Pod) -> Result<(), String> {
-    let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
+fn check(pod: &Pod) -> Result<(), PodError> {
+    let spec = pod.spec.as_ref().ok_or(PodError::NoSpec)?;
     let service = requested(pod).unwrap_or_default();
     if spec.host_network == Some(true) {
-        return Err("pods with hostNetwork cannot run Envoy: remove the annotation".to_owned());
+        return Err(PodError::HostNetwork);
     }
     if service.contains(',') {
-        return Err(format!(
-            "the pod names several services ({service:?}): with Envoy, name only one"
-        ));
+        return Err(PodError::SeveralServices(service.to_owned()));
     }
     if pod.annotations().contains_key(PROTOCOL) {
-        return Err(format!(
-            "annotation {PROTOCOL} has no effect: write a service-defaults entry with the protocol"
-        ));
+        return Err(PodError::Protocol);
     }
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let names = ["envoy-bootstrap", ENVOY];
     if let Some(taken) =
         containers.map(|container| &*container.name).find(|name| names.contains(name))
     {
-        return Err(format!(
-            "the pod already has a container {taken:?}: remove it or the annotation"
-        ));
+        return Err(PodError::ContainerExists(taken.to_owned()));
     }
     upstreams(pod)?;
-    service_port(pod).map(drop)
+    service_port(pod)?;
+    Ok(())
 }
 
 /// Returns the container that writes Envoy's configuration once the pod is registered.
@@ -345,7 +365,7 @@ mod tests {
             let mut pod = pod();
             let (parent, field) = pointer.rsplit_once('/').expect("a pointer");
             pod.pointer_mut(parent).expect("a parent")[field.replace("~1", "/")] = value;
-            let error = patch(&pod, "7", &settings()).expect_err(pointer);
+            let error = patch(&pod, "7", &settings()).expect_err(pointer).to_string();
             assert!(error.contains(part), "{error}");
         }
     }

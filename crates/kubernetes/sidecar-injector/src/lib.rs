@@ -10,5 +10,5 @@ mod server;
 pub mod tokens;
 
 pub use containers::InjectorSettings;
-pub use review::{condition, review};
-pub use server::{certificate, serve};
+pub use review::{NotAReview, condition, review};
+pub use server::{CertificateError, certificate, serve};

@@ -1,5 +1,7 @@
 //! Admission requests for new pods (`AdmissionReview`), and the responses. Pure.
 
+use std::fmt::Display;
+
 use kubernetes_catalog::envoy::REQUESTS;
 use model::encode_base64;
 use serde_json::{Value as Json, json};
@@ -17,6 +19,11 @@ pub fn condition() -> String {
     format!("has({annotations}) && ({})", asks.join(" || "))
 }
 
+/// Error for a document that is not an admission request.
+#[derive(Debug, thiserror::Error)]
+#[error("not an AdmissionReview: request.uid is missing")]
+pub struct NotAReview;
+
 /// Returns the response to an admission request. `settings` are those of the cluster with the mesh,
 /// or why pods cannot join it.
 ///
@@ -24,12 +31,18 @@ pub fn condition() -> String {
 /// Fails when it is not an admission request.
 pub fn review(
     admission: &Json,
-    settings: Result<InjectorSettings, String>,
-) -> Result<Json, String> {
+    settings: Result<InjectorSettings, impl Display>,
+) -> Result<Json, NotAReview> {
     let request = &admission["request"];
-    let uid = request["uid"].as_str().ok_or("not an AdmissionReview: request.uid is missing")?;
+    let uid = request["uid"].as_str().ok_or(NotAReview)?;
     let mut response = json!({"uid": uid, "allowed": true});
-    match settings.and_then(|settings| patch(&request["object"], uid, &settings)) {
+    let changes = match settings {
+        Ok(settings) => {
+            patch(&request["object"], uid, &settings).map_err(|error| error.to_string())
+        }
+        Err(cause) => Err(cause.to_string()),
+    };
+    match changes {
         Ok(patch) => {
             response["patchType"] = "JSONPatch".into();
             response["patch"] = encode_base64(patch.to_string().as_bytes()).into();

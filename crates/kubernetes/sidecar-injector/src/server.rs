@@ -1,5 +1,6 @@
 //! HTTPS server for the API server.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,21 +35,31 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// Pause when no connection can be accepted.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// Error for a certificate or key that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// One of them is not valid PEM.
+    #[error(transparent)]
+    Pem(#[from] rustls_pki_types::pem::Error),
+    /// The key is unsupported, or does not belong to the certificate.
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
+
 /// Returns the TLS settings with a certificate and its key, both as PEM.
 ///
 /// # Errors
 /// Fails when they are invalid or do not belong together.
-pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| error.to_string())?;
+pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, CertificateError> {
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())?;
     let certificates: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
-    let certificates = certificates.map_err(|error| error.to_string())?;
+    let certificates = certificates?;
     let builder =
         ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder =
-        builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let builder = builder.with_safe_default_protocol_versions()?;
     let config = builder.with_no_client_auth().with_single_cert(certificates, key);
-    config.map(Arc::new).map_err(|error| error.to_string())
+    Ok(Arc::new(config?))
 }
 
 /// Serves admission requests at `/pods` until the program ends. `tls` are the current TLS settings,
@@ -56,17 +67,18 @@ pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, St
 ///
 /// # Errors
 /// Fails when the server stops.
-pub async fn serve<F>(
+pub async fn serve<F, E>(
     socket: TcpListener,
     tls: watch::Receiver<Arc<ServerConfig>>,
     settings: impl Fn() -> F + Clone + Send + Sync + 'static,
 ) -> io::Result<()>
 where
-    F: Future<Output = Result<InjectorSettings, String>> + Send,
+    F: Future<Output = Result<InjectorSettings, E>> + Send,
+    E: Display,
 {
     let handle = async move |body: Bytes| {
         let response = match serde_json::from_slice(&body) {
-            Ok(request) => review(&request, settings().await),
+            Ok(request) => review(&request, settings().await).map_err(|error| error.to_string()),
             Err(error) => Err(format!("invalid JSON: {error}")),
         };
         match response {

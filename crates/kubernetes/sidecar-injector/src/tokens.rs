@@ -30,6 +30,17 @@ pub struct AclServers<'a> {
     pub primary_datacenter: &'a str,
 }
 
+/// Error of the synchronization of the tokens.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    /// The tokens cannot be listed.
+    #[error("cannot list the ACL tokens: {0}")]
+    List(client::Error),
+    /// The token with this accessor ID cannot be deleted.
+    #[error("cannot delete the ACL token {0}: {1}")]
+    Delete(String, client::Error),
+}
+
 /// Creates the tokens of new pods, and deletes those of pods that are gone or have another service
 /// now. Returns the UIDs of the pods whose token cannot be created, with the reasons.
 ///
@@ -40,16 +51,16 @@ pub async fn synchronize(
     servers: &AclServers<'_>,
     pods: &[Arc<Pod>],
     services: &Services,
-) -> Result<Vec<(String, String)>, String> {
+) -> Result<Vec<(String, String)>, TokenError> {
     let dc = servers.primary_datacenter;
     let options =
         QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
     let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
-    let list = list.map_err(|error| format!("cannot list the ACL tokens: {error}"))?;
+    let list = list.map_err(TokenError::List)?;
     let (new, gone) = changes(pods, services, &list, &description(servers.datacenter));
     for accessor in gone {
         let deleted = servers.consul.acl_delete(&["token", &accessor], dc).await;
-        deleted.map_err(|error| format!("cannot delete the ACL token {accessor}: {error}"))?;
+        deleted.map_err(|error| TokenError::Delete(accessor, error))?;
     }
     let mut failures = Vec::new();
     for (pod, service) in new {
